@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // During development, an edit of one page must not rebuild the master.
     let watched = if env::var("PROFILE")? == "release" { "../docs" } else { "../docs/SUMMARY.md" };
     println!("cargo::rerun-if-changed={watched}");
+
     let docs = Path::new("../docs");
     let mut pages = Vec::new();
     let mut paths = vec![docs.to_owned()];
@@ -19,6 +20,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 .push((path.strip_prefix(docs)?.display().to_string(), fs::read_to_string(&path)?));
         }
     }
+
     pages.sort();
+
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("manual.rs"), format!("&{pages:?}"))?)
 }

@@ -8,19 +8,24 @@ use prost::Message;
 fn main() -> Result<(), Box<dyn Error>> {
     let folder = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("proto");
     println!("cargo:rerun-if-changed={}", folder.display());
+
     let mut files: Vec<PathBuf> = fs::read_dir(&folder)?
         .filter_map(|entry| entry.ok().map(|e| e.path()))
         .filter(|path| path.extension().is_some_and(|e| e == "proto"))
         .collect();
     files.sort();
+
     let descriptors = protox::compile(&files, [&folder])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
+
     // Removes all files of earlier builds: those of packages that do not exist any more, and hard
     // links shared with another folder.
     for entry in fs::read_dir(&out)? {
         fs::remove_file(entry?.path())?;
     }
+
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure().build_transport(true).bytes(".").compile_fds(descriptors)?;
+
     Ok(())
 }

@@ -123,12 +123,14 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     let disk = Disk::watch(folder.path())?;
     let mut table = Table::default();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
+
     if options.parts.iter().any(|part| part.needs_cluster()) {
         let mut env = Deployment::start(folder.path()).await?;
         writeln!(
             out,
             "three masters, three workers, two sources and a target run; writers write\n"
         )?;
+
         for part in options.parts.iter().filter(|part| part.needs_cluster()) {
             let begun = Instant::now();
             match one(*part, options, &mut env, &disk, &mut table, out).await {
@@ -140,22 +142,27 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
                 }
             }
         }
+
         let verdict = env.finish().await.context("show that no change was lost")?;
         writeln!(out, "{verdict}")?;
     }
+
     if options.parts.contains(&Part::Etcd) {
         etcd::failover(options.n_samples, folder.path(), &disk, &mut table, out).await?;
         table.compare_failover();
     }
+
     if options.parts.contains(&Part::Scale) {
         scale::run(folder.path(), &disk, &mut table, out).await?;
     }
+
     if options.parts.contains(&Part::Locks) {
         Box::pin(locks::run(folder.path(), &mut table)).await?;
     }
     if options.parts.contains(&Part::Promotion) {
         promotion::run(options.n_samples, &disk, &mut table).await?;
     }
+
     if options.parts.contains(&Part::Fleet) {
         let folder = folder.path().join("fleet");
         Box::pin(fleet::run(
@@ -167,9 +174,11 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
         ))
         .await?;
     }
+
     writeln!(out, "\n{table}")?;
     writeln!(out, "machine afterwards\n{}", Machine::measure()?)?;
     writeln!(out, "took {:.0} s", begun.elapsed().as_secs_f64())?;
+
     Ok(table.is_met())
 }
 
@@ -183,6 +192,7 @@ async fn one(
 ) -> Result<()> {
     let n = options.n_samples;
     ensure!(n > 0, "no samples were asked for");
+
     match part {
         Part::Transfer => leader::run(leader::Fault::Transfer, n, env, disk, table, out).await,
         Part::LeaderKill => leader::run(leader::Fault::Kill, n, env, disk, table, out).await,

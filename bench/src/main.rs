@@ -77,6 +77,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let ended = runtime.block_on(async {
         match flags.inner {
             Some(Inner::Subtask { file }) => subtask::run(&file).await,
@@ -108,10 +109,12 @@ fn main() -> ExitCode {
                     cutover_rate: flags.cutover_rate,
                     proxy_servers: flags.proxy_servers,
                 };
+
                 ratios::run(&options, &mut std::io::stdout()).await
             }
         }
     });
+
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -150,6 +150,7 @@ impl Pace {
         while begun.elapsed() < self.repetition {
             n_rows += work()?;
         }
+
         Ok(n_rows as f64 / (process::thread_cpu_seconds()? - before).max(1e-6))
     }
 }
@@ -167,10 +168,12 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
         "optimised"
     };
     writeln!(out, "machine\n{}  our programs are built {build}\n", machine::Machine::measure()?)?;
+
     let data = Data::open(options.quick, &options.parts, out).await?;
     if options.prepare {
         return Ok(());
     }
+
     for part in &options.parts {
         match part {
             Part::Copy => {
@@ -234,10 +237,13 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
                 statements::run(options.pace(), out)?;
             }
         }
+
         writeln!(out)?;
     }
+
     writeln!(out, "{verdicts}")?;
     writeln!(out, "machine afterwards\n{}", machine::Machine::measure()?)?;
     writeln!(out, "took {:.0} s", begun.elapsed().as_secs_f64())?;
+
     Ok(())
 }

@@ -65,9 +65,11 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
         Machine::measure()?,
         pair.target.text("SELECT VERSION()").await?
     )?;
+
     if cfg!(debug_assertions) {
         writeln!(out, "  built with debug assertions: figures of our side are too low")?;
     }
+
     // Creates the meta tables, so that no repetition pays for them.
     pair.begin().await?.drain().await?;
     let mut verdicts = Verdicts::default();
@@ -88,5 +90,6 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Index => index::run(&mut pair, options.index_rows, out, &mut verdicts).await?,
         }
     }
+
     Ok(writeln!(out, "\n{verdicts}")?)
 }

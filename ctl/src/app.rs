@@ -128,11 +128,13 @@ fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>)
             switches.insert(name.to_owned());
         }
     }
+
     for inner in command.get_subcommands() {
         let (more, more_switches) = long_options(inner);
         all.extend(more);
         switches.extend(more_switches);
     }
+
     (all, switches)
 }
 
@@ -156,6 +158,7 @@ fn normalize(words: Vec<String>) -> Vec<String> {
             _ => Some(word),
         }
     };
+
     normalize_args(words, &known).into_iter().filter_map(switched).collect()
 }
 
@@ -181,10 +184,12 @@ fn parse_words(
     if app.version {
         return CtlInvocation::Print(dm_runtime::version::text());
     }
+
     let globals = match globals(&app, inherited, environment) {
         Ok(globals) => Globals { output, ..globals },
         Err(text) => return CtlInvocation::Refused(format!("Error: {text}\n")),
     };
+
     match app.command {
         Some(command) => CtlInvocation::Once(globals, command),
         None => CtlInvocation::Prompt(globals),
@@ -200,6 +205,7 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
         word.split_once("://")
             .is_some_and(|(before, _)| !before.trim().contains(char::is_whitespace))
     };
+
     let masked = words
         .iter()
         .map(|word| if is_url(word) { redact::url_passwords(word) } else { word.clone() });
@@ -217,6 +223,7 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
         (command, typed @ Some(CtlCommand::Encrypt { .. })) => *command = typed,
         _ => {}
     }
+
     Ok((app, output))
 }
 
@@ -249,17 +256,21 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
         // needs no master
         return Ok(Globals { sources, strict_exit, ..Globals::default() });
     }
+
     let mut connection = inherited.connection.clone();
     if let Some(path) = &app.config {
         connection.merge(read(path)?);
     }
+
     let master_addr = environment.filter(|addrs| !addrs.is_empty());
     connection.merge(Connection { master_addr, ..Connection::default() });
     connection.merge(options(app)?);
+
     let mut with_default =
         Connection { master_addr: Some(LOCAL_ADDR.to_owned()), ..Connection::default() };
     with_default.merge(connection.clone());
     let resolved = with_default.finish().map_err(|error| error.to_string())?;
+
     Ok(Globals {
         master_addrs: resolved.master_addr,
         rpc_timeout: resolved.rpc_timeout,
@@ -284,6 +295,7 @@ fn bearer(app: &App, inherited: &Globals) -> Result<Option<Bearer>, String> {
         }
         (None, text) => token::parse(TOKEN_ENV, &text),
     };
+
     Ok(Some(Bearer::new(&token.map_err(|error| error.to_string())?)))
 }
 
@@ -294,6 +306,7 @@ fn read(path: &str) -> Result<Connection, String> {
     for warning in warnings {
         out::complain(&format!("Warning: {path}: {warning}\n"));
     }
+
     Ok(connection)
 }
 
@@ -303,6 +316,7 @@ fn options(app: &App) -> Result<Connection, String> {
             .ok_or_else(|| format!("--rpc-timeout: `{text}` is not a duration such as 30s or 10m"))
     };
     let addrs = app.master_addr.join(",");
+
     Ok(Connection {
         tls: RawTls {
             ssl_ca: app.ssl_ca.clone(),
@@ -340,11 +354,13 @@ mod tests {
             let has_password = |line: &str| {
                 format!("{:?}", parse(words(&line.replace("URL", url)))).contains("hush")
             };
+
             for line in
                 ["URL", "migrat URL", "--master-addr URL", "--config=URL", "query-status URL -sURL"]
             {
                 assert!(!has_password(line), "{line}: {url}");
             }
+
             for flag in ["--port", "--tables", "--merge", "--name", "--replicas", "--state-dir"] {
                 assert!(!has_password(&format!("migrate {flag} URL a")), "{flag}: {url}");
             }
@@ -378,6 +394,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
+
         let (_, switches) = long_options(&App::command());
         assert!(
             ["more", "leader", "strict-exit", "force", "dry-run"]
@@ -435,6 +452,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
+
         let full = file(
             "full.toml",
             "master-addr = 'file:1'\nrpc-timeout = '1m'\ncert-allowed-cn = ['dm']\n",
@@ -466,6 +484,7 @@ mod tests {
             (line.master_addrs, line.rpc_timeout, line.strict_exit),
             (begun.master_addrs.clone(), begun.rpc_timeout, true)
         );
+
         let line = asked(parse_line(&begun, words("list-member --master-addr b:1")));
         assert_eq!(
             (line.master_addrs, line.rpc_timeout),
@@ -516,6 +535,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
+
         match parse(words("--master-addr a:1 get-config source s1 -f out")) {
             CtlInvocation::Once(_, CtlCommand::GetConfig(GetConfig { kind, which })) => {
                 assert_eq!(
@@ -525,6 +545,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
+
         assert!(matches!(
             parse(words("--master-addr a:1 get-task-config shop")),
             CtlInvocation::Once(_, CtlCommand::GetTaskConfig(args)) if args.name == "shop"

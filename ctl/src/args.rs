@@ -704,10 +704,12 @@ impl Output {
         if has_it || Self::TEXT_ONLY.contains(&command.get_name()) {
             return command;
         }
+
         let command = command.mut_subcommands(Self::add_to);
         if command.is_subcommand_required_set() {
             return command;
         }
+
         let is_taken = command.get_arguments().any(|it| it.get_long() == Some("output"));
         Self::augment_args(command)
             .mut_arg("format", |option| if is_taken { option.long("format") } else { option })

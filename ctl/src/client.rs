@@ -43,16 +43,19 @@ pub(crate) async fn connect(
     let mut dials = JoinSet::new();
     let mut waiting = addrs.iter().cloned().enumerate();
     let mut failures = BTreeMap::new();
+
     loop {
         if let Some((at, addr)) = waiting.next() {
             let dialer = dialer.clone();
             dials.spawn(async move { (at, dial(&dialer, &addr).await) });
         }
+
         let is_last = waiting.len() == 0;
         let ended = tokio::select! {
             ended = dials.join_next() => ended,
             () = sleep(HEAD_START), if !is_last => continue,
         };
+
         match ended {
             Some(Ok((_, Ok(channel)))) => {
                 return Ok(MasterClient::with_interceptor(channel, bearer)
@@ -65,6 +68,7 @@ pub(crate) async fn connect(
             None => {}
         }
     }
+
     let failures: Vec<_> = failures.into_values().collect();
     bail!("can't connect to {}: {}", addrs.join(","), failures.join("; "))
 }
@@ -72,10 +76,12 @@ pub(crate) async fn connect(
 async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, String> {
     let answered = async {
         let channel = dialer.connect(addr).await.map_err(|error| Chain(&error).to_string())?;
+
         // the kernel accepts connections for a process that hangs, so only an answer shows that it
         // works
         let mut grpc = Grpc::new(channel.clone());
         grpc.ready().await.map_err(|error| format!("{addr}: {}", Chain(&error)))?;
+
         let path = PathAndQuery::from_static("/pb.Master/AreYouThere");
         let codec: ProstCodec<ListMemberRequest, ListMemberResponse> = ProstCodec::default();
         match grpc.unary(Request::new(ListMemberRequest::default()), path, codec).await {
@@ -86,6 +92,7 @@ async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, String> {
             Ok(_) | Err(_) => Ok(channel),
         }
     };
+
     timeout(DIAL_LIMIT, answered)
         .await
         .unwrap_or_else(|_| Err(format!("{addr}: no answer within {DIAL_LIMIT:?}")))
@@ -108,6 +115,7 @@ mod tests {
         let addr = listener.local_addr().unwrap().to_string();
         let shutdown = Shutdown::new();
         tokio::spawn(serve(listener, status_routes(Metrics::new()), shutdown.clone()));
+
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addrs = ["127.0.0.1:1".to_owned(), hung.local_addr().unwrap().to_string(), addr];
         assert!(connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.is_ok());

@@ -160,6 +160,7 @@ pub(crate) fn complain(globals: &Globals, error: &anyhow::Error) {
     if error.is::<Reported>() {
         return;
     }
+
     let text = format!("{error:#}");
     out::complain(&format!(
         "Error: {}\n",
@@ -172,6 +173,7 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
     if NOT_BUILT.contains(&name) {
         bail!("command `{name}` is not implemented yet in this version");
     }
+
     let suggestion =
         did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
     bail!("unknown command \"{name}\" for \"dmctl\"{suggestion}\nRun 'dmctl --help' for usage.")
@@ -181,6 +183,7 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
 async fn suggest_task(globals: &Globals, typed: &str) {
     let Ok(mut client) = connect(globals).await else { return };
     let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
+
     let tasks = all
         .sources
         .iter()
@@ -203,13 +206,16 @@ async fn finished_migrations(
     let exists = |name: &str| {
         all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name)
     };
+
     let Ok(mut client) = connect(globals).await else { return String::new() };
     let mut cutovers = cutover::list(&mut client).await.unwrap_or_default();
     cutovers.dedup_by(|a, b| a.task == b.task);
+
     let tasks = cutovers
         .iter()
         .map(|it| it.task.as_str())
         .filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
+
     tasks.map(|task| format!("\n{}", view::cutover::pointer(&globals.dmctl(), task))).collect()
 }
 
@@ -219,6 +225,7 @@ async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
     } else {
         None
     };
+
     let (addrs, bearer) = local.unwrap_or_else(|| {
         (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default())
     });
@@ -231,6 +238,7 @@ async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
             globals.master_addrs.join(",")
         );
     }
+
     connected
 }
 
@@ -263,17 +271,21 @@ async fn repeat<Q: Clone, A>(
     let mut master = connect(globals).await?;
     let mut retries = Retries::new(globals.rpc_timeout);
     let mut rotated = globals.clone();
+
     loop {
         let attempt = send(&mut master, request.clone()).await;
         let Some(error) = transient_error(&retries, &attempt) else { return rpc(attempt) };
         let is_first_failure = !retries.has_failed();
+
         if !retries.once_more().await {
             return rpc(attempt);
         }
+
         if is_first_failure {
             let reason = dm_proto::error_text::parse_or_plain(&error).message;
             out::complain(&format!("Repeating the request: {reason}\n"));
         }
+
         // A master that is cut off from the leader still accepts connections, so the next address
         // comes first.
         rotated.master_addrs.rotate_left(globals.master_addrs.len().min(1));

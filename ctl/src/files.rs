@@ -66,6 +66,7 @@ pub(crate) fn inline_tls(text: &str) -> Result<String> {
             .with_context(|| format!("can't read {} file {}", file.key, file.path))?;
         contents.push((file, bytes));
     }
+
     Ok(tls_files::inline(text, contents))
 }
 
@@ -88,6 +89,7 @@ pub(crate) fn task_name(argument: &str) -> Result<String> {
     if !is_yaml || !Path::new(argument).is_file() {
         return Ok(argument.to_owned());
     }
+
     let text = read(argument)?;
     let pattern = Regex::new(r#"(?m)^name[ \t]*:[ \t]*("[^"\n]*"|'[^'\n]*'|[^\s#]+)"#)
         .context("compile pattern")?;
@@ -123,6 +125,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("task.yaml");
         let path = file.to_str().unwrap();
+
         for (text, is_refused) in [
             ("name: [", true),
             ("colour: red\n", true),
@@ -134,6 +137,7 @@ mod tests {
             assert_eq!(error.is_some(), is_refused, "{text}");
             assert!(error.is_none_or(|error| error.starts_with("[code=20003:")), "{text}");
         }
+
         assert!(
             read_source("/nowhere.yaml")
                 .unwrap_err()

@@ -77,11 +77,13 @@ pub(crate) fn grouped(dmctl: Command) -> Command {
             let _infallible = writeln!(template, "  {name:<16}  {about}");
         }
     }
+
     let template = format!(
         "{template}\nOptions:\n{{options}}\n\n\
          `dmctl COMMAND --help` shows a command's flags and examples. Without a command, \
          dmctl opens a prompt."
     );
+
     dmctl.help_template(template).mut_subcommands(with_examples_of_subcommands)
 }
 
@@ -121,11 +123,13 @@ mod tests {
                 argument.get_id()
             );
         }
+
         let examples = examples(command);
         assert!(
             path == "dmctl" || examples.iter().any(|line| line.starts_with(path)),
             "`{path}` has no example"
         );
+
         for line in examples {
             let words = shlex::split(&line)
                 .unwrap()
@@ -135,6 +139,7 @@ mod tests {
                 .try_get_matches_from(words)
                 .unwrap_or_else(|error| panic!("{line}\n{error}"));
         }
+
         visible(command).for_each(|inner| check(&format!("{path} {}", inner.get_name()), inner));
     }
 

@@ -69,6 +69,7 @@ mod tests {
             }],
             ..Default::default()
         };
+
         let text = render(&status, "pb.QueryStatusResponse").unwrap();
         for part in [
             "\"relayStatus\": null",
@@ -81,6 +82,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }
+
         assert!(!text.contains("\"load\""), "unset oneof members are left out");
     }
 
@@ -94,6 +96,7 @@ mod tests {
             }],
             ..Default::default()
         };
+
         let text = render(&result, "pb.ProcessResult").unwrap();
         assert!(text.contains("\"ErrCode\": 36067"), "{text}");
         assert!(text.contains(r#""RawCause": "x\"y""#), "{text}");

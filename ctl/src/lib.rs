@@ -53,6 +53,7 @@ async fn run() -> ExitCode {
     if matches!(invocation, CtlInvocation::Once(_, args::CtlCommand::Migrate(_))) {
         args::concealed::conceal_logins();
     }
+
     match invocation {
         CtlInvocation::Print(text) => {
             out::print(&text);

@@ -27,6 +27,7 @@ pub(crate) async fn run(globals: Globals) -> ExitCode {
 
 async fn on_terminal(globals: &Globals) -> ExitCode {
     out::line(&format!("Welcome to dmctl\n{}", dm_runtime::version::text()));
+
     let mut editor = match DefaultEditor::new() {
         Ok(editor) => editor,
         Err(error) => {
@@ -34,12 +35,14 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let history =
         std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(HISTORY));
     if let Some(path) = &history {
         // the history file may not exist yet
         let _ = editor.load_history(path);
     }
+
     loop {
         match editor.readline("\u{1b}[31m»\u{1b}[0m ") {
             Ok(line) if line.trim() == "exit" => break,
@@ -56,9 +59,11 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
             }
         }
     }
+
     if let Some(path) = &history {
         let _ = editor.save_history(path);
     }
+
     ExitCode::SUCCESS
 }
 
@@ -71,6 +76,7 @@ fn may_hold_password(line: &str) -> bool {
 
 async fn from_pipe(globals: &Globals) -> ExitCode {
     let mut all_done = true;
+
     // Standard input is not locked while a command runs, because `encrypt` may read the next line.
     for line in std::iter::from_fn(|| std::io::stdin().lines().next()) {
         match line {
@@ -82,6 +88,7 @@ async fn from_pipe(globals: &Globals) -> ExitCode {
             }
         }
     }
+
     if all_done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -91,6 +98,7 @@ async fn one(globals: &Globals, line: &str) -> bool {
     if line.is_empty() || line.starts_with('#') {
         return true;
     }
+
     let Some(words) = shlex::split(line) else {
         out::complain(&format!(
             "Error: a quote is not closed in: {}\n",
@@ -98,6 +106,7 @@ async fn one(globals: &Globals, line: &str) -> bool {
         ));
         return false;
     };
+
     match app::parse_line(globals, words) {
         CtlInvocation::Once(globals, command) => match commands::run(&globals, command).await {
             Ok(answer) => {

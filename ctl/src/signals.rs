@@ -57,6 +57,7 @@ fn ignores_hangup() -> bool {
     let mask = status
         .lines()
         .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+
     mask.map_or_else(
         || !io::stdout().is_terminal() && !io::stderr().is_terminal(),
         |mask| mask & SIGHUP_BIT != 0,

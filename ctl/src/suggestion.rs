@@ -9,6 +9,7 @@ pub(crate) fn did_you_mean<'a>(typed: &str, known: impl IntoIterator<Item = &'a 
     let bonus = |name: &str| {
         if name == typed || name.split('-').any(|word| word == typed) { 1.0 } else { 0.0 }
     };
+
     let rated = known
         .into_iter()
         .map(|name| (strsim::normalized_damerau_levenshtein(typed, name) + bonus(name), name));

@@ -34,6 +34,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
     if response.sources.iter().any(|source| !source.result) {
         return None;
     }
+
     let mut tasks: BTreeMap<&str, Vec<(&str, &SubTaskStatus)>> = BTreeMap::new();
     for source in &response.sources {
         let name = source.source_status.as_ref().map_or("", |status| status.source.as_str());
@@ -45,6 +46,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
             }
         }
     }
+
     let tasks = tasks
         .into_iter()
         .map(|(task, mut subtasks)| {
@@ -57,6 +59,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
             }
         })
         .collect();
+
     Some(Summary { result: response.result, msg: response.msg.clone(), tasks })
 }
 
@@ -87,10 +90,12 @@ fn task_status(
             shell_word(task)
         );
     }
+
     let failing_relay = subtasks
         .iter()
         .map(|(source, _)| *source)
         .find(|source| is_relay_failing(response, source));
+
     match (task_stage(subtasks), failing_relay) {
         // A failing relay log does not stop a task, but it needs attention.
         (Stage::Running, Some(source)) => format!(
@@ -118,6 +123,7 @@ fn task_stage(subtasks: &[(&str, &SubTaskStatus)]) -> Stage {
     if subtasks.iter().any(|(_, subtask)| subtask.stage() == Stage::Paused) {
         return Stage::Paused;
     }
+
     let first = subtasks.first().map_or(Stage::Running, |(_, subtask)| subtask.stage());
     if subtasks.iter().all(|(_, subtask)| subtask.stage() == first) {
         first

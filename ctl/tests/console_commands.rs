@@ -16,6 +16,7 @@ fn every_button_shows_a_valid_command() {
             "task" | "source" => format!("-{name}'s 🦀"),
             _ => format!("{name} `a`.$b"),
         };
+
         let names = || verb.arguments.iter().chain(verb.options);
         let action =
             names().fold(Action::new(verb), |action, name| action.with(name, &value(name)));
@@ -24,11 +25,13 @@ fn every_button_shows_a_valid_command() {
             .iter()
             .fold(action, |action, (name, _)| action.with(name, "on"))
             .command_line();
+
         let parsed = dmctl::command().try_get_matches_from(shlex::split(&line).unwrap());
         let mut matches = &parsed.unwrap_or_else(|error| panic!("{line}: {error}"));
         while let Some((_, inner)) = matches.subcommand() {
             matches = inner;
         }
+
         let values: Vec<_> =
             matches.ids().filter_map(|id| matches.get_raw(id.as_str())).flatten().collect();
         for name in names() {

@@ -18,6 +18,7 @@ use regex::Regex;
 const ANY: &str = "7007";
 /// Sentences about dmctl continue with these words.
 const PROSE: [&str; 6] = ["does ", "starts ", "was ", "reads ", "cannot ", "cutover checks "];
+
 /// How the audit log names requests that dmctl has no command for.
 const WITHOUT_COMMAND: [&str; 10] = [
     "cancel-check-statements",
@@ -37,6 +38,7 @@ fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
     let Some(words) = shlex::split(&format!("dmctl {line}")) else {
         return Some(format!("{line}: open quote"));
     };
+
     let problem = match dmctl.try_get_matches_from_mut(words) {
         // Unknown commands are parsed, so that dmctl can suggest another.
         Ok(matches) => {
@@ -67,6 +69,7 @@ fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
             }
         }
     };
+
     Some(format!("{line}: {problem}"))
 }
 
@@ -76,6 +79,7 @@ fn read_texts(path: &Path, texts: &mut Vec<String>) {
     if name.contains("tests") || name == "testdata" {
         return;
     }
+
     if path.is_dir() {
         fs::read_dir(path).unwrap().for_each(|entry| read_texts(&entry.unwrap().path(), texts));
     } else if name.ends_with(".rs") {
@@ -127,6 +131,7 @@ fn every_command_in_a_text_is_valid() {
     {
         read_texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut texts);
     }
+
     let names = Vec::from_iter(dmctl.get_subcommands().map(Command::get_name)).join("|");
     let command = format!(
         r"(?m)`dmctl ([^`]+)`|`((?:{names}) [^`]+)`|\(dmctl ([^)]+)\)|(?:^ *|[:$&] )dmctl (.+)"
@@ -134,6 +139,7 @@ fn every_command_in_a_text_is_valid() {
     let command = Regex::new(&command).unwrap();
     let placeholder = Regex::new(r"\{[^}]*\}|<[A-Za-z._-]+>|\b[A-Z]{2,}\b").unwrap();
     let mut lines = Vec::new();
+
     for found in texts.iter().flat_map(|text| command.captures_iter(text)) {
         let (_, [line]) = found.extract();
         let line =
@@ -145,6 +151,7 @@ fn every_command_in_a_text_is_valid() {
             );
         }
     }
+
     assert!(lines.len() > 300, "only {} commands were found", lines.len());
     let rejected = Vec::from_iter(lines.iter().filter_map(|line| rejection(&mut dmctl, line)));
     assert!(rejected.is_empty(), "{rejected:#?}");
@@ -168,12 +175,14 @@ fn samples(message: &MessageDescriptor) -> Vec<(FieldDescriptor, Value)> {
             }
             _ => Vec::new(),
         };
+
         all.extend(
             values.into_iter().map(|it| {
                 (field.clone(), if field.is_list() { Value::List(vec![it]) } else { it })
             }),
         );
     }
+
     all
 }
 
@@ -194,6 +203,7 @@ fn every_command_in_the_timeline_is_valid() {
         .unwrap()
         .get_service_by_name("pb.Master")
         .unwrap();
+
     let writes = Regex::new(r"(?m)^ *(\w+) +\w+ +write (\w+)\(").unwrap();
     let mut methods = Vec::from_iter(
         writes
@@ -202,6 +212,7 @@ fn every_command_in_the_timeline_is_valid() {
     );
     methods.extend([["OperateSource", "operate_source"], ["OperateLeader", "operate_leader"]]);
     assert!(methods.len() > 30);
+
     let mut dmctl = dmctl::command();
     let mut rejected = Vec::new();
     for [name, method] in methods {
@@ -217,10 +228,12 @@ fn every_command_in_the_timeline_is_valid() {
                 .then(|| rejection(&mut dmctl, &line))
         };
         rejected.extend(ops.iter().filter_map(|op| check(Some(op), None).flatten()));
+
         for field in &fields {
             let tried = (0..ops.len().max(1)).filter_map(|idx| check(ops.get(idx), Some(field)));
             rejected.extend(tried.collect::<Option<Vec<_>>>().unwrap_or_default());
         }
     }
+
     assert!(rejected.is_empty(), "{rejected:#?}");
 }

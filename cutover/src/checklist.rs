@@ -90,6 +90,7 @@ pub async fn review(
     covers_writes_to: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Review> {
     migration.say("the comparison of schemas, objects, accounts and settings");
+
     let of_objects = async {
         // First, so that it notices every change that the review may have missed.
         let fingerprint = Fingerprint::take(migration, inventory).await?;
@@ -98,11 +99,14 @@ pub async fn review(
                 .await?;
         let terms = Terms { own_locks, adopts: false, verified: &BTreeSet::new() };
         let accounts = Box::pin(Accounts::read(migration, inventory, &objects, terms)).await?;
+
         let of_views =
             Box::pin(view_writes::review(migration, &objects, &accounts, covers_writes_to)).await?;
         objects.findings.extend(of_views);
+
         Result::Ok((fingerprint, objects, accounts))
     };
+
     let of_tables = async {
         let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
         Result::Ok((
@@ -111,6 +115,7 @@ pub async fn review(
             settings::review(migration, inventory, collations, is_set_by_sessions).await?,
         ))
     };
+
     let ((fingerprint, objects, accounts), (schema, repairs, settings), statistics) = tokio::try_join!(
         Box::pin(of_objects),
         Box::pin(of_tables),
@@ -123,6 +128,7 @@ pub async fn review(
         ("restore-source", objects.restore_script()),
     ];
     let scripts = scripts.iter().filter(|(_, sections)| !sections.is_empty());
+
     Ok(Review {
         items: vec![schema, objects.item(), accounts.item(), settings, statistics],
         programs: objects.programs(),
@@ -140,6 +146,7 @@ pub async fn review(
 fn script_command(migration: &Migration, script: &str) -> String {
     let server = &migration.target.servers()[0];
     let file = format!("{}-{script}.sql", migration.task);
+
     format!(
         "mysql --binary-mode -h {} -P {} -u root -p < {}",
         shell_word(&server.host),
@@ -157,6 +164,7 @@ fn prepare_command(migration: &Migration) -> String {
     } else {
         migration.task.to_string()
     };
+
     match migration.options.accounts.as_slice() {
         [] => format!("dmctl prepare {}", shell_word(&task)),
         named => format!(

@@ -66,11 +66,13 @@ impl Inventory {
             .into_iter()
             .map(|(kind, name)| (kind, inventory.key(&name)))
             .collect();
+
         for (source_idx, source) in migration.sources.iter().enumerate() {
             let mut server = source.connect().await?;
             inventory.add_tables(source_idx, source, &mut server).await?;
             inventory.add_objects(source_idx, source, &mut server, &objects).await?;
         }
+
         let schemas: BTreeSet<String> =
             inventory.tables.keys().map(|name| name.schema.clone()).collect();
         for entry in target.table_names().await? {
@@ -86,6 +88,7 @@ impl Inventory {
                 None => {}
             }
         }
+
         Ok(inventory)
     }
 
@@ -103,6 +106,7 @@ impl Inventory {
                 self.tool_tables.push(entry.name);
                 continue;
             }
+
             // Without a text the table is reported as not compared.
             let create_sql = server.create_table(&entry.name).await?.unwrap_or_default();
             let projection = source.rules.ignored_columns.of(&entry.name);
@@ -113,6 +117,7 @@ impl Inventory {
                     projection.ignored_in(&table_def).map(|it| format!("{}.`{it}`", entry.name)),
                 );
             }
+
             let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
             let table = self.tables.entry(self.key(&name));
             let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
@@ -124,6 +129,7 @@ impl Inventory {
                 projection,
             });
         }
+
         Ok(())
     }
 
@@ -139,6 +145,7 @@ impl Inventory {
             if is_scripted || !source.rules.block_allow.allows_schema(&name.schema) {
                 continue;
             }
+
             let routed = route(source, &name).map_or_else(|_| name.clone(), |target| target.table);
             if !in_target.contains(&(kind.clone(), self.key(&routed))) {
                 self.unscripted_objects
@@ -147,6 +154,7 @@ impl Inventory {
                 self.sequences.push(Sequence { source_idx, name, target: routed });
             }
         }
+
         Ok(())
     }
 

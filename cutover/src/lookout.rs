@@ -22,6 +22,7 @@ const OF_INNODB: &str = "SELECT p.id, CAST(t.trx_started AS CHAR), p.user, COALE
                          p.command, t.trx_rows_modified FROM information_schema.innodb_trx t \
                          JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
                          ORDER BY t.trx_started, p.id";
+
 const OF_TIDB: &str = "SELECT p.id, CAST(t.id AS CHAR), p.user, COALESCE(p.host, ''), p.command, \
                        COALESCE(t.mem_buffer_keys, 0) FROM information_schema.cluster_tidb_trx t \
                        JOIN information_schema.cluster_processlist p ON p.id = t.session_id \
@@ -55,6 +56,7 @@ pub async fn name_blockers(migration: &Migration) -> Infallible {
             wait.name(Some((blockers, clauses)));
             sleep(LOOK_INTERVAL).await;
         }
+
         wait.name(None);
     }
 }
@@ -67,6 +69,7 @@ impl<'a> Lookout<'a> {
             connection: None,
             seen: BTreeSet::new(),
         };
+
         match blockers {
             Blockers::SourceWriters | Blockers::Sources => migration
                 .sources
@@ -89,24 +92,29 @@ impl<'a> Lookout<'a> {
             }
             Err(_) => Vec::new(),
         };
+
         // DM's own transactions are short, or are the ones that wait. It changes no row in a
         // source.
         open.retain(|(_, _, user, _, _, n_changes)| match blockers {
             Blockers::SourceWriters => *n_changes > 0,
             Blockers::Sources | Blockers::Target => *user != self.config.user,
         });
+
         let keys = open.iter().map(|(id, start, ..)| (*id, start.clone())).collect();
         let earlier = std::mem::replace(&mut self.seen, keys);
         open.retain(|(id, start, ..)| earlier.contains(&(*id, start.clone())));
+
         if open.is_empty() {
             return String::new();
         }
+
         let names = open.iter().map(|(id, _, user, host, command, _)| {
             format!(
                 "connection {id} of {user} from {host}{}",
                 if command == "Sleep" { " (idle)" } else { "" }
             )
         });
+
         format!("; open transactions in {}: {}", self.side, short_list(names))
     }
 
@@ -119,6 +127,7 @@ impl<'a> Lookout<'a> {
         let sql = if server.facts().is_tidb { OF_TIDB } else { OF_INNODB };
         let open = server.query(sql).await?;
         self.connection = Some(server);
+
         Ok(open)
     }
 }

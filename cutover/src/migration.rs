@@ -52,6 +52,7 @@ impl Migration {
         else {
             return Ok(None);
         };
+
         let sources = subtasks.into_iter().map(Source::new).collect::<Result<_, _>>()?;
         Ok(Some(Self { task, sources, target, options, wait: Wait::new(progress) }))
     }
@@ -108,9 +109,11 @@ impl Migration {
 impl Source {
     fn new(config: SubtaskConfig) -> Result<Self, dm_config::Error> {
         let patterns = &config.online_ddl;
+
         // The patterns were checked when the task file was read.
         let online_ddl =
             OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
+
         Ok(Self {
             rules: config.rules()?,
             online_ddl: online_ddl.filter(|_| patterns.enabled),
@@ -149,6 +152,7 @@ impl Source {
         let event_filter = &self.rules.event_filter;
         let omission =
             RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
+
         omission.is_some_and(|kind| kind != RowOmission::RefusedEvent)
     }
 

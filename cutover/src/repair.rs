@@ -101,10 +101,12 @@ pub async fn baseline(
     if ineligibility(migration, inventory).is_some() {
         return Ok(String::new());
     }
+
     let definitions = Box::pin(Definitions::compare(migration, inventory)).await?;
     let mut lines = definitions.differences();
     let unproven = compared.iter().filter(|table| !proof::is_proven(table));
     lines.extend(unproven.map(|table| readiness::unproven_line(&table.table)));
+
     Ok(Vec::from_iter(lines).join("\n"))
 }
 
@@ -195,6 +197,7 @@ impl Repair {
     ) -> Result<()> {
         Box::pin(write_block::admit_reverse(session, block, held)).await?;
         repair_fence::create(session, &former_source(migration).config).await?;
+
         for trigger in &self.triggers {
             migration.say_held_up(
                 format!("the metadata lock to remove {}", trigger.title),
@@ -202,6 +205,7 @@ impl Repair {
             );
             checklist::remove(session, trigger).await?;
         }
+
         Ok(())
     }
 
@@ -249,10 +253,12 @@ impl Repair {
             }
             Ok(inventory)
         };
+
         let written = self.write(migration, session, worker, Mode::FinalPass);
         let (inventory, tally) = tokio::try_join!(Box::pin(unchanged), Box::pin(written))?;
         Box::pin(counters::raise(migration, &inventory, session)).await?;
         self.require_no_stray_write(migration).await?;
+
         Ok(tally)
     }
 
@@ -276,12 +282,14 @@ impl Repair {
     async fn run(&self, migration: &Migration, worker: &impl Worker, mode: Mode) -> Result<Tally> {
         migration
             .say(format!("the comparison of {} by a worker", plural(self.tables.len(), "table")));
+
         let request = Request {
             source_address: former_source(migration).config.from.address(),
             tables: self.tables.clone(),
             ends_in_2038: self.ends_in_2038,
             mode,
         };
+
         worker.reconcile(request).await?.map_err(problem::of_worker)
     }
 
@@ -312,6 +320,7 @@ async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Vec<R
         what: write.what,
         position: write.position,
     });
+
     Ok(written.into_iter().chain(gone).collect())
 }
 

@@ -42,6 +42,7 @@ impl Side {
                 );
             }
         }
+
         Self { address, databases: routed }
     }
 
@@ -57,11 +58,13 @@ impl fmt::Display for Side {
         let mut names: Vec<&str> =
             self.databases.iter().take(MAX_DATABASES).map(String::as_str).collect();
         names.extend((self.databases.len() > MAX_DATABASES).then_some("..."));
+
         let text = if names.is_empty() {
             self.address.clone()
         } else {
             format!("{}/{}", self.address, names.join(","))
         };
+
         f.write_str(&text.replace(char::is_control, " "))
     }
 }
@@ -73,9 +76,11 @@ fn databases(config: &SubtaskConfig) -> BTreeSet<String> {
     if patterns.is_empty() {
         patterns.extend(list.do_tables.iter().map(|table| &table.db_name));
     }
+
     if patterns.iter().any(|pattern| pattern.starts_with('~')) {
         return BTreeSet::new();
     }
+
     patterns.into_iter().cloned().collect()
 }
 

@@ -79,6 +79,7 @@ mod tests {
         wait.begin("validation".to_owned(), Some(Blockers::SourceWriters));
         wait.name(Some((Blockers::SourceWriters, "; connection 7".to_owned())));
         assert_eq!(*shown.borrow(), "validation; connection 7");
+
         for blockers in [Some(Blockers::Target), None] {
             wait.begin("replication".to_owned(), blockers);
             assert_eq!(*shown.borrow(), "replication");

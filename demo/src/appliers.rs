@@ -33,8 +33,10 @@ pub async fn wait_flow(env: &Environment, calm: Duration) -> Result<()> {
             read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low_watermark),
         );
     }
+
     let begun = std::time::Instant::now();
     let conn = tokio::sync::Mutex::new(conn);
+
     wait::until("changes of both sources in the target", Duration::from_secs(30), || async {
         let mut conn = conn.lock().await;
         let mut flows = begun.elapsed() >= calm;
@@ -43,6 +45,7 @@ pub async fn wait_flow(env: &Environment, calm: Duration) -> Result<()> {
                 .await?
                 .is_some_and(|appliers| appliers.low_watermark > *before);
         }
+
         Ok(flows.then_some(()))
     })
     .await
@@ -64,6 +67,7 @@ pub async fn wait_low(env: &Environment, ends: &Ends, limit: Duration) -> Result
                 "{source} is at {low:?} of {file} {offset}"
             );
         }
+
         Ok(Some(()))
     })
     .await

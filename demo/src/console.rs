@@ -82,6 +82,7 @@ fn print(messages: &Receiver<Message>, mut out: impl Write, spinner: &ProgressBa
     };
     let mut printed_at = begun;
     let mut n_steps = 0;
+
     loop {
         let text = match messages.recv_timeout(TICK) {
             Ok(Message::Step(title)) => {
@@ -99,6 +100,7 @@ fn print(messages: &Receiver<Message>, mut out: impl Write, spinner: &ProgressBa
                 return spinner.finish_and_clear();
             }
         };
+
         spinner.tick();
         let is_silent = spinner.is_hidden() && printed_at.elapsed() >= MAX_SILENCE;
         if let Some(text) =
@@ -124,6 +126,7 @@ mod tests {
     fn the_status_is_printed_while_the_caller_is_blocked() {
         let (reader, writer) = UnixStream::pair().unwrap();
         reader.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+
         let console = Console::start_on(writer, ProgressBar::hidden());
         console.status("comparing");
         assert!(

@@ -34,14 +34,17 @@ pub async fn wait_done(env: &Environment, console: &Console) -> Result<()> {
         if subtasks.iter().all(|it| it.stage != Stage::Paused) {
             unpaused_at.set(Instant::now());
         }
+
         wait::always(unpaused_at.get().elapsed() < PAUSE_LIMIT, || {
             "the copy is paused".to_owned()
         })?;
+
         let n_done = subtasks
             .iter()
             .filter(|it| it.unit == UnitType::Sync && it.stage == Stage::Running)
             .count();
         ensure!(n_done == SHOPS.len(), "{subtasks:?}");
+
         Ok(Some(()))
     })
     .await
@@ -52,6 +55,7 @@ fn progress(subtask: &Subtask) -> String {
     if *unit == UnitType::Sync {
         return format!("{source} is copied");
     }
+
     let n_filled = usize::try_from(n_loaded * BAR_WIDTH as u64 / n_to_load.max(n_loaded).max(&1))
         .unwrap_or(BAR_WIDTH);
     format!("{source} {:░<BAR_WIDTH$} {} rows", "█".repeat(n_filled), human::count(*n_loaded))

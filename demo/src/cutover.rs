@@ -27,15 +27,18 @@ pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
     if env.target().version() == Version::TIDB {
         return Box::pin(tidb::run(env, console)).await;
     }
+
     console.step("Move a running application to the target, through dm-proxy");
     console.status("migrating a second database");
     replicate(env).await?;
     console.status("starting dm-proxy");
+
     let application = Application::start(env.start_proxy(TASK).await?).await?;
     console.line(format!(
         "DM also replicates the database of a second application, which sells tickets.\n\
          It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."
     ));
+
     console.status("dmctl cutover checks both servers, and moves the connections");
     dmctl(env, &[&["cutover", TASK][..], &LIMITS].concat()).await?;
     console.line(
@@ -43,6 +46,7 @@ pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
          and moved its connections.",
     );
     console.status("looking for every sold ticket in the target");
+
     application.finish(env.target()).await
 }
 
@@ -72,6 +76,7 @@ async fn dmctl(env: &mut Environment, words: &[&str]) -> Result<()> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
     dmctl.arg(format!("--master-addr={}", env.cluster()?.master_addrs().join(",")));
     dmctl.args(env.dmctl()?.with_finding_ids(words).await?);
+
     let ended = dmctl.current_dir(env.folder()).kill_on_drop(true).output();
     let command = words.join(" ");
     let output = timeout(LIMIT, ended).await.with_context(|| format!("wait for `{command}`"))??;
@@ -81,5 +86,6 @@ async fn dmctl(env: &mut Environment, words: &[&str]) -> Result<()> {
         "`{command}` has failed:\n{}",
         String::from_utf8_lossy(&printed)
     );
+
     Ok(())
 }

@@ -66,6 +66,7 @@ impl Environment {
                 .with("--max-connections=200");
             Server::start(ServerKind::MariaDb, options)
         };
+
         let target = async {
             if target == Version::TIDB {
                 Server::start(target, ServerOptions::default()).await
@@ -75,6 +76,7 @@ impl Environment {
         };
         let (first, second, target) =
             tokio::try_join!(start(11, "256M"), start(12, "256M"), target)?;
+
         Ok(Self {
             folder: Some(folder),
             sources: vec![first, second],
@@ -144,6 +146,7 @@ impl Environment {
                 self.write_config(&format!("{}.yaml", shop.source_id), &text, self.source(shop)?)?;
             dmctl.ok(&["operate-source", "create", &file]).await.context("add a source")?;
         }
+
         let file = self.write_config("task.yaml", TASK_YAML, self.target())?;
         dmctl.ok(&["start-task", &file]).await.context("start the task")?;
         Ok(())
@@ -186,6 +189,7 @@ impl Environment {
                 server,
             ));
         }
+
         let task = filled(TASK_YAML, self.target());
         let sources = sources.iter().map(|(text, server)| (text.as_str(), *server));
         binlog_text::prove(&task, sources, self.target(), Tail::Settled).await
@@ -222,6 +226,7 @@ impl Environment {
             }
         };
         let stopped = states.iter().filter(|state| state.stage != Stage::Running);
+
         stopped.fold(error, |error, state| {
             error.context(format!(
                 "the subtask of {} is {}: {}",
@@ -257,9 +262,11 @@ impl Environment {
             fs::copy(server.dir().join("error.log"), log)
                 .with_context(|| format!("keep the log of {name}"))?;
         }
+
         if let Some(folder) = self.folder.take() {
             let _kept = folder.keep();
         }
+
         Ok(folder)
     }
 
@@ -286,13 +293,16 @@ impl Environment {
             process::binary("dmctl")?.display(),
             cluster.master_addrs().join(",")
         );
+
         for name in cluster.master_names().into_iter().chain(cluster.worker_names()) {
             pids.push(cluster.process(&name)?.pid().to_string());
         }
+
         text.push_str(&format!(
             "The cluster keeps running; its files are in {}\n\nTry:\n",
             folder.display()
         ));
+
         for command in [
             "list-member",
             &format!("query-status {TASK}"),
@@ -301,10 +311,12 @@ impl Environment {
         ] {
             text.push_str(&format!("  {dmctl} {command}\n"));
         }
+
         text.push_str(&format!("\nOpen the web console:\n{}\n", self.console_urls()?));
 
         let client = dm_tests::tool::find("mariadb")?;
         text.push_str("\nChange a row in a source, and find it in the target:\n");
+
         for (name, server) in self.servers() {
             text.push_str(&format!(
                 "  {client} -h127.0.0.1 -P{} -uroot    # {name}\n",
@@ -313,24 +325,29 @@ impl Environment {
             pids.extend(server.pid().map(|pid| pid.to_string()));
             folders.push(server.dir().display().to_string());
         }
+
         if let Some(Proxy { port, process, .. }) = &self.proxy {
             text.push_str(&format!(
                 "\nConnect through dm-proxy:\n  {client} -h127.0.0.1 -P{port} -uapp -papp tickets\n"
             ));
             pids.push(process.pid().to_string());
         }
+
         text.push_str(&format!(
             "\nStop and remove everything:\n  kill -9 {}; rm -rf {}\n",
             pids.join(" "),
             folders.join(" ")
         ));
+
         if let Some(folder) = self.folder.take() {
             let _kept = folder.keep();
         }
+
         // Their destructors would end the processes.
         std::mem::forget((self.cluster.take(), self.proxy.take()));
         self.sources.drain(..).for_each(std::mem::forget);
         std::mem::forget(self.target.take());
+
         Ok(text)
     }
 }
@@ -353,6 +370,7 @@ fn subtask(answer: &QueryStatusResponse) -> Subtask {
         }
         _ => (0, 0),
     };
+
     Subtask {
         source: source.source,
         worker: source.worker,
@@ -377,6 +395,7 @@ mod tests {
             "subTaskStatus": [{"name": "demo", "stage": "Running", "unit": "Load", "result": null,
                 "load": {"finishedRows": "12", "estimateTotalRows": "30"}}]
         });
+
         let read = subtask(&dm_proto::json::read("pb.QueryStatusResponse", &answer).unwrap());
         assert_eq!((read.source.as_str(), read.worker.as_str()), ("source-1", "worker2"));
         assert_eq!((read.stage, read.unit), (Stage::Running, UnitType::Load));

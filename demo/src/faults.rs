@@ -40,6 +40,7 @@ pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result
         env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
     let dmctl = env.dmctl()?;
     let prober = start_prober(env).await?;
+
     // A master whose log is slightly behind is refused, so both are tried in turn.
     let candidates = RefCell::new(others.iter().cycle());
     let begun = Instant::now();
@@ -49,10 +50,12 @@ pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result
         Ok(Some(next))
     })
     .await?;
+
     let seconds = outage(prober, begun).await?.as_secs_f64();
     console.line(format!(
         "{leader} handed the leadership to {next} in {seconds:.2} s, as it would for maintenance."
     ));
+
     Ok(())
 }
 
@@ -67,6 +70,7 @@ pub async fn kill_leader(env: &mut Environment, console: &Console) -> Result<Dur
     let begun = Instant::now();
     env.cluster()?.process(&leader)?.kill()?;
     console.line(format!("kill -9 {leader}, the leader."));
+
     let dmctl = env.dmctl()?;
     let next = wait::until("another leader", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["list-member", "--leader"]).await?;
@@ -74,9 +78,11 @@ pub async fn kill_leader(env: &mut Environment, console: &Console) -> Result<Dur
         Ok(Some(name.to_owned()).filter(|name| !name.is_empty() && *name != leader))
     })
     .await?;
+
     let outage = outage(prober, begun).await?;
     env.cluster()?.start_master(&leader)?;
     console.line(format!("{next} took over after {:.2} s.", outage.as_secs_f64()));
+
     Ok(outage)
 }
 
@@ -96,6 +102,7 @@ pub async fn kill_worker(
     let begun = Instant::now();
     env.cluster()?.process(&worker)?.kill()?;
     console.line(format!("kill -9 {worker}, which is replicating {source}."));
+
     let mut n_at_takeover = None;
     let outage = loop {
         let now = appliers::read(&mut conn, source).await?.context("find progress rows")?;
@@ -104,16 +111,20 @@ pub async fn kill_worker(
         {
             break begun.elapsed();
         }
+
         ensure!(
             begun.elapsed() < RECOVERY_LIMIT,
             "no worker took over {source} within {RECOVERY_LIMIT:?}: {now:?}"
         );
+
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
+
     conn.disconnect().await?;
     let next = env.worker_of(source).await.unwrap_or_else(|_| "Another worker".to_owned());
     env.cluster()?.start_worker(&worker)?;
     console.line(format!("{next} continued its work after {:.2} s.", outage.as_secs_f64()));
+
     Ok(outage)
 }
 

@@ -104,6 +104,7 @@ async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> 
     ));
     console.status("starting the DM cluster");
     env.start_cluster().await?;
+
     let leader = env.cluster()?.wait_leader(Duration::from_secs(30)).await?;
     console.line(format!(
         "DM is up: 2 workers move the data, 3 masters coordinate them, and {leader} is the leader."
@@ -112,6 +113,7 @@ async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> 
         "Watch it in a browser. Every master serves the console:\n{}",
         env.console_urls()?
     ));
+
     Ok(())
 }
 
@@ -128,24 +130,30 @@ async fn migrate(
             Writer::start(opts, shop, options.n_shard_rows, options.tx_per_second, seed).await?,
         );
     }
+
     console.line("From now on, an application inserts, updates and deletes rows in the sources.");
+
     let outages = async {
         copy_shards(env, console).await?;
         alter_and_crash(env, &writers, console).await
     }
     .await;
+
     // A writer's error comes first, because it may be the cause of the other one.
     let mut written = Counts::default();
     for writer in writers {
         written.add(&writer.stop().await.context("write to a source")?);
     }
+
     let outages = outages?;
 
     console.step("Stop the application and compare every row");
     console.status("waiting until DM has recorded the last transaction in the target");
+
     let ends = markers::write(env).await?;
     markers::wait(env, CATCH_UP_LIMIT).await?;
     appliers::wait_low(env, &ends, CATCH_UP_LIMIT).await?;
+
     Ok((written, outages))
 }
 
@@ -156,6 +164,7 @@ async fn copy_shards(env: &mut Environment, console: &Console) -> Result<()> {
     console.line("The checks passed. DM copies the existing rows.");
     faults::transfer_leader(env, console).await?;
     copy::wait_done(env, console).await?;
+
     let n_rows = human::count(env.count_target().await?);
     console.line(format!("The target has {n_rows} rows. DM now replicates each new change."));
     Ok(())
@@ -189,9 +198,11 @@ async fn alter_and_crash(
 async fn prove(env: &Environment, console: &Console) -> Result<ProofResult> {
     console.step("Trace every change through the binlogs of all three servers");
     console.status("reading the binlogs with mariadb-binlog; a million rows take some minutes");
+
     let proof = env.prove().await?;
     let n_copied = human::count(proof.n_copied);
     let n_changes = human::count(proof.n_changes);
     console.line(format!("Traced {n_copied} copied rows and {n_changes} row changes."));
+
     Ok(proof)
 }

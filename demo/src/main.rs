@@ -49,6 +49,7 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     };
+
     // A comparison that was interrupted may still read; its servers are gone.
     runtime.shutdown_background();
     code
@@ -63,6 +64,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
     if flags.options.wants_proof && matches!(flags.target, Target::Tidb) {
         bail!("--proof reads the target's binlog, and TiDB writes none");
     }
+
     println!(
         "This demo migrates a live, sharded database, crashes DM twice on the way, \
          and checks the result."
@@ -70,12 +72,14 @@ async fn demo(flags: &Flags) -> Result<bool> {
     println!(
         "Then it moves a running application to the new server, and counts the errors that it gets."
     );
+
     if cfg!(debug_assertions) {
         println!(
             "Its programs are unoptimised, to keep the build short. \
              `make bench` measures the real speed."
         );
     }
+
     let begun = Instant::now();
     let console = Console::start();
     let (servers, target) = match flags.target {
@@ -84,6 +88,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
     };
     console.step(format!("Start {servers} and a DM cluster on this machine"));
     console.status("starting the database servers");
+
     let mut env = Environment::start(target).await?;
     let outcome = tokio::select! {
         outcome = dm_demo::run(&mut env, &flags.options, &console) => outcome,
@@ -93,6 +98,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
             Err(error) => Err(error),
         },
     };
+
     match outcome {
         Ok(report) => {
             console.status("cleaning up");
@@ -103,6 +109,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
                 begun.elapsed().as_secs(),
                 remains.trim_end()
             );
+
             Ok(report.is_success())
         }
         Err(error) => {

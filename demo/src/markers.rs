@@ -29,6 +29,7 @@ pub async fn write(env: &Environment) -> Result<Ends> {
     for shop in &SHOPS {
         let mut conn = connect(env.source(shop)?.root_opts()).await?;
         conn.query_drop("BEGIN").await?;
+
         for shard in shop.shards {
             let id = shard * SHARD_STRIDE + MARKER_ID;
             conn.query_drop(format!(
@@ -38,6 +39,7 @@ pub async fn write(env: &Environment) -> Result<Ends> {
             ))
             .await?;
         }
+
         if shop.has_events {
             let sql = format!(
                 "INSERT INTO {}.events VALUES ({MARKER_KIND}, 'the end', NOW(6), NULL)",
@@ -45,17 +47,20 @@ pub async fn write(env: &Environment) -> Result<Ends> {
             );
             conn.query_drop(sql).await?;
         }
+
         conn.query_drop("COMMIT").await?;
         let status: Row = conn
             .query_first("SHOW MASTER STATUS")
             .await?
             .context("ask for the end of the binlog")?;
+
         let file = status.get_opt::<String, _>(0).context("find File")?.context("read File")?;
         let offset =
             status.get_opt::<u64, _>(1).context("find Position")?.context("read Position")?;
         ends.insert(shop.source_id, (file, offset));
         conn.disconnect().await?;
     }
+
     Ok(ends)
 }
 
@@ -75,6 +80,7 @@ pub async fn wait(env: &Environment, limit: Duration) -> Result<()> {
         ids.join(",")
     );
     let n_markers = ids.len() as u64 + SHOPS.iter().filter(|shop| shop.has_events).count() as u64;
+
     wait::until("the last rows of all sources in the target", limit, || async {
         let mut conn = connect(env.target().root_opts()).await?;
         let n_seen: Option<u64> = conn.query_first(sql.as_str()).await?;

@@ -22,10 +22,12 @@ use serde_json::Value;
 
 const CONFIG: &str = include_str!("../../deploy/prometheus/prometheus.yml");
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
+
 const DASHBOARDS: [&str; 2] = [
     include_str!("../../deploy/grafana/tasks.json"),
     include_str!("../../deploy/grafana/cluster.json"),
 ];
+
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Dropping it ends the process.
@@ -44,11 +46,14 @@ impl Prometheus {
         for name in cluster.master_names() {
             config = config.replace(&format!("{name}:8261"), &cluster.master_addr(&name)?);
         }
+
         for name in cluster.worker_names() {
             config = config.replace(&format!("{name}:8262"), &cluster.worker_addr(&name)?);
         }
+
         fs::write(cluster.folder().join("prometheus.yml"), config)?;
         fs::write(cluster.folder().join("alerts.yml"), ALERTS)?;
+
         let program = tool::find("prometheus")?;
         let addr = format!("127.0.0.1:{}", free_port()?);
         let args = [
@@ -64,11 +69,13 @@ impl Prometheus {
             &args.map(str::to_owned),
             &[],
         )?;
+
         let prometheus = Self { process, addr, started_secs: now_secs()? };
         let scraped = wait::until("the first scrape", LIMIT, || async {
             Ok(prometheus.has_data("up").await?.then_some(()))
         });
         scraped.await.with_context(|| prometheus.process.log_tail(10))?;
+
         Ok(prometheus)
     }
 
@@ -103,8 +110,10 @@ impl Prometheus {
                 }
             }
         }
+
         for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
             let _has_fired = self.has_data(alert).await?;
+
             // The back-off has series only during the copy, which may fall between two scrapes.
             let comparisons =
                 alert.split(" or ").flat_map(|it| it.split(" unless on (task, source_id) "));
@@ -114,6 +123,7 @@ impl Prometheus {
                 );
             }
         }
+
         ensure!(!self.has_data("dm_no_such_metric").await?, "a query without data is not noticed");
         for query in &queries {
             // the last events may not be scraped yet
@@ -122,6 +132,7 @@ impl Prometheus {
             })
             .await?;
         }
+
         Ok(queries.len())
     }
 
@@ -132,11 +143,13 @@ impl Prometheus {
             self.started_secs,
             now_secs()?
         );
+
         let answer: Value =
             serde_json::from_str(&http::get_within(LIMIT, &self.addr, &path).await?.body)?;
         let series = answer["data"]["result"]
             .as_array()
             .with_context(|| format!("run {query}: {answer}"))?;
+
         Ok(series
             .iter()
             .filter_map(|it| it["values"].as_array())

@@ -60,6 +60,7 @@ impl fmt::Display for Report {
         writeln!(f, "{}", found.text)?;
         let n_changed = human::count(written.n_rows);
         let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
+
         writeln!(
             f,
             "DM merged 8 shards while the application made {n_changed} row changes and 3 \
@@ -69,6 +70,7 @@ impl fmt::Display for Report {
             f,
             "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s."
         )?;
+
         match proof {
             Some(proof) if proof.is_proven() => {
                 writeln!(f, "The binlogs prove that every change was applied once and in order.")?;
@@ -76,6 +78,7 @@ impl fmt::Display for Report {
             Some(proof) => writeln!(f, "The binlogs show: {proof}")?,
             None => {}
         }
+
         let [n_sold, n_stored] =
             [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
         let (and_back, primary) =
@@ -86,9 +89,11 @@ impl fmt::Display for Report {
              server{and_back}:"
         )?;
         writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
+
         moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;
         writeln!(f, "  Longest pause   {} ms", moved.longest_pause.as_millis())?;
         writeln!(f, "  Transactions    {n_sold} committed, {n_stored} in the {primary}")?;
+
         match self.failure() {
             None => write!(f, "\nPASSED: every row has arrived, and the application saw no error."),
             Some(reason) => write!(f, "\nFAILED: {reason}."),

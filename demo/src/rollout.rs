@@ -48,12 +48,14 @@ impl<'a> Rollout<'a> {
         console.line(format!("ALTER TABLE orders_N {}", alter.clause()));
         rollout.alter(&FIRST).await?;
         rollout.wait_for_lock(env).await?;
+
         let effect = match alter {
             Alter::AddPriority => "The target has the new column and takes rows from all 8.",
             Alter::RenameNote => "A DDL lock holds their changes back; the others continue.",
             Alter::DropAttributes => "The target keeps the column for the others.",
         };
         console.line(format!("{} of 8 shards are altered. {effect}", FIRST.len()));
+
         Ok(rollout)
     }
 
@@ -81,11 +83,13 @@ impl<'a> Rollout<'a> {
             wait::always(comes_first || !is_altered, || {
                 "the target has changed before the last shard".to_owned()
             })?;
+
             let answer = dmctl.ok(&["shard-ddl-lock", TASK]).await?;
             ensure!(
                 answer["locks"][0]["synced"].as_array().map(Vec::len) == Some(FIRST.len()),
                 "{answer}"
             );
+
             Ok((is_altered == comes_first).then_some(()))
         })
         .await
@@ -104,6 +108,7 @@ impl<'a> Rollout<'a> {
             shard_state::ensure_nothing_waits(&dmctl, &mut conn, TASK).await.map(Some)
         })
         .await?;
+
         self.console.line("All 8 shards are altered, and the target has the same columns.");
         Ok(())
     }
@@ -118,6 +123,7 @@ impl<'a> Rollout<'a> {
             }
             tokio::time::sleep(PACE).await;
         }
+
         self.console.status("waiting for DM to replicate the schema change");
         Ok(())
     }
@@ -127,9 +133,11 @@ impl<'a> Rollout<'a> {
         let sql = "SELECT column_name FROM information_schema.columns \
                    WHERE table_schema = 'shop' AND table_name = 'orders'";
         let columns: Vec<String> = conn.query(sql).await?;
+
         conn.disconnect().await?;
         let has = |name: &str| columns.iter().any(|it| it == name);
         ensure!(has("id"), "the target does not show its columns");
+
         Ok(match self.alter {
             Alter::AddPriority => has("priority"),
             Alter::RenameNote => has("remark"),

@@ -64,11 +64,13 @@ impl Shop {
     pub async fn fill(&self, opts: Opts, n_shard_rows: u64) -> Result<u64> {
         let mut conn = connect(opts.clone()).await?;
         conn.query_drop(format!("CREATE DATABASE {} CHARACTER SET utf8mb4", self.schema)).await?;
+
         // The sequence engine's tables need a schema too.
         conn.query_drop(format!("USE {}", self.schema)).await?;
         for shard in self.shards {
             conn.query_drop(format!("CREATE TABLE {} ({ORDERS})", self.orders(shard))).await?;
         }
+
         let mut n_rows = n_shard_rows * self.shards.len() as u64;
         if self.has_events {
             conn.query_drop(format!("CREATE TABLE {}.events ({EVENTS})", self.schema)).await?;
@@ -77,13 +79,16 @@ impl Shop {
                 .await?;
             n_rows += N_EVENTS;
         }
+
         conn.query_drop("SET sql_log_bin = 0, unique_checks = 0").await?;
         for shard in self.shards {
             let sql =
                 format!("INSERT INTO {} {}", self.orders(shard), first_orders(shard, n_shard_rows));
             conn.query_drop(sql).await.with_context(|| format!("fill {}", self.orders(shard)))?;
         }
+
         conn.disconnect().await?;
+
         Ok(n_rows)
     }
 }

@@ -14,10 +14,12 @@ use tokio::{
 };
 
 pub(crate) const N_CLIENTS: u32 = 10;
+
 pub(crate) const ACCOUNT: [&str; 2] = [
     "CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app'",
     "GRANT SELECT, INSERT ON tickets.* TO app",
 ];
+
 /// Each client's time between two sales. The clients take turns, so one of them meets a pause
 /// within 20 ms.
 const PACE: Duration = Duration::from_millis(200);
@@ -65,6 +67,7 @@ impl Application {
         let mut clients = JoinSet::new();
         let is_finishing = watch::Sender::new(false);
         let begun = Instant::now();
+
         for id in 0..N_CLIENTS {
             let opts = proxy
                 .opts_as("app", "app")
@@ -75,6 +78,7 @@ impl Application {
             client.sell().await.context("sell the first ticket")?;
             clients.spawn(client.run(begun + PACE * id / N_CLIENTS, is_finishing.subscribe()));
         }
+
         Ok(Self { clients, is_finishing })
     }
 
@@ -90,12 +94,14 @@ impl Application {
             all.sold.extend(seen.sold);
             all.longest_pause = all.longest_pause.max(seen.longest_pause);
         }
+
         all.sold.sort_unstable();
         all.stored = primary
             .connect()
             .await?
             .query("SELECT id, client FROM tickets.sold ORDER BY id")
             .await?;
+
         Ok(all)
     }
 }
@@ -111,6 +117,7 @@ impl Client {
         let mut turns = interval_at(first_turn, PACE);
         let mut n_left = N_LAST_SALES;
         turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
         while n_left > 0 && self.seen.errors.is_empty() {
             turns.tick().await;
             n_left -= u32::from(*is_finishing.borrow());
@@ -118,6 +125,7 @@ impl Client {
                 self.seen.errors.push(format!("connection {}: {error}", self.id));
             }
         }
+
         self.seen
     }
 
@@ -125,10 +133,12 @@ impl Client {
         let begun = Instant::now();
         self.conn.query_drop("BEGIN").await?;
         self.conn.exec_drop("INSERT INTO sold (client, price) VALUES (@client, ?)", (25,)).await?;
+
         let ticket = self.conn.last_insert_id().context("the INSERT has returned no id")?;
         self.conn.query_drop("COMMIT").await?;
         self.seen.longest_pause = self.seen.longest_pause.max(begun.elapsed());
         self.seen.sold.push((ticket, self.id));
+
         Ok(())
     }
 }

@@ -43,6 +43,7 @@ pub async fn run(env: &Environment) -> Result<Validation> {
             .then_some(()))
     })
     .await?;
+
     // The verdict is stale until the workers have reported that replication has caught up, and
     // again while a source moves back to the restarted worker.
     let (report, text) = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
@@ -50,6 +51,7 @@ pub async fn run(env: &Environment) -> Result<Validation> {
         let report: ValidationReportResponse =
             json::read("pb.ValidationReportResponse", &answer).map_err(Error::msg)?;
         let table = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?;
+
         // The table comes from a second request, whose verdict may have turned stale. It succeeds
         // only if it is valid.
         let is_current = match report.verdict() {
@@ -57,9 +59,11 @@ pub async fn run(env: &Environment) -> Result<Validation> {
             Some(ShownVerdict::Valid) => table.code == Some(0),
             Some(ShownVerdict::Different | ShownVerdict::Incomplete) | None => true,
         };
+
         Ok(is_current.then_some((report, table.stdout)))
     })
     .await?;
+
     Ok(Validation {
         is_valid: report.verdict() == Some(ShownVerdict::Valid),
         n_rows: report.tables.iter().map(|table| table.rows).sum(),

@@ -126,24 +126,29 @@ async fn write(
 ) -> Result<Counts> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / tx_per_second.max(1));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut altered_at: Option<Instant> = None;
     while !*stopped.borrow() {
         pace.tick().await;
         if altered_at.is_some_and(|at| at.elapsed() > PATIENCE) {
             tokio::time::sleep(SLOW_PACE).await;
         }
+
         if let Ok((shard, alter)) = alters.try_recv() {
             let sql = format!("ALTER TABLE {} {}", script.shop.orders(shard), alter.clause());
             conn.query_drop(&sql).await.with_context(|| format!("execute {sql}"))?;
             script.altered.push((shard, alter));
             altered_at = Some(Instant::now());
         }
+
         let sql = script.transaction();
         script.counts.n_rows +=
             execute(&mut conn, &sql).await.with_context(|| format!("execute {sql}"))?;
         script.counts.n_transactions += 1;
     }
+
     conn.disconnect().await?;
+
     Ok(script.counts)
 }
 
@@ -155,6 +160,7 @@ async fn execute(conn: &mut Conn, sql: &str) -> Result<u64> {
         n_rows += result.affected_rows();
         result.for_each(drop).await?;
     }
+
     // An error of a later statement ends the loop and is only returned here.
     result.drop_result().await?;
     Ok(n_rows)
@@ -201,9 +207,11 @@ impl Script {
             } else {
                 self.change_order()
             };
+
             sql.push(';');
             sql.push_str(&statement);
         }
+
         sql.push_str(";COMMIT");
         sql
     }
@@ -230,6 +238,7 @@ impl Script {
                         format!("customer = {}, placed_at = NOW(6), attributes = NULL", self.text())
                     }
                 };
+
                 format!("UPDATE {} SET {set} WHERE id = {id}", self.shop.orders(shard))
             }
             7 => {
@@ -252,6 +261,7 @@ impl Script {
         let id = self.fresh_id(shard);
         let customer = self.text();
         let note = self.text();
+
         let random = &mut self.random;
         let amount = random.random_range(-9_999_999..9_999_999);
         let state = random.random_range(1..=4);
@@ -260,6 +270,7 @@ impl Script {
         let attributes = format!("'{{\"by\": \"writer\", \"n\": {id}}}', ");
         let attributes = if self.has(shard, Alter::DropAttributes) { "" } else { &attributes };
         let priority = if self.has(shard, Alter::AddPriority) { ", 1" } else { "" };
+
         format!(
             "INSERT INTO {} VALUES ({id}, {customer}, {note}, {amount} / 1000, {state}, NOW(6), \
              NOW(3), {attributes}{weight:e}, x'{token:032x}'{priority})",
@@ -280,6 +291,7 @@ impl Script {
                     "({kind}, {what}, TIMESTAMP'2025-01-01 00:00:00' + INTERVAL {kind} \
                      SECOND, NULL)"
                 );
+
                 format!("INSERT INTO {events} VALUES {}", vec![row; n_copies].join(", "))
             }
             2 => {
@@ -302,6 +314,7 @@ impl Script {
                 return *own;
             }
         }
+
         let shard = self.some_shard();
         (shard, shard * SHARD_STRIDE + self.random.random_range(1..=self.n_shard_rows))
     }
@@ -318,9 +331,11 @@ impl Script {
         self.n_fresh += 1;
         let id = shard * SHARD_STRIDE + FRESH_IDS + self.n_fresh;
         self.own.push_back((shard, id));
+
         if self.own.len() > MAX_OWN {
             self.own.pop_front();
         }
+
         id
     }
 

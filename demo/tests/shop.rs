@@ -25,6 +25,7 @@ async fn copy_table(source: &mut Conn, from: &str, target: &mut Conn, to: &str) 
     let (_, create) = create.unwrap();
     let (_, columns) = create.split_once('(').unwrap();
     target.query_drop(format!("CREATE TABLE IF NOT EXISTS {to} ({columns}")).await.unwrap();
+
     let rows: Vec<Row> = source.query(format!("SELECT * FROM {from}")).await.unwrap();
     for rows in rows.chunks(200) {
         let literal = |row: &Row| {
@@ -56,19 +57,23 @@ async fn compare(env: &Environment) -> Result<Differences> {
     let target = |table| TableAt::new(env.target().root_opts(), "shop", table);
     let mut orders = Vec::new();
     let mut events = Vec::new();
+
     for shop in &SHOPS {
         let opts = env.source(shop)?.root_opts();
         orders.extend(
             shop.shards
                 .map(|shard| TableAt::new(opts.clone(), shop.schema, format!("orders_{shard}"))),
         );
+
         if shop.has_events {
             events.push(TableAt::new(opts, shop.schema, "events"));
         }
     }
+
     let mut found =
         read::keyed(&orders, &target("orders"), "id").await.context("compare orders")?;
     found.add(read::keyless(&events, &target("events")).await.context("compare events")?);
+
     Ok(found)
 }
 
@@ -81,26 +86,31 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
         let opts = env.source(shop).unwrap().root_opts();
         writers.push(Writer::start(opts, shop, N_SHARD_ROWS, 2000, seed).await.unwrap());
     }
+
     tokio::time::sleep(Duration::from_millis(500)).await;
     for writer in writers {
         let counts = writer.stop().await.unwrap();
         assert!(counts.n_rows > 0 && counts.n_transactions > 0, "{counts}");
     }
+
     let ends = markers::write(&env).await.unwrap();
     assert_eq!(ends.len(), SHOPS.len());
 
     let mut target = shop::connect(env.target().root_opts()).await.unwrap();
     target.query_drop("CREATE DATABASE shop CHARACTER SET utf8mb4").await.unwrap();
+
     for shop in &SHOPS {
         let mut source = shop::connect(env.source(shop).unwrap().root_opts()).await.unwrap();
         for shard in shop.shards {
             copy_table(&mut source, &shop.orders(shard), &mut target, "shop.orders").await;
         }
+
         if shop.has_events {
             copy_table(&mut source, &format!("{}.events", shop.schema), &mut target, "shop.events")
                 .await;
         }
     }
+
     markers::wait(&env, Duration::from_secs(1)).await.unwrap();
     let found = compare(&env).await.unwrap();
     assert!(found.is_equal(), "{found:#?}");
@@ -123,6 +133,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
     ] {
         target.query_drop(sql).await.unwrap();
     }
+
     let found = compare(&env).await.unwrap();
     assert_eq!((found.n_missing, found.n_different, found.n_doubled), (3, 2, 2), "{found:#?}");
     assert_eq!(found.n_lost(), 5);

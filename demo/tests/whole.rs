@@ -13,6 +13,7 @@ fn the_demo_ends_well() {
 fn the_demo_ends_well_in_tidb() {
     let said = passes(&["--target", "tidb", "--rows", "3000"]);
     assert!(!said.contains("The binlogs prove"), "{said}");
+
     for command in [
         "1. `dmctl migrate",
         "2. `dmctl prepare",
@@ -22,6 +23,7 @@ fn the_demo_ends_well_in_tidb() {
     ] {
         assert!(said.contains(command), "{command}: {said}");
     }
+
     assert!(said.contains("to another server, and back:"), "{said}");
 }
 
@@ -37,6 +39,7 @@ fn passes(args: &[&str]) -> String {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(said.contains("unoptimised"), cfg!(debug_assertions), "{said}");
+
     for text in [
         "kill -9 master",
         "The new leader has the lock",
@@ -45,6 +48,7 @@ fn passes(args: &[&str]) -> String {
     ] {
         assert!(said.contains(text), "{text}: {said}");
     }
+
     assert!(said.contains("Errors it saw   0\n") && said.contains("Longest pause"), "{said}");
     assert!(said.lines().last().unwrap().starts_with("PASSED"), "{said}");
     said

@@ -92,6 +92,7 @@ impl Caller {
             self.grant.as_ref(),
             [task, &opposite],
         );
+
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
     }
 

@@ -113,6 +113,7 @@ impl BootOptions {
             let TlsPaths { ca, cert, key, allowed_cn } = paths;
             Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
         });
+
         let secret_key = match &config.secret_key_path {
             None => None,
             Some(path) => {
@@ -121,8 +122,10 @@ impl BootOptions {
                 Some(SecretKey::parse(&text)?)
             }
         };
+
         token::from_env(token::CLUSTER_TOKEN_ENV)?;
         dm_mysql::password::allow(&config.allowed_passwords);
+
         let access = AccessOptions {
             admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
             allowed_hosts: config.allowed_hosts,
@@ -137,6 +140,7 @@ impl BootOptions {
             worker_cert_name: config.worker_cert_name,
             is_loopback: browser::is_loopback(&config.master_addr),
         };
+
         Ok(Self {
             peer_addr: first_authority(&config.peer_urls),
             advertise_peer_addr: first_authority(&config.advertise_peer_urls),
@@ -205,6 +209,7 @@ impl RunningMaster {
             .local_addr()
             .map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
         let web = serve::listen_if_set(options.access.web_addr.as_deref()).await?;
+
         let proxies =
             serve::listen_if_set(options.access.proxy_port.as_ref().map(|(addr, _)| addr.as_str()))
                 .await?;
@@ -212,9 +217,11 @@ impl RunningMaster {
         let metrics = Metrics::new();
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
+
         let no_threads = |error: std::io::Error| Error::Fatal {
             reason: format!("cannot start threads: {error}"),
         };
+
         let raft_threads = Threads::start_preferred("raft", N_RAFT_THREADS).map_err(no_threads)?;
         let (lanes, lane_threads) = Lanes::start().map_err(no_threads)?;
         let node = raft_threads.host(Box::pin(open_raft(&options))).await?;
@@ -232,6 +239,7 @@ impl RunningMaster {
             options.config_text.clone(),
             options.traffic.clone(),
         );
+
         let duties = Tasks::new();
         let stop_duties = CancellationToken::new();
         {
@@ -239,33 +247,39 @@ impl RunningMaster {
             let _entered = lanes.runtime(Lane::Urgent).enter();
             duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
         }
+
         duties.spawn(
             "leader",
             leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
         );
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
+
         if options.access.operator_pod.is_some() {
             duties.spawn(
                 "cancel eviction",
                 tidb_operator::cancel_eviction(context.clone(), stop_duties.clone()),
             );
         }
+
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
         let cluster = context.cluster.clone();
         let monitoring = serve::status_routes(metrics)
             .merge(probes::routes(shutdown.clone(), move || cluster.readiness()));
+
         let status_port = status.map(|listener| {
             probes::spawn_status_port(&context.tasks, listener, lanes.dispatch(monitoring.clone()))
         });
         let (server, server_shutdown) =
             start_server(&context, monitoring, listener, web, proxies, &options);
+
         info!(
             name = %options.name,
             api = %api_addr,
             peer = %context.cluster.node().peer_addr(),
             "dm-master runs"
         );
+
         Ok(Self {
             context,
             shutdown,
@@ -290,11 +304,13 @@ impl RunningMaster {
             () = self.shutdown.kill.cancelled() => None,
             reason = self.context.cluster.node().fatal() => Some(reason),
         };
+
         let kill = self.shutdown.kill.clone();
         tokio::select! {
             () = self.stop(fatal.is_none()) => {}
             () = kill.cancelled() => warn!("ended without finishing"),
         }
+
         match fatal {
             None => Ok(()),
             Some(reason) => Err(Error::Broken(reason)),
@@ -305,24 +321,29 @@ impl RunningMaster {
         if hand_over && timeout(STOP_LIMIT, cutover::wind_down(&self.context)).await.is_err() {
             warn!("a cutover is left to the next leader");
         }
+
         if hand_over {
             if timeout(COMMANDS_LIMIT, self.context.commands.finish_executing()).await.is_err() {
                 warn!("commands are still executing, and may fail when the leadership ends");
             }
             hand_leadership_over(&self.context).await;
         }
+
         self.stop_duties.cancel();
         self.server_shutdown.drain.cancel();
+
         if timeout(STOP_LIMIT, self.duties.finish()).await.is_err() {
             warn!("duties did not end in time");
         }
         if timeout(COMMANDS_LIMIT, self.context.commands.finish_answering()).await.is_err() {
             warn!("commands were not answered in time");
         }
+
         if timeout(STOP_LIMIT / 3, self.server).await.is_err() {
             // long streams that nobody closes
             self.server_shutdown.kill.cancel();
         }
+
         self.context.cluster.node().shutdown().await;
         drop(self.status_port);
         info!("dm-master has ended");
@@ -335,6 +356,7 @@ async fn hand_leadership_over(context: &Context) {
         return;
     }
     let Some(to) = node.best_successor(&evict::evicted_nodes(&context.cluster)) else { return };
+
     info!(to, "handing leadership over before the end");
     match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
         Ok(Ok(transfer)) => {
@@ -368,6 +390,7 @@ fn start_server(
     } else {
         router
     };
+
     let routes_of = |port| context.lanes.dispatch(guard::protect(router.clone(), context, port));
     let shutdown = Shutdown::new();
     if let Some(web) = web {
@@ -376,12 +399,14 @@ fn start_server(
             .tasks
             .spawn("web", serve::serve_with(web, routes_of(Port::Web), tls, shutdown.clone()));
     }
+
     if let Some((proxies, (_, tls))) = proxies.zip(options.access.proxy_port.clone()) {
         context.tasks.spawn(
             "proxies",
             serve::serve_with(proxies, routes_of(Port::Proxies), Some(tls), shutdown.clone()),
         );
     }
+
     let server = context
         .tasks
         .spawn("api", serve::serve_with(listener, routes_of(Port::Main), tls, shutdown.clone()));
@@ -393,6 +418,7 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
     if is_pod {
         tidb_operator::check_mark(&options.data_dir).await?;
     }
+
     let start = match &options.membership {
         InitialMembership::Bootstrap(members) => {
             NodeStart::Bootstrap(InitialCluster::new(founders(members)))
@@ -412,6 +438,7 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
             NodeStart::Join(join::peers_of(clients, options.tls.clone()).await?)
         }
     };
+
     let peer = std::net::TcpListener::bind(listen_addr(&options.peer_addr))
         .map_err(|source| Error::Listen { addr: options.peer_addr.clone(), source })?;
     let mut raft = NodeOptions::new(
@@ -421,16 +448,19 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
         start,
     );
     raft.api_addr = options.advertise_addr.clone();
+
     raft.version = version::VERSION.to_owned();
     raft.knows_version = options.knows_version;
     raft.listen = Listen::Bound(peer);
     raft.profile = options.profile;
     raft.tls = options.tls.clone();
+
     let node = Node::open(raft).await?;
     if is_pod && let Err(error) = tidb_operator::mark_as_member(&options.data_dir) {
         node.shutdown().await;
         return Err(error);
     }
+
     Ok(node)
 }
 

@@ -72,11 +72,13 @@ impl Cluster {
     /// the next one.
     pub(crate) fn readiness(&self) -> Readiness {
         self.leader().ok_or("no leader")?;
+
         let is_voter = self
             .node
             .members()
             .iter()
             .any(|member| member.voter && member.node == self.node.node_id());
+
         is_voter.then_some(()).ok_or("not a voting member")
     }
 
@@ -142,6 +144,7 @@ impl Cluster {
         if addresses.iter().any(String::is_empty) {
             return Vec::new();
         }
+
         addresses.sort_by_key(|addr| *addr != leader);
         addresses.dedup();
         addresses

@@ -155,12 +155,14 @@ impl Context {
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
+
         let channel = self
             .shared
             .dialer
             .lazy(addr)
             .map_err(|source| Error::Forward { addr: addr.to_owned(), source })?;
         channels.insert(key, channel.clone());
+
         Ok(channel)
     }
 }

@@ -47,11 +47,13 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
                     }
                 }
             }
+
             if leadership.changed().await.is_err() {
                 return;
             }
         }
     };
+
     stop.run_until_cancelled(lead).await;
 }
 
@@ -59,6 +61,7 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
 /// other master.
 pub(crate) async fn wind_down(context: &Context) {
     let Some(leading) = context.leading.borrow().clone() else { return };
+
     for record in leading.cluster.local().cutovers() {
         if record.cutover.step.is_some_and(Step::precedes_commit)
             && !record.cutover.needs_decision(leading.token.term, clock::wall())
@@ -67,6 +70,7 @@ pub(crate) async fn wind_down(context: &Context) {
                 run::propose(&leading, &record.cutover, Event::Undo(Cause::LeaderChanged)).await;
         }
     }
+
     let is_busy = || {
         let state = leading.cluster.local();
         let mut cutovers = state.cutovers().map(|record| &record.cutover);
@@ -80,10 +84,12 @@ async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
     let mut applied = leading.cluster.node().revision();
     let mut drivers = FuturesUnordered::new();
     let mut driven = BTreeSet::new();
+
     loop {
         applied.borrow_and_update();
         leading.statements.retain(|task| leading.cluster.local().task(task).is_some());
         leading.mirrors.retain(|task| leading.cluster.local().task(task).is_some());
+
         for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover))
         {
             let id = record.cutover.id;
@@ -95,6 +101,7 @@ async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
                 });
             }
         }
+
         tokio::select! {
             biased;
             Some(id) = drivers.next() => drop(driven.remove(&id)),

@@ -215,9 +215,11 @@ impl RunCommand {
             None => (Config::default(), Vec::new()),
         };
         config.merge(self.flags);
+
         if self.is_repair && config.master_addr.is_none() {
             config.master_addr = Some(NO_ADDRESS.to_owned());
         }
+
         warnings.extend(config.no_effect());
         Ok((config.finish(hostname)?, warnings))
     }
@@ -227,6 +229,7 @@ impl RunCommand {
 /// also be the help.
 pub fn parse(mut args: Vec<String>) -> Result<MasterInvocation, clap::Error> {
     const OWN: [&str; 4] = ["from", "resume", "min-incarnation", "accept-data-loss"];
+
     let normalize = |args| normalize_args(args, &[LONG_FLAGS, &OWN].concat());
     match args.get(1).map(String::as_str) {
         Some("restore") => {
@@ -263,6 +266,7 @@ fn with_command(
     if flags.print_sample_config {
         return Ok(MasterInvocation::Print(dm_config::master::SAMPLE.to_owned()));
     }
+
     let rpc_timeout = match flags.rpc_timeout.as_deref().map(GoDuration::parse) {
         None => None,
         Some(Some(timeout)) => Some(timeout),
@@ -273,6 +277,7 @@ fn with_command(
             ));
         }
     };
+
     let config = Config {
         log: RawLog {
             log_level: flags.log_level,
@@ -318,6 +323,7 @@ fn with_command(
         webhook: None,
         cutover: Default::default(),
     };
+
     Ok(asked(Box::new(RunCommand { config_file: flags.config, flags: config, is_repair })))
 }
 
@@ -360,6 +366,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
+
         assert!(parse("dm-master restore --name m1").is_err());
         match parse("dm-master unsafe-recover --data-dir d -accept-data-loss").unwrap() {
             MasterInvocation::Recover(_, recover) => assert!(recover.accept_data_loss),

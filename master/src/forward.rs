@@ -91,6 +91,7 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
     let mut leadership = context.cluster.leadership();
     let mut leading = context.leading.subscribe();
     let until = Instant::now() + LEADER_WAIT;
+
     loop {
         let now = leadership.borrow_and_update().clone();
         let ready =
@@ -103,6 +104,7 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
             }
             (Leadership::NoLeader { .. }, _) => LeaderKnown::NoLeader,
         };
+
         match (decide(leader, was_forwarded), now, ready) {
             (ForwardDecision::CarryOut, _, Some(ready)) => return Ok(RequestRoute::Here(ready)),
             (ForwardDecision::PassOn, Leadership::Follower { leader }, _) => {
@@ -205,6 +207,7 @@ mod tests {
             status.set_source(source);
             status
         };
+
         for (status, expected) in [
             (of(Arc::new(tonic::ConnectError(reset().into()))), true),
             (of(Arc::new(reset())), false),

@@ -46,12 +46,14 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
         .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
+
     let audit = AuditLogServer::new(service.clone());
     let proxies =
         ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let session = SessionServer::new(service)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+
     Routes::new(master)
         .add_service(meta)
         .add_service(audit)

@@ -78,6 +78,7 @@ pub(crate) async fn compare_idle(
     let sources = state.subtasks_of_task(&id.task).filter_map(|peer| state.source(&peer.id.source));
     let peer_source_yamls =
         sources.filter(|it| it.id != id.source).map(|it| it.config.as_str().to_owned()).collect();
+
     run(
         context,
         subtask.config.as_str(),
@@ -107,6 +108,7 @@ impl repair::Worker for Reconciler<'_> {
             source_yaml: source_file.as_str().to_owned(),
             job: Some(Job::Reconcile(Reconcile { request_json })),
         };
+
         Ok(Box::pin(send(self.context, source, request)).await?)
     }
 }
@@ -132,6 +134,7 @@ async fn run<T: DeserializeOwned>(
         source_yaml: source.config.as_str().to_owned(),
         job: Some(job),
     };
+
     send(context, id, request).await
 }
 
@@ -147,6 +150,7 @@ async fn send<T: DeserializeOwned>(
     let worker = worker.ok_or_else(|| unavailable(id, "none is online".to_owned()))?;
     let failed =
         |why: String| unavailable(id, format!("{} at {}: {why}", worker.name, worker.addr));
+
     // A busy worker may be silent for as long as it would keep its sources.
     let dialer = Dialer::new(
         ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL },
@@ -158,6 +162,7 @@ async fn send<T: DeserializeOwned>(
         .run_job(to_worker(&state, &worker.name, request))
         .await
         .map_err(|it| failed(reason(&it)))?;
+
     serde_json::from_slice(&response.into_inner().result).map_err(|error| failed(error.to_string()))
 }
 

@@ -50,6 +50,7 @@ const START_AGAIN: Duration = Duration::from_millis(100);
 /// Does the duties of a leader whenever this node leads, until `stop`.
 pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: CancellationToken) {
     let mut leadership = context.cluster.leadership();
+
     // this process has heard a leader, so workers were connected to the cluster a moment ago
     let mut was_led = false;
     let mut leaderless_at: Option<Instant> = None;
@@ -61,12 +62,14 @@ pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: Cancell
             Leadership::Follower { .. } => None,
             Leadership::Leader { .. } => leaderless_at,
         };
+
         if let Some(token) = present.token() {
             match begin(&context, token, grace(&context, was_led)).await {
                 Ok(leading) => {
                     if let Some(since) = leaderless_at.take() {
                         context.metrics.leaderless(since.elapsed());
                     }
+
                     let ended = async {
                         // an error means that Raft has ended, and the leadership with it
                         let _ = leadership.wait_for(|now| now.token() != Some(token)).await;
@@ -88,6 +91,7 @@ pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: Cancell
                 changed = leadership.changed() => if changed.is_err() { return },
             }
         }
+
         if stop.is_cancelled() {
             return;
         }
@@ -112,6 +116,7 @@ async fn begin(
 ) -> Result<Arc<LeaderState>, Error> {
     let state = context.cluster.read().await?;
     registrar::bootstrap(&context.cluster, token, &state).await?;
+
     Ok(Arc::new(LeaderState {
         token,
         cluster: context.cluster.clone(),
@@ -135,6 +140,7 @@ async fn lead(
 ) {
     info!(term = leading.token.term, "this dm-master leads");
     context.metrics.leader_started();
+
     let duties = Tasks::new();
     duties.spawn("registrar", registrar::run(context.clone(), Arc::clone(&leading)));
     duties.spawn("version", version::raise(context.knows_version, Arc::clone(&leading)));
@@ -142,17 +148,21 @@ async fn lead(
     duties.spawn("pusher", pusher::run(Arc::clone(&leading)));
     duties.spawn("progress", progress::run(Arc::clone(&leading)));
     duties.spawn("reconciler", reconciler::run(context.clone(), Arc::clone(&leading)));
+
     let (outbox_tx, outbox) = watch::channel(Vec::new());
     let notified = webhook.as_ref().map(|webhook| webhook.events.clone()).unwrap_or_default();
     duties.spawn("recorder", recorder::run(Arc::clone(&leading), notified, outbox_tx));
+
     if let Some(webhook) = webhook {
         duties.spawn("webhook", webhook.run(Arc::clone(&leading), context.metrics.clone(), outbox));
     }
     context.leading.send_replace(Some(Arc::clone(&leading)));
+
     tokio::select! {
         () = ended => warn!(term = leading.token.term, "leadership is over"),
         () = stop.cancelled() => {}
     }
+
     context.leading.send_replace(None);
     leading.cancel.cancel();
     duties.finish().await;

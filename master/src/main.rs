@@ -22,6 +22,7 @@ fn main() -> ExitCode {
     dm_mysql::packet_buffers::limit();
     dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dm_runtime::shutdown::exit_with_parent();
+
     let asked = match flags::parse(std::env::args().collect()) {
         Ok(MasterInvocation::Print(text)) => {
             print!("{text}");
@@ -30,6 +31,7 @@ fn main() -> ExitCode {
         Ok(asked) => asked,
         Err(error) => error.exit(),
     };
+
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -37,6 +39,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     match runtime.block_on(carry_out(asked)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -57,15 +60,18 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
                 BootOptions::of_config(configure(*command)?)?,
                 shutdown.clone(),
             );
+
             // A founder may wait for the others indefinitely.
             let Some(master) = shutdown.drain.run_until_cancelled(start).await.transpose()? else {
                 return Ok(());
             };
+
             if let Some(path) = std::env::var_os(dm_runtime::serve::READY_FILE_ENV) {
                 std::fs::write(path, "").map_err(|error| Error::Fatal {
                     reason: format!("cannot create the ready file: {error}"),
                 })?;
             }
+
             return master.run().await;
         }
         MasterInvocation::Restore(command, asked) => {
@@ -75,6 +81,7 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
             print!("{}", restore::unsafe_recover(&configure(*command)?, asked).await?)
         }
     }
+
     Ok(())
 }
 
@@ -88,15 +95,18 @@ fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
         ),
         None => None,
     };
+
     // if the hostname cannot be read, the default name omits it
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let (config, warnings) = command.resolve(file.as_deref(), hostname.trim())?;
     telemetry::start(&log_options(&config.log))
         .map_err(|error| Error::Fatal { reason: error.to_string() })?;
+
     for warning in warnings {
         warn!(%warning, "configuration");
     }
     info!(version = dm_runtime::version::VERSION, name = %config.name, "dm-master starts");
+
     Ok(config)
 }
 

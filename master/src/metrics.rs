@@ -146,12 +146,14 @@ impl MasterMetrics {
                 "state of worker, 0: offline, 1: free, 2: bound",
                 m.worker_state.clone(),
             );
+
             // The encoder adds `_total`, which DM's name does not have. Dashboards work with both.
             registry.register(
                 "master_start_leader_counter",
                 "times this master became leader",
                 m.start_leader.clone(),
             );
+
             registry.register(
                 "master_worker_event_error",
                 "errors in handling messages from workers",
@@ -163,6 +165,7 @@ impl MasterMetrics {
                 "shard reports that were too large for the Raft log",
                 m.shard_ddl_error.clone(),
             );
+
             registry.register(
                 "session_expired",
                 "expired worker sessions",
@@ -174,6 +177,7 @@ impl MasterMetrics {
                 m.session_rejected.clone(),
             );
             registry.register("session_live", "live worker sessions", m.sessions.clone());
+
             registry.register(
                 "session_reports_ignored",
                 "reports with an epoch that is not the current one, or of another session",
@@ -184,6 +188,7 @@ impl MasterMetrics {
                 "placements, moves and expiries that were carried out",
                 m.placements.clone(),
             );
+
             registry.register(
                 "master_workers_draining",
                 "workers that are being drained",
@@ -194,6 +199,7 @@ impl MasterMetrics {
                 "sources without a worker",
                 m.sources_unplaced.clone(),
             );
+
             registry.register(
                 "master_reverse_task_state",
                 "reverse replication of a task that was cut over, 0: current or not in use, 1: \
@@ -205,6 +211,7 @@ impl MasterMetrics {
                 "current epoch (fencing token) of a subtask",
                 m.epoch.clone(),
             );
+
             registry.register(
                 "failover_seconds",
                 "from the last heartbeat of a worker to new owners of its sources",
@@ -215,6 +222,7 @@ impl MasterMetrics {
                 "time without a leader before this master was elected",
                 m.leader_gap_seconds.0.clone(),
             );
+
             registry.register(
                 "webhook_requests",
                 "requests to the webhook, by outcome: sent, retried or dropped",
@@ -225,6 +233,7 @@ impl MasterMetrics {
                 "highest version that all masters support",
                 m.cluster_version.clone(),
             );
+
             registry.register(
                 "access_denied",
                 "requests that the caller was not authorized for",
@@ -237,12 +246,14 @@ impl MasterMetrics {
                 "last entry in the log",
                 m.raft_last_log.clone(),
             );
+
             registry.register(
                 "raft_committed_index",
                 "last committed entry",
                 m.raft_committed.clone(),
             );
             registry.register("raft_applied_index", "last applied entry", m.raft_applied.clone());
+
             registry.register(
                 "raft_snapshot_index",
                 "last entry in the newest snapshot",
@@ -254,6 +265,7 @@ impl MasterMetrics {
                 "voters that answer the leader",
                 m.raft_voters_alive.clone(),
             );
+
             registry.register(
                 "raft_quorum_silence_seconds",
                 "time since a majority confirmed this leader",
@@ -264,6 +276,7 @@ impl MasterMetrics {
                 "free bytes of the data directory",
                 m.raft_free_disk_bytes.clone(),
             );
+
             registry.register(
                 "raft_disk_low",
                 "1 while the disk is nearly full and what adds to the state is refused",
@@ -275,6 +288,7 @@ impl MasterMetrics {
                 "time to write entries and sync the disk, over the last 1024 batches",
                 m.raft_log_sync_seconds.clone(),
             );
+
             registry.register(
                 "raft_state_checked_index",
                 "last entry at which the state was compared with that of another master",
@@ -351,6 +365,7 @@ impl MasterMetrics {
             .set(count(state.sources().filter(|source| source.placement.is_none()).count()));
         m.cluster_version.set(i64::from(state.cluster().version));
         m.epoch.clear();
+
         for subtask in state.subtasks() {
             let label = SubtaskLabel {
                 task: subtask.id.task.to_string(),
@@ -390,6 +405,7 @@ impl MasterMetrics {
             .filter_map(|task| Some((&task.name, task.locks.as_ref()?.list())))
             .collect();
         self.inner.ddl_state.clear();
+
         for (task, locks) in tasks {
             let n_synced = locks
                 .iter()
@@ -427,6 +443,7 @@ impl MasterMetrics {
         self.inner.ddl_state.clear();
         self.inner.worker_state.clear();
         self.inner.epoch.clear();
+
         for gauge in
             [&self.inner.sessions, &self.inner.workers_draining, &self.inner.sources_unplaced]
         {
@@ -442,6 +459,7 @@ impl MasterMetrics {
         m.raft_last_log.set(index(stats.last_log));
         m.raft_committed.set(index(stats.committed));
         m.raft_applied.set(index(stats.applied));
+
         m.raft_snapshot.set(index(stats.snapshot));
         m.raft_voters.set(index(Some(stats.n_voters as u64)));
         m.raft_voters_alive.set(index(Some(stats.n_voters_alive as u64)));
@@ -449,8 +467,10 @@ impl MasterMetrics {
             .set(stats.quorum_silence.map_or(0.0, |silence| silence.as_secs_f64()));
         m.raft_free_disk_bytes.set(index(Some(stats.free_disk_bytes)));
         m.raft_disk_low.set(i64::from(stats.disk_low));
+
         let n_entries = stats.last_log.unwrap_or(0).saturating_sub(stats.purged.unwrap_or(0));
         m.raft_log_entries.set(index(Some(n_entries)));
+
         for (quantile, took) in
             [("0.5", stats.writes.p50), ("0.99", stats.writes.p99), ("1", stats.writes.max)]
         {
@@ -458,6 +478,7 @@ impl MasterMetrics {
                 .get_or_create(&QuantileLabel { quantile })
                 .set(took.as_secs_f64());
         }
+
         m.raft_state_checked.set(index(stats.agreement.checked));
         m.raft_states_differing.set(index(Some(stats.agreement.differing.len() as u64)));
     }
@@ -474,12 +495,15 @@ mod tests {
         let metrics = Metrics::new();
         let master = MasterMetrics::default();
         master.register(&metrics);
+
         // a process that has worked since the meter began
         let begun = cpu_time();
         assert!((0..1_000_000).any(|_| cpu_time() > begun), "looking takes time");
+
         master.show_cpu();
         let text = metrics.render();
         assert!(text.lines().any(|line| line == "# TYPE dm_master_cpu_usage gauge"), "{text}");
+
         let value =
             text.lines().find_map(|line| line.strip_prefix("dm_master_cpu_usage ")).unwrap();
         assert!(value.parse::<f64>().unwrap() > 0.0, "{value}");

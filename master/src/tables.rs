@@ -29,6 +29,7 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
         let _closed = conn.disconnect().await;
         entries
     };
+
     let listed = timeout(LIMIT, Box::pin(list)).await;
     let entries = listed
         .map_err(|_| Error::SourceSilent {
@@ -36,6 +37,7 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
             seconds: LIMIT.as_secs(),
         })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+
     Ok(subtask
         .taken_in(entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))?)
 }

@@ -37,10 +37,12 @@ pub fn parse(text: &str) -> Option<ProcessError> {
     let (context, rest) = text.split_once("[code=")?;
     let (code, rest) = rest.split_once("], Message: ")?;
     let (rest, workaround) = rest.rsplit_once(", Workaround: ").unwrap_or((rest, ""));
+
     // A master wraps the error of a worker in its own.
     if rest.starts_with("[code=") {
         return parse(rest);
     }
+
     let (message, cause) = rest.split_once(", RawCause: ").unwrap_or((rest, ""));
     Some(ProcessError {
         err_code: code.split(':').next()?.parse().ok()?,

@@ -88,6 +88,7 @@ impl pb::SubTaskStatus {
             .iter()
             .filter(move |it| it.limiting || !is_idle(it))
             .map(|it| it.summary.clone());
+
         summaries
             .filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
     }
@@ -119,6 +120,7 @@ mod tests {
             value: Ok(rate),
             limiting_for: None,
         };
+
         let throttle =
             [gauge(Work::Copy, 0), gauge(Work::Replication, 5)].iter().map(Into::into).collect();
         let notes =

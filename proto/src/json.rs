@@ -55,6 +55,7 @@ mod tests {
             })),
             ..Default::default()
         };
+
         let descriptor = descriptors().get_message_by_name("pb.SubTaskStatus").unwrap();
         let printed = render(
             &DynamicMessage::decode(descriptor, subtask.encode_to_vec().as_slice()).unwrap(),

@@ -65,16 +65,19 @@ mod tests {
             source_yaml: if n == 7 { String::new() } else { text("t1") },
             ..Assignment::default()
         };
+
         let whole = Assignments {
             revision: 9,
             subtasks: (0..200).map(subtask).collect(),
             ..Assignments::default()
         };
         assert!(whole.encoded_len() > MAX_MESSAGE_BYTES);
+
         let mut sent = whole.clone();
         sent.share_texts();
         assert_eq!(sent.texts, [text("t0"), text("t1")]);
         assert!(sent.encoded_len() < MAX_MESSAGE_BYTES / 10, "{} bytes", sent.encoded_len());
+
         let mut read = Assignments::decode(&*sent.encode_to_vec()).unwrap();
         read.restore_texts();
         assert!(read == whole);

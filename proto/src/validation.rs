@@ -121,6 +121,7 @@ pub fn status(id: &SubtaskId, status: &Status, subtask_stage: Stage) -> pb::Vali
     let (validator_binlog, validator_binlog_gtid) = texts(status.validated.as_ref());
     let (cutover_binlog_pos, cutover_binlog_gtid) = texts(status.cutover.as_ref().filter(is_ahead));
     let DifferenceCounts { n_open, n_ignored, n_resolved, n_repaired } = status.differences;
+
     pb::ValidationStatus {
         task: id.task.to_string(),
         source: id.source.to_string(),

@@ -51,6 +51,7 @@ fn parse_passwords(text: &str) -> Result<Vec<(String, String)>> {
             line.split_once(':').with_context(|| format!("line {number} is not USER:PASSWORD"))?;
         Ok((user.to_owned(), password.to_owned()))
     };
+
     entries.map(parse).collect()
 }
 

@@ -64,6 +64,7 @@ const TOKEN_ENV: &str = "DM_PROXY_TOKEN";
 const LINGER: Duration = Duration::from_secs(3);
 /// Longer than a predecessor needs to drain and to leave.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
+
 /// What clients are told while the proxy has neither a leader nor a stored side.
 const NO_SIDE: &str = "the active server is unknown, because this proxy is new or was stopped \
                        during a cutover, and no dm-master has accepted it; start the masters, \
@@ -88,20 +89,24 @@ enum End {
 /// A flag is wrong, a port is taken, or the leader refuses the proxy at its start.
 pub fn start(flags: &Flags) -> Result<()> {
     start_logging(flags).context("start logging")?;
+
     // A session needs three file descriptors, and the usual soft limit is 1,024.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)
         .context("raise the limit of open files")?;
+
     // The address proves that a predecessor has ended, so a host without a name must not resemble
     // another one.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
         .unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
+
     // Its lock tells a successor that no session is left, so it outlives the runtime.
     let store = Arc::new(Store::open(flags, host.trim())?);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("start the runtime")?;
+
     // The connection to the leader runs on this thread, so busy sessions do not delay it.
     let ended = runtime.block_on(Box::pin(run(flags, host.trim(), &store)));
     runtime.shutdown_timeout(Duration::from_millis(500));
@@ -116,10 +121,12 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let authenticator = Authenticator::new(client_tls(flags)?)?;
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
+
     let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
     let recording = Recording::start(!flags.no_workload && store.has_lost_statements())
         .context("start a thread")?;
     let tls = cluster_tls(flags)?;
+
     let Ports { application: listener, status: status_listener, is_successor } =
         open_ports(flags, store).await?;
     let offer = Offer::new(&listener, status_listener.as_ref())?;
@@ -127,6 +134,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let registry = Metrics::new();
     let seen = view.subscribe();
     metrics::register(&registry, view.subscribe());
+
     let readiness = move || seen.borrow().readiness();
     let routes = serve::status_routes(registry).merge(probes::routes(shutdown.clone(), readiness));
     let status_port =
@@ -144,6 +152,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         dm_proto::PROXY_ATTRIBUTE,
         format!("{} {}", hello.instance_uuid, hello.address),
     );
+
     let is_exposed = !addr.ip().is_loopback();
     if is_exposed {
         warn!(
@@ -152,12 +161,14 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
              host; protect the port with a firewall. The dry run of a cutover names these accounts"
         );
     }
+
     let mut leader = Leader::new(hello, flags, tls, bearer);
     let first = Box::pin(first_side(&mut leader, store, &listener, is_successor));
     let Some((welcome, resumed)) = shutdown.drain.run_until_cancelled(first).await.transpose()?
     else {
         return Ok(());
     };
+
     let decoded = Servers::decode(welcome.clone())
         .and_then(|servers| Ok((servers.for_sessions(flags)?, servers)));
     let ([source, target], servers) = match decoded {
@@ -167,13 +178,16 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
             return Err(error);
         }
     };
+
     if !flags.no_workload {
         store.note_recording();
     }
+
     let tap = Tap::default();
     let recorder = Some(recorders(tap.clone(), (!flags.no_workload).then(|| recording.clone())));
     let (service, sessions) =
         Service::new(listener, Options { source, target, authenticator, recorder });
+
     let (orders, inbox) = mpsc::channel(INBOX);
     let mirror = Mirror::new(tap, sessions.clone());
     let respondent = Arc::new(Respondent {
@@ -184,15 +198,18 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         servers: servers.clone(),
         is_exposed,
     });
+
     let side = SideWriter::new(store.clone(), welcome);
     let gatekeeper =
         Gatekeeper::start(respondent, side, resumed, view.clone(), shutdown.drain.clone()).await;
+
     let follow = async {
         store.outlast_predecessor().await;
         leader.follow(&servers, &orders, &view).await
     };
     let replaced = service.replaced();
     let mut serving = service.run(shutdown.drain.clone());
+
     // One task polls all of these, so the gatekeeper reports and stores nothing after the offer is
     // taken.
     let end = tokio::select! {
@@ -203,6 +220,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         () = offer.until_taken(store, &view, &shutdown.drain) => End::Replaced,
         () = &mut serving => End::Stopped,
     };
+
     match end {
         End::Stopped => {
             drop(serving);
@@ -214,17 +232,21 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         }
         End::Replaced => {
             info!("a new dm-proxy has taken over the port");
+
             // The successor serves under this process's membership, which must stay silent until it
             // has attached.
             drop((leader, status_port));
             replaced.cancel();
+
             if timeout(LINGER, &mut serving).await.is_err() {
                 shutdown.drain.cancel();
                 shutdown.kill.run_until_cancelled(serving).await;
             }
         }
     }
+
     info!("dm-proxy ends");
+
     Ok(())
 }
 
@@ -252,18 +274,21 @@ async fn open_ports(flags: &Flags, store: &Store) -> Result<Ports> {
             )
         })
     };
+
     let status_addr = flags.status_addr.as_deref();
     let Some(mut inheritance) = Inheritance::claim(store).await? else {
         let application = bind()?;
         let exited = timeout(EXIT_LIMIT, store.outlast_predecessor()).await;
         exited
             .context("an earlier dm-proxy with this --task and --listen has not exited; kill it")?;
+
         return Ok(Ports {
             application,
             status: serve::listen_if_set(status_addr).await?,
             is_successor: false,
         });
     };
+
     info!("this process replaces a running dm-proxy, and attaches when that has exited");
     let application = inheritance.take(|addr| addr == flags.listen).map_or_else(bind, Ok)?;
     let status = match inheritance
@@ -276,6 +301,7 @@ async fn open_ports(flags: &Flags, store: &Store) -> Result<Ports> {
             None
         }),
     };
+
     Ok(Ports { application, status, is_successor: true })
 }
 
@@ -295,6 +321,7 @@ async fn first_side(
         leader.resume(&welcome);
         return Ok((welcome, Some(directive)));
     }
+
     let attach = async {
         store.outlast_predecessor().await;
         leader.attach().await
@@ -311,6 +338,7 @@ fn start_logging(flags: &Flags) -> Result<()> {
     let log_file = flags.log_file.clone();
     let log_format = flags.log_format.clone();
     let log = RawLog { log_level, log_file, log_format, log_rotate: None }.finish()?;
+
     Ok(telemetry::start(&telemetry::LogOptions {
         level: log.level.as_str().to_owned(),
         file: log.file.unwrap_or_default(),
@@ -346,6 +374,7 @@ fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
     if let Some(fingerprint) = flags.master_fingerprint {
         return Ok(Some(Tls::pinned_client(fingerprint)));
     }
+
     let ssl_ca = flags.ssl_ca.clone();
     let ssl_cert = flags.ssl_cert.clone();
     let ssl_key = flags.ssl_key.clone();
@@ -353,6 +382,7 @@ fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
     let tls = paths.map(|TlsPaths { ca, cert, key, allowed_cn }| {
         Tls::load(PemFiles { ca, cert, key, allowed_cn })
     });
+
     tls.transpose().context("set up TLS to the masters")
 }
 
@@ -360,6 +390,7 @@ fn client_tls(flags: &Flags) -> Result<ClientTls> {
     let (Some(cert), Some(key)) = (&flags.listen_ssl_cert, &flags.listen_ssl_key) else {
         return Ok(ClientTls::SelfSigned);
     };
+
     let chain = CertificateDer::pem_file_iter(cert)
         .and_then(Iterator::collect)
         .context("read --listen-ssl-cert")?;
@@ -370,5 +401,6 @@ fn client_tls(flags: &Flags) -> Result<ClientTls> {
     .with_no_client_auth()
     .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?)
     .context("use --listen-ssl-cert with --listen-ssl-key")?;
+
     Ok(ClientTls::Certificate(Arc::new(config)))
 }

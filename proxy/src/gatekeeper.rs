@@ -83,6 +83,7 @@ impl Gatekeeper {
         if let Some(directive) = resumed {
             keeper.on_directive(directive).await;
         }
+
         keeper.publish();
         keeper
     }
@@ -91,6 +92,7 @@ impl Gatekeeper {
     pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<Input>, tasks: &Tasks) {
         let mut beat = interval(HEARTBEAT);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 biased;
@@ -111,6 +113,7 @@ impl Gatekeeper {
                 }
                 _ = beat.tick() => {}
             }
+
             self.publish();
         }
     }
@@ -123,6 +126,7 @@ impl Gatekeeper {
         } else {
             self.gate.on_directive(directive)
         };
+
         let is_obeyed = !self.gate.status().is_contradicted;
         if let Some(welcome) = self.welcome.take_if(|_| is_obeyed) {
             self.side.welcome = *welcome;
@@ -151,6 +155,7 @@ impl Gatekeeper {
             sessions.iter_mut().for_each(|it| it.tables.clear());
             sessions.into_iter().map(client_session).collect()
         };
+
         self.holding = None;
         match result {
             Ok(Held { connections, closed }) => {
@@ -182,6 +187,7 @@ impl Gatekeeper {
             draining: self.drain.is_cancelled(),
             ..self.outcome.clone()
         };
+
         self.view.send_modify(|view| {
             (view.status, view.report, view.counters) = (status, report, counters)
         });
@@ -190,6 +196,7 @@ impl Gatekeeper {
         let Some((state, side)) = shown(status).filter(|it| Some(*it) != shown(old)) else {
             return;
         };
+
         if status.is_contradicted {
             error!(
                 "the masters were restored from a backup or replaced; \

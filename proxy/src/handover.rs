@@ -61,6 +61,7 @@ impl Inheritance {
         let Ok(predecessor) = UnixStream::connect(store.socket_path()).await else {
             return Ok(None);
         };
+
         let answer = predecessor.async_io(Interest::READABLE, || receive(&predecessor));
         match timeout(ANSWER_LIMIT, answer)
             .await
@@ -121,6 +122,7 @@ async fn try_offer(
     loop {
         let (successor, _) = listener.accept().await?;
         let status = view.borrow().status;
+
         // The successor serves by the stored side, and a running cutover needs this process.
         let is_at_rest = status.phase == Phase::Forwarding
             && status.directive.is_some_and(|own| own.order == Order::Forward);
@@ -157,6 +159,7 @@ fn send(successor: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     if !control.push(SendAncillaryMessage::ScmRights(sockets)) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
+
     sendmsg(successor, &[IoSlice::new(&[1])], &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
@@ -172,12 +175,14 @@ fn receive(predecessor: &UnixStream) -> io::Result<Option<Inheritance>> {
         RecvFlags::CMSG_CLOEXEC,
     )?
     .bytes;
+
     let mut listeners = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(sockets) = message {
             listeners.extend(sockets.map(net::TcpListener::from));
         }
     }
+
     Ok((n_bytes > 0).then_some(Inheritance(listeners)))
 }
 
@@ -192,6 +197,7 @@ mod tests {
         let systemd = UnixDatagram::bind(&path).unwrap();
         let (successor, _its_end) = UnixStream::pair().unwrap();
         name_main_process(&path, &successor).unwrap();
+
         let mut message = [0; 64];
         let n_bytes = systemd.recv(&mut message).unwrap();
         assert_eq!(

@@ -71,6 +71,7 @@ impl Leader {
             Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
         let masters = flags.master_addr.clone();
         let token_file = flags.token_file.clone();
+
         Self {
             hello,
             configured: masters.clone(),
@@ -98,6 +99,7 @@ impl Leader {
                 return Ok(Some(welcome));
             }
         }
+
         Ok(None)
     }
 
@@ -154,15 +156,18 @@ impl Leader {
                 }
             }
         };
+
         if is_permanent && !self.is_serving {
             bail!("dm-master {addr} refuses this proxy: {reason}");
         }
+
         // A certificate error can contain the current time.
         if self.logged.len() < MAX_LOGGED
             && self.logged.insert(reason.replace(char::is_numeric, ""))
         {
             warn!(addr, reason, "waiting for dm-master");
         }
+
         Ok(None)
     }
 
@@ -185,6 +190,7 @@ impl Leader {
                 view.send_modify(|it| it.is_attached = false);
                 self.stream = None;
             }
+
             let welcomed = self.attach().await.and_then(|welcome| {
                 let new = Servers::decode(welcome.clone())?;
                 for side in [Side::Source, Side::Target] {
@@ -194,6 +200,7 @@ impl Leader {
                 }
                 Ok(welcome)
             });
+
             match welcomed {
                 Ok(welcome) => drop(orders.send(Input::Welcome(Box::new(welcome))).await),
                 Err(error) => {
@@ -213,12 +220,14 @@ impl Leader {
     pub(crate) async fn leave(mut self, store: &Store) {
         let goodbye = async {
             store.outlast_predecessor().await;
+
             // The last leader comes first.
             self.masters.rotate_right(1);
             loop {
                 // A stream may have ended unnoticed, so only a new welcome proves that there is a
                 // leader.
                 self.attach().await?;
+
                 // After the goodbye, the side can change without this proxy.
                 store.clear()?;
                 if let Some(mut stream) = self.stream.take()
@@ -232,6 +241,7 @@ impl Leader {
                 }
             }
         };
+
         if !matches!(timeout(SILENCE, goodbye).await, Ok(Ok(()))) {
             let name = &self.hello.name;
             warn!(
@@ -263,12 +273,14 @@ impl Leader {
             }
             None => self.bearer.clone(),
         };
+
         let channel =
             timeout_at(reach_by, self.dialer.connect(addr)).await.context("no answer")??;
         let mut client = ProxiesClient::with_interceptor(channel, bearer)
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let (outbox, queue) = mpsc::channel(OUTBOX);
         outbox.try_send(Up::Hello(self.hello.clone()))?;
+
         let messages = ReceiverStream::new(queue).map(|body| ProxyMessage { body: Some(body) });
         let mut inbox = timeout_at(reach_by, client.attach_proxy(messages))
             .await
@@ -279,6 +291,7 @@ impl Leader {
             .await?
             .and_then(|it| it.body)
             .context("the master has closed the stream")?;
+
         Ok((first, Stream { outbox, inbox }))
     }
 
@@ -301,12 +314,14 @@ impl Stream {
     ) -> Result<Infallible> {
         let mut heard_at = Instant::now();
         view.mark_changed();
+
         loop {
             tokio::select! {
                 biased;
                 // Cancel-safe: a partly received message stays in the stream.
                 message = self.inbox.message() => {
                     heard_at = Instant::now();
+
                     let input = match message?.context("it has closed the stream")?.body {
                         Some(Down::Directive(json)) => {
                             Input::Directive(serde_json::from_slice(&json)?)

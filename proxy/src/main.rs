@@ -12,6 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dm_runtime::shutdown::exit_with_parent();
+
     let ended = match Flags::try_parse() {
         Ok(flags) => dm_proxy::start(&flags),
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
@@ -22,5 +23,6 @@ fn main() -> ExitCode {
     };
     let Err(error) = ended else { return ExitCode::SUCCESS };
     eprintln!("dm-proxy: {error:#}");
+
     ExitCode::FAILURE
 }

@@ -36,6 +36,7 @@ impl Collector for ProxyCollector {
                 MetricType::Gauge,
             )?)?;
         }
+
         let sides = [Side::Source, Side::Target].map(Side::as_str);
         let side = status.directive.map(|it| it.side.as_str());
         for (name, help, label, values, current) in [
@@ -54,6 +55,7 @@ impl Collector for ProxyCollector {
                     .encode(family.encode_family(&[(label, value)])?)?;
             }
         }
+
         for (name, help, value) in [
             ("proxy_logins_total", "Logins that the server has accepted", counters.n_logins),
             ("proxy_failed_logins_total", "Logins that have failed", counters.n_failed_logins),
@@ -76,6 +78,7 @@ impl Collector for ProxyCollector {
                 MetricType::Counter,
             )?)?;
         }
+
         Ok(())
     }
 }

@@ -37,6 +37,7 @@ impl Respondent {
                 }
             })
         };
+
         answer.await.unwrap_or_else(|error| answer::Body::Error(format!("{error:#}")))
     }
 
@@ -52,14 +53,17 @@ impl Respondent {
             serde_json::from_slice(&survey.programs).context("read the list of stored programs")?;
         self.accounts.read_passwords().await?;
         self.accounts.add_hashes(survey.hashes);
+
         let exposed_ips = if self.is_exposed { self.servers.local_ips().await } else { Vec::new() };
         let mut reports = self.sessions.survey(policy, programs).await;
+
         // Thousands of pooled sessions that name the same thousand tables would not fit into a
         // message.
         let mut named = BTreeSet::new();
         for Report { user, tables, .. } in &mut reports {
             tables.retain(|table| named.insert((user.clone(), table.clone())));
         }
+
         Ok(Census { sessions: reports.into_iter().map(client_session).collect(), exposed_ips })
     }
 }

@@ -78,22 +78,26 @@ impl Recorder for SessionRecorder {
             self.settings = Settings::default();
             return;
         }
+
         let sql = statement.sql();
         let database = session.database().unwrap_or_default();
         let text = sql.as_deref().unwrap_or_default();
         if statement.is_set {
             self.settings.apply(&String::from_utf8_lossy(text));
         }
+
         let shape = Shape::of(database, &self.settings, text);
         let Recording { sampler, queue } = &self.recording;
         sampler.lock().on_call(shape, |n_calls| {
             let Ok(slot) = queue.try_reserve() else { return false };
+
             slot.send(Job::Record {
                 database: database.to_vec(),
                 settings: self.settings.clone(),
                 sql,
                 n_calls,
             });
+
             true
         });
     }

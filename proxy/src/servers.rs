@@ -48,8 +48,10 @@ impl Servers {
                 Some(_) => ServerTls::Required(config),
                 None => ServerTls::Preferred(config),
             };
+
             anyhow::Ok(Server { address: self.address(side).to_owned(), tls })
         };
+
         Ok([server(Side::Source)?, server(Side::Target)?])
     }
 
@@ -62,6 +64,7 @@ impl Servers {
                 ips.push(ip.to_string());
             }
         }
+
         ips
     }
 

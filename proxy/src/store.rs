@@ -79,9 +79,11 @@ impl Store {
             .clone()
             .or_else(default_parent)
             .context("HOME is not set; pass --data-dir")?;
+
         // A home directory may be shared by several hosts.
         let path = parent.join(format!("{}@{host}@{}", flags.task, flags.listen).replace('/', "_"));
         let shown = path.display().to_string();
+
         Self::at(path).with_context(|| {
             format!(
                 "cannot use the directory {shown} (run dm-proxy as its owner, \
@@ -94,12 +96,14 @@ impl Store {
         DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(&path)?;
         let directory = File::open(&path)?;
         make_private(&directory, Uid::effective())?;
+
         let lock = File::create(entry(&directory, "lock"))?;
         let is_locked = match lock.try_lock() {
             Ok(()) => true,
             Err(TryLockError::WouldBlock) => false,
             Err(TryLockError::Error(error)) => return Err(error),
         };
+
         Ok(Self { path, directory, lock, is_locked: is_locked.into() })
     }
 
@@ -140,6 +144,7 @@ impl Store {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => Err(error.into()),
         };
+
         stored
             .inspect_err(
                 |error| warn!(path = %path.display(), %error, "cannot read the stored side"),
@@ -193,12 +198,14 @@ impl SideWriter {
         if status.directive.is_none() {
             return true;
         }
+
         let stored =
             status.resumable().map(|directive| Stored { welcome: self.welcome.clone(), directive });
         let wanted = stored.map_or(Written::Nothing, |stored| Written::Side(Box::new(stored)));
         if wanted == self.written {
             return true;
         }
+
         let result = match &wanted {
             Written::Side(stored) => {
                 self.store.write(stored).inspect_err(|_| drop(self.store.clear()))
@@ -209,6 +216,7 @@ impl SideWriter {
             self.written = wanted;
             return true;
         };
+
         if std::mem::replace(&mut self.written, Written::Failed) != Written::Failed {
             error!(
                 path = %self.store.path.display(),
@@ -217,6 +225,7 @@ impl SideWriter {
                  and a cutover may not get this proxy's hold"
             );
         }
+
         wanted != Written::Nothing
     }
 }
@@ -231,9 +240,11 @@ fn make_private(directory: &File, user: Uid) -> io::Result<()> {
             metadata.uid()
         )));
     }
+
     if metadata.mode() & 0o777 != PRIVATE_MODE {
         directory.set_permissions(Permissions::from_mode(PRIVATE_MODE))?;
     }
+
     Ok(())
 }
 

@@ -42,12 +42,14 @@ async fn a_hung_primary_is_replaced_and_returns(kind: ServerKind, keys: &str) ->
     set.old.freeze()?;
     set.promote().await?;
     set.flows(&set.new, 2).await?;
+
     reads_from(&set, &set.new).await?;
     set.old.thaw()?;
     set.old.execute(&[STRAY_ROW]).await?;
     set.shows("more than one server could be the primary").await?;
     set.old.execute(&[READ_ONLY]).await?;
     set.flows(&set.new, 3).await?;
+
     has_rows(&set.target, "0,1,2,3").await
 }
 
@@ -70,6 +72,7 @@ async fn the_relay_log_leaves_a_demoted_primary_that_still_answers() -> Result<(
     set.shows(r#""relaySubDir":"0-3."#).await?;
     set.old.execute_as_root(&[STRAY_ROW]).await?;
     set.flows(&set.new, 3).await?;
+
     has_rows(&set.target, "0,1,2,3").await
 }
 
@@ -80,9 +83,11 @@ async fn the_full_copy_continues_on_the_new_primary() -> Result<()> {
     replica::caught_up(&set.old, &set.new).await?;
     set.task_keys = "throttle: {copy-rows-per-second: 100}";
     set.with_task("start-task", &[set.target.port()]).await?;
+
     let n_rows = async || set.target.number("SELECT COUNT(*) FROM app.t").await;
     wait::until("a copied row", LIMIT, || async { Ok((n_rows().await? > 0).then_some(())) })
         .await?;
+
     set.shows(r#""unit":"Load""#).await?;
     set.old.freeze()?;
     set.promote().await?;
@@ -90,6 +95,7 @@ async fn the_full_copy_continues_on_the_new_primary() -> Result<()> {
     reads_from(&set, &set.new).await?;
     set.cluster.dmctl().ok(&["throttle", "app", "--copy-rows-per-second", "0"]).await?;
     set.flows(&set.new, 2).await?;
+
     wait::until("equal tables", LIMIT, || async {
         has_rows(&set.target, "2,101,20000").await.map(Some)
     })
@@ -102,12 +108,14 @@ async fn a_promoted_replica_that_lacks_applied_transactions_is_not_read() -> Res
     set.new.execute(&["STOP REPLICA"]).await?;
     set.flows(&set.old, 2).await?;
     set.old.stop().await?;
+
     set.promote().await?;
     set.new.execute(&["INSERT INTO app.t VALUES (98)", STRAY_ROW]).await?;
     set.shows("does not have transactions").await?;
     set.new.execute(&[READ_ONLY]).await?;
     set.old.start_again().await?;
     set.flows(&set.old, 3).await?;
+
     has_rows(&set.target, "0,1,2,3").await
 }
 
@@ -119,12 +127,14 @@ async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
             .execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON app.* TO app"])
             .await?;
     }
+
     replica::caught_up(&set.old, &set.new).await?;
     let dmctl = set.cluster.dmctl();
     let cutover = async |more: &[&str]| {
         let line = "cutover app --block server --quiet-time 200ms --timeout 80s";
         dmctl.json(&line.split(' ').chain(more.iter().copied()).collect::<Vec<_>>()).await
     };
+
     // The replica is promoted while the cutover runs.
     let promote = format!(
         "mariadb --no-defaults -uroot -h127.0.0.1 -P{} -e 'STOP REPLICA; RESET REPLICA ALL; \
@@ -142,6 +152,7 @@ async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
         "15s",
     ])
     .await?;
+
     is_refused(&answer, "Undone")?;
     ensure!(set.old.number("SELECT @@read_only").await? == 0);
     is_refused(&cutover(&[]).await?, "is writable")?;
@@ -150,9 +161,11 @@ async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
     set.flows(&set.new, 2).await?;
     is_refused(&cutover(&[]).await?, "does not answer")?;
     set.old.kill();
+
     let answer = cutover(&["--max-downtime", "80s"]).await?;
     ensure!(answer["result"] == true, "{answer:#}");
     ensure!(set.new.number("SELECT @@read_only").await? == 1);
+
     // The reverse task writes to the server that was blocked.
     set.target.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
     let arrived = || async { has_rows(&set.new, "0,1,2,3").await.map(Some) };
@@ -166,13 +179,16 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
     for other in [&set.old, &set.new] {
         is_refused(&set.with_task("start-task", &[target, other.port()]).await?, "is no TiDB")?;
     }
+
     let id = set.old.number("SELECT @@server_id").await?;
     set.new
         .execute(&["SET GLOBAL binlog_format = MIXED", &format!("SET GLOBAL server_id = {id}")])
         .await?;
+
     let answer = set.with_task("check-task", &[target]).await?;
     is_refused(&answer, "could not take over: binlog_format is MIXED, and should be ROW")?;
     is_refused(&answer, "have the same server_id")?;
+
     for (from, text) in [
         (database(&[set.new.port(), 1]), "is a read-only replica; 127.0.0.1:1 refuses connections"),
         (database(&[1, target]).replace("password: dm", "password: wrong"), "Access denied"),
@@ -186,6 +202,7 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
             text,
         )?;
     }
+
     Ok(())
 }
 
@@ -200,12 +217,14 @@ async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> 
         &set.with_task("start-task", &[target, stranger.port()]).await?,
         "one TiDB cluster",
     )?;
+
     let first = Middleman::start(target).await?;
     set.migrate(&[first.port(), target]).await?;
     set.shows(&format!(r#""targetAddress":"127.0.0.1:{}""#, first.port())).await?;
     first.switch(1);
     set.flows(&set.old, 2).await?;
     set.shows(&format!(r#""targetAddress":"127.0.0.1:{target}""#)).await?;
+
     // The other cluster is the only one that answers.
     set.target.freeze()?;
     first.switch(stranger.port());
@@ -216,5 +235,6 @@ async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> 
             .await?
             == 0
     );
+
     set.target.thaw()
 }

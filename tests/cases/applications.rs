@@ -82,6 +82,7 @@ async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde
     app.run("upgrade", source).await?;
     migration.wait_until_synced().await?;
     let proxy = migration.proxy().await?;
+
     // The proxy can repeat only a login that it has seen.
     app.run_at("use", proxy.port).await?;
     let usage = async {
@@ -91,15 +92,18 @@ async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde
         }
         Ok(())
     };
+
     let report = migration.mirror(usage).await?;
     ensure!(
         items(&report["findings"]).any(|it| text(&it["msg"]).contains(refused)),
         "no finding names {refused}"
     );
+
     wait::until("equal rows", LIMIT, || async {
         contents::same((source, app.name), (target, app.name)).await.map(Some)
     })
     .await?;
+
     Ok(report)
 }
 
@@ -116,6 +120,7 @@ async fn prove(
     migration.start().await?;
     app.run("upgrade", source).await?;
     migration.wait_until_synced().await?;
+
     let (expected, log) = migration.record(app.outcomes("use", source)).await?;
     ensure!(
         !expected.values().any(|it| it.starts_with("error")),
@@ -123,23 +128,28 @@ async fn prove(
     );
 
     migration::print("performance_schema", &migration.check(None).await?);
+
     // Not earlier, because its prepared statements would count as workload.
     wait::until("equal rows", LIMIT, || async {
         contents::same((source, app.name), (target, app.name)).await.map(Some)
     })
     .await?;
+
     let broken = differences(&expected, app.outcomes("try", target).await?);
     let mut missed = Vec::new();
     let mut needless = Vec::new();
+
     for action in expected.keys() {
         let log = application::log_of(action, &log)?;
         let check = migration.check(Some(&log)).await?;
+
         // A finding without statements is about the connection, not about this action.
         let has = |effect: &str| {
             items(&check["findings"])
                 .any(|it| it["effect"] == effect && it["statements"][0].is_object())
         };
         let is_predicted = has("refused") || has("different answer");
+
         let outcome = broken.get(action);
         if let Some(outcome) = outcome {
             println!("without the fixes, `{action}` returns {outcome}");
@@ -147,6 +157,7 @@ async fn prove(
         if is_predicted && outcome.is_none() {
             needless.push(action);
         }
+
         if !is_predicted
             && outcome.is_some()
             && !items(&check["findings"]).any(|it| names_a_condition(it, &log))
@@ -157,12 +168,14 @@ async fn prove(
 
     let check = migration.check(Some(&log)).await?;
     migration::print("general log", &check);
+
     for finding in items(&check["findings"]) {
         match Vec::from_iter(items(&finding["sql"]).map(text)).as_slice() {
             [] => app.fixes.push(text(&finding["fix"]).to_owned()),
             statements => target.execute_as_root(statements).await?,
         }
     }
+
     migration.cut_over().await?;
     let unfixed = differences(&expected, app.outcomes("use", target).await?);
 
@@ -174,6 +187,7 @@ async fn prove(
     ensure!(unfixed.is_empty(), "actions fail after the fixes and the cutover: {unfixed:#?}");
     ensure!(missed.is_empty() && needless == false_alarms, "the prediction is wrong");
     ensure!(broken.len() == n_broken, "expected {n_broken} failures without the fixes");
+
     Ok(())
 }
 

@@ -18,6 +18,7 @@ async fn a_distant_target_gets_more_appliers_and_a_successor_with_fewer_repeats_
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let proxy = DelayProxy::start(pair.target.port(), Duration::from_millis(30)).await?;
     pair.syncer = "batch: 1, safe-mode-duration: 0s".to_owned();
+
     let run = pair.begin().await?;
     let tables = [
         "CREATE DATABASE s",
@@ -38,5 +39,6 @@ async fn a_distant_target_gets_more_appliers_and_a_successor_with_fewer_repeats_
     pair.target_port = None;
     let run = pair.begin().await?;
     pair.settle_same(&run, &["s"]).await?;
+
     run.drain().await
 }

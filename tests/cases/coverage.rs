@@ -22,9 +22,11 @@ const TEXTS: &str = r"''|' '|'a'|'A'|'a '|'a\t'|'a\0'|'a b'|'á'|'ä'|'ae'|'B'|'
 const BYTES: &str = "''|x'00'|x'0000'|' '|'a'|'a '|'A'|x'6100'|'9'|'10'|x'7f'|x'80'|x'ff'|x'ffff'";
 const NUMBERS: &str = "-9223372036854775808|-10|-9|-0.5|0|0.01|1|9|10|255|9223372036854775807|\
                        18446744073709551614|18446744073709551615";
+
 const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 \
                      00:00:01'|'2020-00-00'|'2020-02-00'|'2020-02-29'|'2020-02-29 \
                      00:00:00.01'|'2020-02-30'|'2020-03-01'|'2038-01-19 03:14:07'";
+
 const TIMES: &str = "'-838:59:59'|'-10:00:00'|'-09:00:00'|'-00:00:00.5'|0|'00:00:00.5'|'23:00:00'|\
                      '99:00:00'|'100:00:00'";
 
@@ -54,6 +56,7 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
         ),
         ("VARBINARY(20)#(1)|BLOB#(2)", BYTES),
     ];
+
     let mut collations =
         vec!["utf8mb4_bin", "utf8mb4_czech_ci", "utf8mb3_general_ci", "latin1_german2_ci"];
     collations.extend([
@@ -64,9 +67,11 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
         "utf16_bin",
         "utf32_unicode_ci",
     ]);
+
     let uuid =
         |n| format!("'{:08x}-0000-{}000-8000-{:012x}'", n * 7 % 12, [1, 4, 7][n % 3], n * 5 % 12);
     let uuids = (0..12_usize).map(uuid).collect::<Vec<_>>().join("|");
+
     if flavor == Flavor::MariaDb {
         collations.extend(["utf8mb4_uca1400_as_cs", "utf8mb4_nopad_bin"]);
         single.extend([
@@ -77,16 +82,19 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
     } else {
         collations.extend(["utf8mb4_0900_as_cs", "utf8mb4_0900_bin", "gb18030_chinese_ci"]);
     }
+
     let mut keys = Vec::new();
     for (types, rows) in single {
         keys.extend(types.split('|').map(|it| (vec![it.to_owned()], rows.to_owned())));
     }
+
     for collation in collations {
         keys.extend(
             ["CHAR", "VARCHAR"]
                 .map(|it| (vec![format!("{it}(9) COLLATE {collation}")], TEXTS.to_owned())),
         );
     }
+
     let row = |n: usize| {
         format!(
             "{},'{}','{}',{}.5",
@@ -96,6 +104,7 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
             n % 11
         )
     };
+
     for types in [
         ["INT", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"],
         ["INT", "VARCHAR(9)# DESC", "DATE# DESC", "DECIMAL(4,1)"],
@@ -109,9 +118,11 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
             (0..30).map(row).collect::<Vec<_>>().join("|"),
         ));
     }
+
     let numbered = TEXTS.split('|').zip(0..).map(|(text, n)| format!("{text},{n}"));
     let types = ["TEXT COLLATE utf8mb4_bin#(1)", "INT"].map(String::from).to_vec();
     keys.push((types, numbered.collect::<Vec<_>>().join("|")));
+
     keys
 }
 
@@ -137,6 +148,7 @@ fn partitioned_keys() -> Vec<(Vec<String>, String, String)> {
         );
         keys.push((types.split('|').map(String::from).collect(), rows, partitioning));
     }
+
     keys
 }
 
@@ -156,6 +168,7 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
     root.query_drop("SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'")
         .await?;
     root.query_drop("CREATE DATABASE s CHARSET utf8mb4").await?;
+
     let mut reader = Connector::new(&server.config(), Purpose::SourceRead).connect().await?;
     let mut failures = Vec::new();
     let unpartitioned = keys(flavor).into_iter().map(|(types, rows)| (types, rows, String::new()));
@@ -170,10 +183,12 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
             .iter()
             .map(|(at, (data_type, _))| format!("k{at} {data_type} NOT NULL"))
             .collect();
+
         let key: Vec<_> = parts.iter().map(|(at, (_, suffix))| format!("k{at}{suffix}")).collect();
         let rows: Vec<_> =
             rows.split('|').enumerate().map(|(n, row)| format!("({n},{row})")).collect();
         let [columns, key, rows] = [columns, key, rows].map(|it| it.join(","));
+
         root.query_drop("DROP TABLE IF EXISTS s.t").await?;
         root.query_drop(format!(
             "CREATE TABLE s.t (n INT, {columns}, PRIMARY KEY ({key})) {partitioning}"
@@ -181,6 +196,7 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
         .await?;
         root.query_drop("FLUSH BINARY LOGS").await?;
         root.query_drop(format!("INSERT IGNORE INTO s.t VALUES {rows}")).await?;
+
         let directory = server.text("SELECT @@datadir").await?;
         let binlog = std::fs::read(directory + &end_of_log(&server).await?.position.file)?;
         failures.extend(
@@ -190,7 +206,9 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
                 .map(|error| format!("{types:?}: {error:#}")),
         );
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
     Ok(())
 }
 
@@ -204,12 +222,14 @@ async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
         ensure!(dump.key().is_none(), "MariaDB loses rows between ranges of this key");
         return Ok(());
     }
+
     let all = select(conn, &dump, &Chunk::ALL).await?;
     ensure!(all.len() > 2, "too few rows");
     for at in 0..all.len() {
         let bound = |at: usize| all.get(at).map(|(_, key)| key.clone());
         let mut ranges = vec![Chunk { lower: bound(at), upper: bound(at + 2) }];
         ranges.extend(at.checked_sub(1).map(|at| Chunk { lower: None, upper: bound(at) }));
+
         let scanned: Vec<i64> =
             all.iter().take(at + 3).map(|(n, _)| *n).filter(|n| *n != all[at].0).collect();
         let mut selected = Vec::new();
@@ -227,6 +247,7 @@ async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
             .await?
             .flatten()
             .context("a condition is NULL")?;
+
         let placed: Vec<i64> = all
             .iter()
             .zip(digits.chars())
@@ -238,6 +259,7 @@ async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
             "{ranges:?} select {selected:?}, but {placed:?} are placed there"
         );
     }
+
     Ok(())
 }
 
@@ -261,6 +283,7 @@ fn conditions(
     let mut tables = Tables::new();
     let mut rest = &binlog[4..];
     let mut found = BTreeMap::new();
+
     while let Some(n_bytes) = event_len(rest)? {
         match decoder.decode(&rest[..n_bytes])?.body {
             Body::TableMap(map) => drop(tables.learn(&map)?),
@@ -279,7 +302,9 @@ fn conditions(
             }
             _ => {}
         }
+
         rest = &rest[n_bytes..];
     }
+
     Ok(found)
 }

@@ -22,6 +22,7 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
         Server::start(version, ServerOptions::default()),
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2))
     )?;
+
     macro_rules! tell {
         ($($story:path),*) => {
             $(
@@ -33,6 +34,7 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
             )*
         };
     }
+
     tell!(
         stories::every_kind_stops_sessions_that_queue_for_a_row,
         stories::what_passes_read_only_is_locked,
@@ -49,6 +51,7 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
         watching::only_foreign_writes_are_late,
         watching::a_replica_is_no_place_for_a_block
     );
+
     Ok(())
 }
 

@@ -34,6 +34,7 @@ async fn tell_all(source: Server, target: Server) -> Result<()> {
         objects::what_the_target_has_already_is_examined,
         objects::ddl_after_the_review_is_noticed
     );
+
     Ok(())
 }
 
@@ -49,6 +50,7 @@ async fn tell_accounts(source: &Server, target: &Server) -> Result<()> {
         accounts::somebody_elses_account_needs_consent,
         accounts::the_plan_back_has_only_what_has_changed
     );
+
     Ok(())
 }
 
@@ -138,7 +140,9 @@ async fn objects_between_mysql_and_mariadb() -> Result<()> {
             triggers::a_merged_table_gets_equal_triggers_once
         );
     }
+
     tell!(mariadb, mariadb, updates::a_view_may_call_a_function_that_the_target_has);
+
     Ok(())
 }
 

@@ -27,6 +27,7 @@ const COMMON: [&str; 10] = [
     "INSERT INTO seat VALUES (1, 1), (2, 2), (3, 3)",
     "INSERT INTO visit VALUES (1, 'x'), (1, 'x'), (1, 'x'), (2, NULL), (2, NULL), (3, 'y')",
 ];
+
 /// Tables whose definitions differ, as in the former source and in the target, and their rows.
 const TRANSLATED: [(&str, &str, &str); 3] = [
     (
@@ -47,6 +48,7 @@ const TRANSLATED: [(&str, &str, &str); 3] = [
         "INSERT INTO search VALUES (1, 'a')",
     ),
 ];
+
 /// Nine inserts, five updates and five deletes, as a comparison sees them.
 const APPLICATION: [&str; 17] = [
     "UPDATE z_child SET parent_id = 2 WHERE id = 1",
@@ -67,6 +69,7 @@ const APPLICATION: [&str; 17] = [
     "INSERT INTO ticket VALUES (NULL), (NULL), (NULL)",
     "DELETE FROM ticket WHERE id = 3",
 ];
+
 const TABLES: [&str; 9] =
     ["parent", "z_child", "seat", "visit", "ticket", "audit", "word", "typed", "search"];
 const TRIGGER: &str =
@@ -75,19 +78,23 @@ const TRIGGER: &str =
 async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Result<()> {
     let replica = replica::start(&sides.source).await?;
     sides.in_both(&COMMON).await?;
+
     for (in_source, in_target, rows) in TRANSLATED {
         sides.in_source(&[in_source, rows]).await?;
         sides.in_target(&[in_target, rows]).await?;
     }
+
     let own =
         ["CREATE TABLE old_name (n INT) SELECT 1 AS n", "CREATE TABLE history (n INT)", TRIGGER];
     sides.in_source(&[&own[..], &["INSERT INTO history VALUES (1)"]].concat()).await?;
+
     let own = [
         "CREATE TABLE new_name (n INT)",
         "INSERT INTO new_name VALUES (1)",
         "CREATE TABLE tenant (n INT)",
     ];
     sides.in_target(&own).await?;
+
     let mut cutover = sides.cut_over("", "").await?;
     cutover.programs.push(Program {
         role: Role::SourceTrigger,
@@ -95,6 +102,7 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
         create: Vec::new(),
         drop: "DROP TRIGGER IF EXISTS shop.g".to_owned(),
     });
+
     let variable =
         if sides.source.kind() == ServerKind::MySql { "super_read_only" } else { "read_only" };
     sides.source.execute_as_root(&[&format!("SET GLOBAL {variable} = ON")]).await?;
@@ -105,9 +113,11 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
     let mut repair = cutover.plan(&[]).await?;
     let measured = ok(Box::pin(repair.measure(migration, worker)).await)?.tally;
     ensure!(changes(measured) == [9, 5, 5] && measured.n_compared == 22, "{measured}");
+
     let mut session = cutover.begin(&repair).await?;
     let repaired = ok(Box::pin(repair.first_pass(migration, &mut session, worker)).await)?;
     ensure!(repaired == measured, "{repaired}");
+
     sides
         .in_target(&["INSERT INTO parent VALUES (4, 'd')", "DELETE FROM search WHERE id = 1"])
         .await?;
@@ -119,6 +129,7 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
         "SELECT CONCAT((SELECT SUM(n) FROM shop.old_name), ' ', (SELECT SUM(n) FROM shop.history))";
     ensure!(sides.source.text(others).await? == "3 1");
     ensure!(sides.source.number("SELECT @@read_only").await? == 1);
+
     replica::caught_up(&sides.source, &replica).await?;
     contents::same((&sides.source, "shop"), (&replica, "shop")).await?;
 
@@ -126,6 +137,7 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
     ensure!(changes(cutover.roll_back().await?) == [0; 3]);
     sides.in_source(&["INSERT INTO ticket VALUES (NULL)"]).await?;
     ensure!(sides.source.number("SELECT MAX(id) FROM shop.ticket").await? == 4);
+
     Ok(())
 }
 
@@ -136,6 +148,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
         "CREATE TABLE audit (n INT)",
     ];
     sides.in_both(&tables).await?;
+
     let filter = "filters: {f: {schema-pattern: shop, events: [delete], action: Ignore}}";
     let refusal = sides
         .cut_over("filter-rules: [f]", filter)
@@ -145,6 +158,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
         .err()
         .context("a refusal")?;
     ensure!(codes(&refusal.0) == [62640], "{refusal}");
+
     sides.in_source(&["CREATE TABLE old_name (n INT)", "CREATE TABLE new_name (n INT)"]).await?;
     let refusal = sides.cut_over("", "").await?.try_plan().await.err().context("a refusal")?;
     ensure!(refusal.to_string().contains("merges tables into `moved`.`new_name`"), "{refusal}");
@@ -156,6 +170,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
             "CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO audit VALUES (1)",
         ])
         .await?;
+
     let migration = [
         "CREATE TABLE fresh (id INT AUTO_INCREMENT PRIMARY KEY)",
         "INSERT INTO fresh VALUES (NULL)",
@@ -164,11 +179,13 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
         "INSERT INTO t VALUES (1, 1, 'new')",
     ];
     sides.in_target(&migration).await?;
+
     let repair = cutover.plan(&[62643, 62644, 62645, 62648]).await?;
     for finding in repair.findings() {
         ensure!(finding.severity == Severity::Fatal, "{finding:?}");
         sides.source.execute(&finding.command.lines().skip(1).collect::<Vec<_>>()).await?;
     }
+
     ensure!(changes(cutover.roll_back().await?) == [2, 0, 0]);
     contents::same((&sides.source, "shop"), (&sides.target, "moved")).await?;
     sides.in_source(&["SET sql_log_bin = 0", "INSERT INTO fresh VALUES (NULL)"]).await?;
@@ -185,6 +202,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     sides.in_source(&["INSERT INTO t (id) VALUES (3)"]).await?;
     cutover.fails(repair, 62641).await?;
     ensure!(sides.source.number("SELECT COUNT(*) FROM shop.t").await? == 3);
+
     let repair = cutover.lose(&[62641]).await?;
     ok(cutover.finish(repair).await?)?;
     sides.have_same_rows(&["t", "fresh"]).await?;
@@ -197,6 +215,7 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     cutover.lose(&[62642]).await?;
     cutover.losses.clear();
     sides.in_source(&["INSERT INTO t (id) VALUES (4)"]).await?;
+
     cutover.lose(&[62641, 62642]).await.map(drop)
 }
 
@@ -212,11 +231,13 @@ async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides
             "INSERT INTO word VALUES ('secret'), ('SECRET')",
         ])
         .await?;
+
     let message = cutover.fails(cutover.plan(&[]).await?, 62662).await?;
     ensure!(
         message.contains("`shop`.`word`") && !message.to_lowercase().contains("secret"),
         "{message}"
     );
+
     sides.in_target(&["UPDATE word SET w = '中' WHERE w = 'SECRET'"]).await?;
     cutover.fails(cutover.plan(&[]).await?, 62661).await?;
     sides.in_target(&["UPDATE word SET w = 'é' WHERE w = '中'"]).await?;
@@ -230,6 +251,7 @@ async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides
         ok(cutover.worker.reconcile(request).await)?.err().context("the job has written")?;
     ensure!(report.message.contains("the leader has ended this repair"), "{report}");
     ensure!(sides.source.number("SELECT COUNT(*) FROM shop.a").await? == 3);
+
     Ok(())
 }
 
@@ -240,14 +262,17 @@ async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
         "INSERT INTO t (id, pos, secret) VALUES (1, 1, 'é'), (2, 2, NULL), (3, 3, 'c')",
     ];
     sides.in_source(&in_source).await?;
+
     let in_target = [
         "CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE)",
         "INSERT INTO t VALUES (1, 2), (2, 1), (3, 7), (4, 3)",
     ];
     sides.in_target(&in_target).await?;
+
     let ignored =
         "ignore-columns: [{schema-pattern: shop, table-pattern: t, columns: [secret, seen]}]";
     ensure!(changes(sides.cut_over("", ignored).await?.roll_back().await?) == [1, 3, 0]);
+
     let rows =
         "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, pos, secret, YEAR(seen)) ORDER BY id) FROM shop.t";
     let rows = sides.source.text(rows).await?;
@@ -263,6 +288,7 @@ async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
     cutover.lose(&[62652, 62654]).await?;
     cutover.migration.options.skipped = vec!["moved.t".to_owned()];
     cutover.lose(&[62653]).await?;
+
     Ok(())
 }
 
@@ -275,11 +301,13 @@ async fn more_differences_than_fit_into_memory_are_repaired() -> Result<()> {
         "CREATE TABLE file (id INT PRIMARY KEY, content LONGBLOB)",
     ];
     sides.in_both(&tables).await?;
+
     let lines = |pos: &str| {
         format!(
             "INSERT INTO line SELECT RPAD(LPAD(seq, 5, '0'), 1000, 'x'), {pos} FROM seq_1_to_21000"
         )
     };
+
     sides.in_source(&[&lines("seq")]).await?;
     sides
         .in_target(&[
@@ -287,6 +315,7 @@ async fn more_differences_than_fit_into_memory_are_repaired() -> Result<()> {
             "INSERT INTO file SELECT seq, REPEAT('x', 1 << 20) FROM seq_1_to_20",
         ])
         .await?;
+
     let tally = sides.cut_over("", "").await?.roll_back().await?;
     ensure!(changes(tally) == [20, 21_000, 0] && tally.n_compared == 21_020, "{tally}");
     sides.have_same_rows(&["line", "file"]).await

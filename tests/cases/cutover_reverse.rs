@@ -30,6 +30,7 @@ impl Pair {
             Server::start(kind, options.clone()),
             Server::start(kind, options.with_server_id(2))
         )?;
+
         for server in [&source, &target] {
             let user = "CREATE USER mover IDENTIFIED BY 'dm'";
             server
@@ -40,6 +41,7 @@ impl Pair {
                 ])
                 .await?;
         }
+
         source
             .execute_as_root(&[
                 "CREATE TABLE app.history (id INT PRIMARY KEY)",
@@ -51,6 +53,7 @@ impl Pair {
         target
             .execute_as_root(&["CREATE DATABASE app_other", "GRANT ALL ON `app%`.* TO mover"])
             .await?;
+
         Ok(Self { source, target })
     }
 
@@ -61,6 +64,7 @@ impl Pair {
             "{head}mysql-instances: [{{source-id: s, block-allow-list: b, {instance}}}]\n\
              {RULES}\n{sections}"
         );
+
         let subtask = resolve(&task, &config_text::source("s", &login(&self.source), true))?;
         let options = Options { reverse, ..Options::default() };
         Migration::new(vec![subtask], options, tokio::sync::watch::channel(String::new()).0)?
@@ -167,6 +171,7 @@ async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
     )?;
     let way = plan(&migration, &[]).await?;
     ensure!(way.item.summary.ends_with("`app_other`."), "{way:?}");
+
     let files = way.task.context("a task")?;
     let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     let back = resolve(&reverse::task_file(&files, &end), &files.source_file)?;
@@ -177,6 +182,7 @@ async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
     );
     ensure!((back.from.port, back.target.port) == (pair.target.port(), pair.source.port()));
     ensure!(back.meta.as_ref().is_some_and(|meta| meta.binlog_name == *end.position.file));
+
     let list = back.rules()?.block_allow;
     for (schema, table, is_covered) in [
         ("app", "t", true),
@@ -189,6 +195,7 @@ async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
             "{schema}.{table}"
         );
     }
+
     Ok(())
 }
 
@@ -201,15 +208,19 @@ async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
             Box::pin(reverse::check_late_start(&migration, &task, &start, None)).await.err();
         failure.into_iter().flat_map(|it| it.0).map(|it| it.code).collect::<Vec<_>>()
     };
+
     pair.target.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM mover"]).await?;
     ensure!(codes().await == [61575]);
+
     pair.target
         .execute_as_root(&["GRANT REPLICATION SLAVE ON *.* TO mover", "FLUSH BINARY LOGS"])
         .await?;
     ensure!(codes().await.is_empty());
+
     let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     pair.target.purge_binlogs_to(&end.position.file).await?;
     ensure!(codes().await == [61581]);
+
     Ok(())
 }
 
@@ -223,9 +234,11 @@ async fn what_a_worker_would_refuse_is_found(pair: &Pair) -> Result<()> {
         ])
         .await?;
     expect(&pair.plan(Reverse::Required).await?, &[(Fatal, 62610)], false)?;
+
     let way = plan(&migration, &[]).await?;
     expect(&way, &[(Warning, 62610)], false)?;
     ensure!(way.item.summary.contains("`compare`"), "{way:?}");
+
     // The excluded table stays MyISAM.
     pair.fix(&way, Some(0)).await?;
     let way = plan(&migration, &[]).await?;
@@ -234,6 +247,7 @@ async fn what_a_worker_would_refuse_is_found(pair: &Pair) -> Result<()> {
 
     pair.target.execute_as_root(&["ALTER TABLE app.t ADD twice INT AS (2 * id)"]).await?;
     expect(&plan(&migration, &[]).await?, &[], true)?;
+
     pair.target.execute_as_root(&["ALTER TABLE app.t DROP twice, ADD note INT"]).await?;
     expect(&plan(&migration, &[]).await?, &[(Blocks, 62612)], false)?;
     pair.target.execute_as_root(&["ALTER TABLE app.t DROP note"]).await
@@ -255,9 +269,11 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
             )?;
         }
     }
+
     let filtered =
         plan(&pair.migration("filter-rules: [f]", filter, Reverse::IfPossible)?, &[]).await?;
     ensure!(filtered.item.summary.contains("only the method `discard`"), "{filtered:?}");
+
     let migration = pair.migration("", "", Reverse::IfPossible)?;
     expect(&plan(&migration, &["a reason".to_owned()]).await?, &[(Blocks, 61576)], false)?;
     expect(&plan(&migration, &[]).await?.with_name_taken(&migration), &[(Blocks, 61578)], false)?;
@@ -275,6 +291,7 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
         ])
         .await?;
     expect(&plan(&migration, &[]).await?, &[(Blocks, 61577)], false)?;
+
     pair.source.execute_as_root(&["RESET SLAVE ALL"]).await?;
     expect(&plan(&migration, &[]).await?, &[(Blocks, 61579)], false)
 }

@@ -38,6 +38,7 @@ async fn filters_leave_out_the_rows_that_the_source_would_select() -> Result<()>
     let failures: Vec<String> =
         results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+
     Ok(())
 }
 
@@ -54,9 +55,11 @@ async fn filters_leave_out_the_rows_that_tidb_would_select() -> Result<()> {
 async fn the_target_gives_the_default_zone_and_invalid_json_pauses() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.target.execute_as_root(&["SET GLOBAL time_zone = '-03:00'"]).await?;
+
     let text = "created < NOW() AND HOUR(created) = 9 OR doc->'$.k' = 1";
     set_filters(&mut pair, [json!({"schema": "z", "table": "t", "insert-value-expr": text})]);
     pair.sections = pair.sections.replace("timezone: '+08:00'\n", "");
+
     let run = pair.begin().await?;
     pair.on_source(&[
         "CREATE DATABASE z",
@@ -67,16 +70,20 @@ async fn the_target_gives_the_default_zone_and_invalid_json_pauses() -> Result<(
         r#"INSERT INTO z.t VALUES (3, NULL, '{"k": 1}'), (4, NULL, '{"k": "1"}')"#,
     ])
     .await?;
+
     pair.settle(&run).await?;
     pair.on_source(&["INSERT INTO z.t VALUES (5, NULL, 'secret')"]).await?;
+
     let report = run.failure().await?.report;
     let text = report.to_string();
     ensure!(
         report.code == 60568 && text.contains("not valid JSON") && !text.contains("secret"),
         "{report}"
     );
+
     let found = pair.target.text("SELECT GROUP_CONCAT(id ORDER BY id) FROM z.t").await?;
     ensure!(found == "2,4", "{found}");
+
     Ok(())
 }
 
@@ -96,6 +103,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     let expressions: Vec<String> =
         (0..N_EXPRESSIONS).map(|_| random::condition(reference, &mut dice)).collect();
     let rows: Vec<String> = (0..N_ROWS).map(|_| random::row(&mut dice)).collect();
+
     let table = |idx: usize| format!("t{}", idx / PER_TABLE);
     let filter = |(idx, text)| {
         json!({
@@ -105,6 +113,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
         })
     };
     set_filters(pair, expressions.iter().enumerate().map(filter));
+
     let run = pair.begin().await?;
     let mut source = pair.source.session().await?;
     source
@@ -112,6 +121,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
             "{SESSION}, collation_connection = utf8mb4_general_ci; CREATE DATABASE x; USE x"
         ))
         .await?;
+
     for idx in 0..N_EXPRESSIONS {
         if idx % PER_TABLE == 0 {
             let columns = random::columns();
@@ -122,16 +132,19 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
                 ))
                 .await?;
         }
+
         let values: Vec<String> =
             rows.iter().enumerate().map(|(id, row)| format!("({idx}, {id}, {row})")).collect();
         source
             .query_drop(format!("INSERT INTO {} VALUES {}", table(idx), values.join(",")))
             .await?;
     }
+
     pair.settle(&run).await?;
     run.drain().await?;
     let mut target = pair.target.session().await?;
     let mut judge = tidb.unwrap_or(&pair.source).session().await?;
+
     // In TiDB, the text that JSON functions return has the collation of the connection.
     let (collation, columns) = match reference {
         Reference::MySql => ("utf8mb4_general_ci", random::columns()),
@@ -139,6 +152,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
             ("utf8mb4_bin", random::columns().replace("latin1_swedish_ci", "latin1_bin"))
         }
     };
+
     let values: Vec<String> =
         rows.iter().enumerate().map(|(id, row)| format!("({id}, {row})")).collect();
     for statement in [
@@ -149,6 +163,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     ] {
         judge.query_drop(statement).await?;
     }
+
     let mut differences = Vec::new();
     let mut n_dropped = 0;
     for (idx, text) in expressions.iter().enumerate() {
@@ -159,6 +174,7 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
         let arrived: Vec<usize> =
             target.query(format!("SELECT id FROM x.{} WHERE copy = {idx}", table(idx))).await?;
         ensure!(verdicts.len() == N_ROWS, "{text}");
+
         n_dropped += N_ROWS - arrived.len();
         let wrong =
             verdicts.iter().find(|(id, verdict)| arrived.contains(id) == (*verdict == Some(true)));
@@ -166,9 +182,11 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
             wrong.map(|(id, verdict)| format!("{text}\n    is {verdict:?} for {}", rows[*id])),
         );
     }
+
     println!("seed {seed}: {n_dropped} of {} rows were left out", N_EXPRESSIONS * N_ROWS);
     ensure!(differences.is_empty(), "seed {seed}:\n{}", differences.join("\n"));
     ensure!(n_dropped > N_EXPRESSIONS * N_ROWS / 5, "too few expressions hold to prove anything");
+
     Ok(())
 }
 
@@ -184,6 +202,7 @@ async fn updates_deletes_and_ddl(pair: &mut Pair) -> Result<()> {
         }),
         json!({"schema": "y", "table": "t", "delete-value-expr": "v = 8"}),
     ];
+
     set_filters(pair, filters);
     let run = pair.begin().await?;
     pair.on_source(&[
@@ -200,10 +219,13 @@ async fn updates_deletes_and_ddl(pair: &mut Pair) -> Result<()> {
         "INSERT INTO y.t (id) VALUES (15)",
     ])
     .await?;
+
     let report = run.failure().await?.report;
     ensure!(report.code == 60568 && report.to_string().contains("at character 7"), "{report}");
+
     let found = pair.target.text("SELECT GROUP_CONCAT(id, ':', v ORDER BY id) FROM y.t").await?;
     ensure!(found == "1:1,3:3,5:2,7:8,13:0", "{found}");
+
     Ok(())
 }
 
@@ -221,6 +243,7 @@ async fn equal_characters(pair: &Pair) -> Result<()> {
         );
         let weights: Vec<(String, String)> = pair.source.session().await?.query(sql).await?;
         ensure!(weights.len() > 100, "{collation}");
+
         let fold = fold_of_collation(collation, None, Dialect::MySql);
         let mut by_key = BTreeMap::new();
         let mut by_weight = BTreeMap::new();
@@ -232,8 +255,11 @@ async fn equal_characters(pair: &Pair) -> Result<()> {
                 wrong.push_str(text);
             }
         }
+
         differences.extend((!wrong.is_empty()).then(|| format!("{collation}: {wrong:.200}")));
     }
+
     ensure!(differences.is_empty(), "{}", differences.join("\n"));
+
     Ok(())
 }

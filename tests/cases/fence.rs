@@ -63,6 +63,7 @@ mod single_statement;
 mod tidb;
 
 const SLICING: Slicing = Slicing { consistency: Consistency::Transaction, slice_rows: 10_000 };
+
 const OPTIONS: TakeoverOptions = TakeoverOptions {
     n_appliers: 2,
     slicing: SLICING,
@@ -155,12 +156,14 @@ impl Owner {
             .row
             .advance(progress(&self.row, &[transaction]))
             .expect("a transaction that is not done");
+
         let statements: Vec<SqlWrite> =
             statements.iter().map(|sql| SqlWrite::new(sql.as_str())).collect();
         let outcome = self.applier.execute(&update, &statements).await;
         if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {
             self.row.apply(&update, Some(*batch_crc));
         }
+
         outcome
     }
 }
@@ -189,6 +192,7 @@ async fn frozen_transaction(
     for sql in settings {
         conn.query_drop(*sql).await?;
     }
+
     if registered {
         let facts = facts(&mut conn).await?;
         let run = facts.run();
@@ -199,6 +203,7 @@ async fn frozen_transaction(
         ))
         .await?;
     }
+
     conn.query_drop("BEGIN").await?;
     conn.query_drop(format!(
         "UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 \
@@ -207,6 +212,7 @@ async fn frozen_transaction(
     .await?;
     ensure!(conn.affected_rows() == 1, "the old worker holds its fence");
     conn.query_drop("INSERT INTO app.t VALUES (1, 0)").await?;
+
     Ok(conn)
 }
 
@@ -236,13 +242,16 @@ async fn an_idle_owner_is_fenced_by_its_successor(kind: ServerKind) -> Result<()
 async fn a_registered_owner_frozen_in_a_transaction_is_killed(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
+
     let mut frozen = frozen_transaction(&bench, 1, &[], true).await?;
     let mut new = bench.own(2).await?;
     assert!(new.report.taken.n_killed >= 1);
+
     frozen.query_drop("COMMIT").await.expect_err("the frozen owner is gone");
     assert_eq!(bench.count().await?, 0);
     assert!(new.insert(1).await.is_committed());
     assert_eq!(bench.count().await?, 1);
+
     Ok(())
 }
 
@@ -251,11 +260,13 @@ async fn an_unregistered_owner_blocks_until_its_own_session_timeout(
 ) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
+
     let timeout = match kind {
         ServerKind::MariaDb => "SET SESSION idle_write_transaction_timeout = 5",
         ServerKind::MySql => "SET SESSION wait_timeout = 5",
     };
     let mut frozen = frozen_transaction(&bench, 1, &[timeout], false).await?;
+
     let target = bench.target(2);
     let mut taking = Box::pin(take_over(&target, OPTIONS));
     tokio::time::timeout(Duration::from_secs(2), &mut taking)
@@ -264,6 +275,7 @@ async fn an_unregistered_owner_blocks_until_its_own_session_timeout(
     taking.await?;
     frozen.query_drop("COMMIT").await.expect_err("the server ended the frozen owner");
     assert_eq!(bench.count().await?, 0);
+
     Ok(())
 }
 
@@ -272,22 +284,26 @@ async fn an_update_that_changes_nothing_counts_no_row_and_proves_nothing(
 ) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
+
     let same =
         "UPDATE dm_meta.dm_applier_progress SET epoch = epoch WHERE applier = 0 AND epoch = 1";
     let mut conn = bench.server.connect().await?;
     conn.query_drop(same).await?;
     assert_eq!(conn.affected_rows(), 0);
+
     let found_rows = OptsBuilder::from_opts(bench.server.opts_as("dm", Server::DM_PASSWORD))
         .client_found_rows(true);
     let mut conn = Conn::new(found_rows).await?;
     conn.query_drop(same).await?;
     assert_eq!(conn.affected_rows(), 1);
+
     Ok(())
 }
 
 async fn a_plain_read_of_the_epoch_lets_a_stale_write_through(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
+
     let mut stale = bench.server.connect().await?;
     stale.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
     stale.query_drop("BEGIN").await?;
@@ -300,6 +316,7 @@ async fn a_plain_read_of_the_epoch_lets_a_stale_write_through(kind: ServerKind) 
         Some(1),
         "the snapshot shows the old epoch still"
     );
+
     stale.query_drop("INSERT INTO app.t VALUES (1, 0)").await?;
     stale
         .query_drop(
@@ -308,8 +325,10 @@ async fn a_plain_read_of_the_epoch_lets_a_stale_write_through(kind: ServerKind) 
         )
         .await?;
     assert_eq!(stale.affected_rows(), 0, "an UPDATE sees what is there");
+
     stale.query_drop("COMMIT").await?;
     assert_eq!(bench.count().await?, 1, "which is why a read is no fence");
+
     Ok(())
 }
 
@@ -327,6 +346,7 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
     proxy.play("COMMIT", [Loss::Answer]);
     let outcome = owner.insert(2).await;
     assert!(matches!(outcome, ApplierOutcome::Committed { resolved: true, .. }), "{outcome:?}");
+
     proxy.play("COMMIT", [Loss::Statement]);
     let outcome = owner.insert(3).await;
     assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
@@ -346,6 +366,7 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
             for probe in fates {
                 transaction += 1;
                 proxy.play("COMMIT", [batch, register, Loss::Pass, probe, Loss::Pass, probe]);
+
                 match owner.insert(transaction).await {
                     ApplierOutcome::Committed { resolved: true, .. } => {
                         assert_eq!(batch, Loss::Answer)
@@ -356,13 +377,16 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
                     }
                     outcome => panic!("{outcome:?}"),
                 }
+
                 assert_eq!(proxy.n_left(), 0, "every loss was met");
                 assert_eq!(bench.count().await?, transaction, "each transaction once");
             }
         }
     }
+
     let next = bench.own(2).await?;
     assert_eq!(next.report.taken.resume.committed_above.to_string(), format!("1-{transaction}"));
+
     Ok(())
 }
 
@@ -373,6 +397,7 @@ async fn of_two_first_owners_the_later_epoch_wins(kind: ServerKind) -> Result<()
         conn.query_drop("DROP DATABASE IF EXISTS dm_meta").await?;
         let (older, newer) = tokio::join!(bench.own(1), bench.own(2));
         let mut newer = newer.context("the later owner takes over")?;
+
         match older {
             Ok(mut older) => {
                 let outcome = older.insert(99).await;
@@ -388,14 +413,18 @@ async fn of_two_first_owners_the_later_epoch_wins(kind: ServerKind) -> Result<()
                 }
             }
         }
+
         assert!(
             newer.apply(1, &["REPLACE INTO app.t VALUES (1, 0)".to_owned()]).await.is_committed()
         );
+
         let epochs: Vec<u64> =
             conn.query("SELECT epoch FROM dm_meta.dm_applier_progress ORDER BY applier").await?;
         assert_eq!(epochs, [2, 2]);
     }
+
     assert_eq!(bench.count().await?, 1);
+
     Ok(())
 }
 
@@ -408,6 +437,7 @@ async fn many_new_subtasks_take_an_empty_target_over_at_once(kind: ServerKind) -
         anyhow::Ok(take_over(&target, OPTIONS).await?.taken.rows.len())
     };
     assert_eq!(futures::future::try_join_all((0..32).map(take)).await?, [2; 32]);
+
     Ok(())
 }
 
@@ -440,21 +470,25 @@ async fn a_refused_statement_is_named_and_nothing_of_its_batch_stays(
     let mut owner = bench.own(1).await?;
     let insert = |id: u64| format!("INSERT INTO app.t VALUES ({id}, 0)");
     assert!(owner.insert(1).await.is_committed());
+
     let outcome = owner.apply(2, &[insert(5), insert(1), insert(6)]).await;
     assert!(
         matches!(outcome, ApplierOutcome::Data { number: 1062, statement: 1, .. }),
         "{outcome:?}"
     );
     assert_eq!(bench.count().await?, 1);
+
     match owner.apply(2, &[insert(5), "UPDATE app.t SET v = v + 1".to_owned()]).await {
         ApplierOutcome::Committed { affected, resolved: false, .. } => assert_eq!(affected, [1, 2]),
         outcome => panic!("{outcome:?}"),
     }
     owner.applier.close().await;
+
     let mut conn = bench.server.connect().await?;
     let n_sessions: Option<u64> =
         conn.query_first("SELECT COUNT(*) FROM dm_meta.dm_fence_session").await?;
     assert_eq!(n_sessions, Some(0), "a closed applier leaves nothing to kill");
+
     Ok(())
 }
 
@@ -462,14 +496,17 @@ async fn a_transaction_may_take_longer_than_an_answer(kind: ServerKind) -> Resul
     let bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
     owner.applier = owner.applier.with_answer_timeout(Duration::from_secs(2));
+
     let slow = vec!["DO SLEEP(1)".to_owned(); 5];
     let outcome = owner.apply(1, &slow).await;
     assert!(matches!(outcome, ApplierOutcome::Committed { .. }), "{outcome:?}");
+
     let outcome = owner.apply(2, &["DO 1".to_owned(), "DO SLEEP(20)".to_owned()]).await;
     assert!(
         matches!(outcome, ApplierOutcome::NotCommitted { .. }),
         "one answer is too late: {outcome:?}"
     );
+
     Ok(())
 }
 
@@ -479,6 +516,7 @@ async fn a_frozen_target_is_given_up_while_it_is_sent_to(kind: ServerKind) -> Re
     let bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
     assert!(owner.insert(1).await.is_committed());
+
     owner.applier = owner.applier.with_answer_timeout(Duration::from_secs(2));
     let large = format!("DO LENGTH('{}')", "x".repeat(7 << 20));
     for statement in [large, "DO 1".to_owned()] {
@@ -490,7 +528,9 @@ async fn a_frozen_target_is_given_up_while_it_is_sent_to(kind: ServerKind) -> Re
         assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
         owner.applier.open().await.map_err(|outcome| anyhow::anyhow!("{outcome:?}"))?;
     }
+
     assert!(owner.insert(2).await.is_committed());
+
     Ok(())
 }
 
@@ -498,6 +538,7 @@ async fn a_restarted_target_that_has_everything_goes_on(kind: ServerKind) -> Res
     let mut bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
     assert!(owner.insert(1).await.is_committed());
+
     bench.server.kill();
     bench.server.start_again().await?;
     let outcome = owner.insert(2).await;
@@ -507,6 +548,7 @@ async fn a_restarted_target_that_has_everything_goes_on(kind: ServerKind) -> Res
     );
     assert!(owner.insert(2).await.is_committed());
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-2");
+
     Ok(())
 }
 
@@ -522,8 +564,10 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(
     for (number, row) in (0..).zip(report.taken.rows.clone()) {
         owners.push((Applier::new(Arc::clone(&target), StreamId::MAIN, number, &report), row));
     }
+
     let mut conn = bench.server.connect().await?;
     conn.query_drop("CREATE TABLE app.kept AS SELECT * FROM dm_meta.dm_applier_progress").await?;
+
     for (transaction, (applier, row)) in (1..).zip(&mut owners) {
         let update = row.advance(progress(row, &[transaction])).expect("a new transaction");
         let insert = SqlWrite::new(format!("INSERT INTO app.t VALUES ({transaction}, 0)"));
@@ -533,20 +577,24 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(
         };
         row.apply(&update, Some(batch_crc));
     }
+
     // only the commit of the second applier is lost
     conn.query_drop(
         "DELETE FROM app.t WHERE id = 2; DELETE FROM dm_meta.dm_applier_progress WHERE applier = \
          1; INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept WHERE applier = 1",
     )
     .await?;
+
     let (first, row) = &mut owners[0];
     conn.query_drop(format!("KILL {}", first.connection_id().context("a connection")?)).await?;
+
     let update = row.advance(progress(row, &[3])).expect("a new transaction");
     let insert = [SqlWrite::new("INSERT INTO app.t VALUES (3, 0)")];
     let mut outcome = first.execute(&update, &insert).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
         outcome = first.execute(&update, &insert).await;
     }
+
     assert!(
         matches!(&outcome, ApplierOutcome::CommitLost(lost) if lost.applier == 1),
         "{outcome:?}"
@@ -558,6 +606,7 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(
         "1",
         "the second comes again"
     );
+
     Ok(())
 }
 
@@ -592,19 +641,23 @@ async fn removed_meta_leaves_a_zombie_nothing_to_write_through(kind: ServerKind)
     let bench = Bench::start(kind).await?;
     let mut old = bench.own(1).await?;
     assert!(old.insert(1).await.is_committed());
+
     take_over(&bench.target(2), OPTIONS).await?;
     let error = remove_meta(&bench.target(1)).await.expect_err("an older epoch may not remove");
     assert!(matches!(
         error.downcast_ref(),
         Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) }))
     ));
+
     remove_meta(&bench.target(2)).await?;
     let mut outcome = old.insert(2).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
         outcome = old.insert(2).await;
     }
+
     assert!(matches!(outcome, ApplierOutcome::RowMissing), "{outcome:?}");
     assert_eq!(bench.count().await?, 1);
+
     Ok(())
 }
 
@@ -626,8 +679,10 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     let bench = Bench::start(kind).await?;
     let mut old = bench.own(1).await?;
     assert!(old.insert(1).await.is_committed());
+
     let mut conn = bench.server.connect().await?;
     conn.query_drop("CREATE TABLE app.kept AS SELECT * FROM dm_meta.dm_applier_progress").await?;
+
     for edit in EDITS {
         conn.query_drop(format!("UPDATE dm_meta.dm_applier_progress SET {edit} WHERE applier = 0"))
             .await?;
@@ -636,9 +691,11 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
             matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })),
             "{edit}: {error:?}"
         );
+
         conn.query_drop("DELETE FROM dm_meta.dm_applier_progress").await?;
         conn.query_drop("INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept").await?;
     }
+
     // the connection was ended, but nobody has raised the epoch
     let mut outcome = old.insert(2).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
@@ -646,6 +703,7 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     }
     assert!(outcome.is_committed(), "{outcome:?}");
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-2");
+
     // ending an owner or removing its rows works in spite of the edited row
     conn.query_drop(
         "UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE applier = 0",
@@ -653,33 +711,41 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     .await?;
     take_over(&bench.target(3), TakeoverOptions { contents: RowColumns::Ignored, ..OPTIONS })
         .await?;
+
     let error =
         take_over(&bench.target(4), OPTIONS).await.expect_err("the row stays as it was edited");
     assert!(
         matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })),
         "{error:?}"
     );
+
     remove_meta(&bench.target(4)).await?;
     assert!(bench.own(4).await?.report.taken.resume.is_fresh());
+
     Ok(())
 }
 
 async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     assert!(bench.own(1).await?.insert(1).await.is_committed());
+
     let mut conn = bench.server.connect().await?;
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET row_crc = NULL").await?;
+
     let earlier = bench.target(2);
     let later = bench.target(3);
     let (_, later) = tokio::join!(take_over(&earlier, OPTIONS), take_over(&later, OPTIONS));
     assert_eq!(later?.taken.resume.committed_above.to_string(), "1");
+
     let mut owner = bench.own(4).await?;
     assert_eq!(owner.report.taken.resume.committed_above.to_string(), "1");
+
     let unsummed: Option<u64> = conn
         .query_first("SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE row_crc IS NULL")
         .await?;
     assert_eq!(unsummed, Some(0), "also rows that nothing was written through");
     assert!(owner.insert(2).await.is_committed());
+
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1")
         .await?;
     let error = take_over(&bench.target(5), OPTIONS).await.expect_err("accepted once");
@@ -687,6 +753,7 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
         matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 1, .. })),
         "{error:?}"
     );
+
     Ok(())
 }
 

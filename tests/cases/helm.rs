@@ -25,23 +25,28 @@ fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
     let shell = Shell::new()?;
     let render = "helm template \"$CHART\" -f \"$CASE/values.yaml\"";
     assert!(!shell.run(render)?.contains("dm-proxy"));
+
     let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b,\
                   proxy.tokenSecret=c,tls.proxySecret=dm-proxy-tls,clusterTokenSecret=dm-members";
     let rendered =
         shell.run(&format!("{render} --set {values} --show-only templates/proxy.yaml"))?;
+
     let help = shell.run(&format!("'{}' --help", binary("dm-proxy")?.display()))?;
     assert!(
         rendered.contains("- --task=shop\n") && rendered.contains("dm-proxy-tls"),
         "{rendered}"
     );
+
     for secret in ["dm-worker-tls", "dm-members", "dm-passwords", "dm-admin"] {
         assert!(!rendered.contains(secret), "a proxy gets {secret}:\n{rendered}");
     }
+
     for (flag, _) in
         rendered.lines().filter_map(|line| line.trim().strip_prefix("- --")?.split_once('='))
     {
         assert!(help.contains(&format!("--{flag} <")), "{flag}");
     }
+
     Ok(())
 }
 
@@ -51,6 +56,7 @@ fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
     for values in ["--set image.repository=dm,proxy.task=shop", "-f \"$CASE/values.yaml\""] {
         shell.run(&format!("helm lint --strict \"$CHART\" {values}"))?;
     }
+
     for (value, message) in [
         ("image.repository=", "set image.repository"),
         ("master.replicas=2", "at least 3"),
@@ -64,5 +70,6 @@ fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
             message,
         )?;
     }
+
     Ok(())
 }

@@ -21,9 +21,11 @@ async fn one_row_tables(n_tables: usize, target: impl Into<Version>) -> Result<P
     let mut pair = Pair::start(ServerKind::MariaDb, target, true).await?;
     pair.mode = "full";
     pair.on_source(&["CREATE DATABASE app"]).await?;
+
     let sql =
         "CREATE TABLE app.t# (id INT PRIMARY KEY, v INT); INSERT INTO app.t# VALUES (1, 1000 + #)";
     for_each(&pair.source, n_tables, sql).await?;
+
     Ok(pair)
 }
 
@@ -35,11 +37,14 @@ async fn copy(pair: &Pair) -> Result<()> {
 
 async fn count_round_trips(target: impl Into<Version>) -> Result<()> {
     const N_TABLES: usize = 200;
+
     let mut pair = one_row_tables(N_TABLES, target).await?;
     pair.set_validator("mode: none");
+
     let proxy = DelayProxy::start(pair.target.port(), Duration::ZERO).await?;
     pair.target_port = Some(proxy.port());
     copy(&pair).await?;
+
     // A commit for each chunk alone would need four per table.
     ensure!(proxy.n_requests() < 3 * N_TABLES, "{} requests", proxy.n_requests());
     Ok(())
@@ -66,9 +71,11 @@ async fn a_shared_transaction_names_the_refused_table_and_handles_duplicates() -
         "CREATE TABLE app.t25 (id INT PRIMARY KEY, v TINYINT)",
     ])
     .await?;
+
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(report.code == 60050 && report.message.contains("`app`.`t25`"), "{report:?}");
     pair.on_target(&["ALTER TABLE app.t25 MODIFY v INT"]).await?;
+
     copy(&pair).await
 }
 
@@ -84,20 +91,24 @@ async fn cascades_follow_a_rolling_schema_change_without_stored_definitions() ->
 
 async fn roll_schema_changes(mode: &'static str) -> Result<()> {
     const N_TABLES: usize = 12;
+
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.mode = mode;
     pair.on_source(&["CREATE DATABASE app"]).await?;
+
     let create = "USE app; CREATE TABLE p# (id INT PRIMARY KEY); \
                   INSERT INTO p# VALUES (1), (2), (3), (4), (5); \
                   CREATE TABLE c# (id INT PRIMARY KEY, p INT, CONSTRAINT k# FOREIGN KEY (p) \
                   REFERENCES p# (id) ON DELETE SET NULL); \
                   INSERT INTO c# SELECT id, id FROM p#";
     for_each(&pair.source, N_TABLES, create).await?;
+
     if mode == "incremental" {
         pair.on_target(&["CREATE DATABASE app"]).await?;
         for_each(&pair.target, N_TABLES, create).await?;
     }
     pair.begin().await?.drain().await?;
+
     for change in [
         "ALTER TABLE p# ADD w INT; UPDATE p# SET w = 3; DELETE FROM p# WHERE id = 1",
         // A cascade must know of the new column, to leave it unchanged.
@@ -110,6 +121,7 @@ async fn roll_schema_changes(mode: &'static str) -> Result<()> {
     ] {
         for_each(&pair.source, N_TABLES, &format!("USE app; {change}")).await?;
     }
+
     pair.settle_same(&pair.begin().await?, &["app"]).await
 }
 
@@ -119,12 +131,14 @@ async fn try_definitions(version: impl Into<Version>) -> Result<()> {
     let long_key = "(a VARCHAR(4000) CHARSET utf8mb4 PRIMARY KEY)";
     let definitions =
         ["(a INT, a INT)", "(a INT)", long_key, "(b INT)", "(c INT); DO 1", "(", "(d INT)"];
+
     let statements =
         definitions.map(|columns| format!("CREATE TABLE {} {columns}", scratch.table()));
     let answers = scratch.try_create(&statements).await?;
     let created: Vec<bool> =
         answers.iter().map(|it| *it == CreateAnswer::Created { ignored: Vec::new() }).collect();
     ensure!(created == [false, true, false, true, false, false, true], "{answers:?}");
+
     Ok(scratch.remove().await?)
 }
 

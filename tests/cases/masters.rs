@@ -46,6 +46,7 @@ async fn put_task(masters: &Masters, source_id: &str) {
         expect: Expect::Absent,
     };
     masters.propose(Command::PutSource(put)).await;
+
     let create = CreateTask {
         task: TaskName::parse("t").unwrap(),
         config: ConfigText::new("name: t\n"),
@@ -62,11 +63,14 @@ async fn a_new_worker_gets_its_share_after_the_old_one_has_drained_it() {
         let mut masters = Masters::start(1, Duration::from_secs(5)).await;
         masters.wait_leader().await;
         let first = start_worker(FakeWorker::hello("w1", "w1"), &masters);
+
         for source_id in ["s1", "s2", "s3"] {
             put_task(&masters, source_id).await;
         }
+
         let old = first.wait_assigned("t", "s1").await;
         first.wait_assigned("t", "s3").await;
+
         let hello = FakeWorker::hello("w2", "w2");
         let second = start_worker(hello, &masters);
         let moved = second.wait_assigned("t", "s1").await;
@@ -81,6 +85,7 @@ async fn a_new_worker_gets_its_share_after_the_old_one_has_drained_it() {
             sources: vec!["s2".into()],
             ..Default::default()
         };
+
         let addr = masters.addresses()[0].clone();
         let answer = masters.client(&addr).await.operate_task(stop).await.unwrap().into_inner();
         assert!(answer.result && answer.sources[0].result, "{answer:?}");
@@ -96,6 +101,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         let mut masters = Masters::start(3, Duration::from_secs(5)).await;
         masters.wait_leader().await;
         put_task(&masters, "s1").await;
+
         let first = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         let assigned = first.wait_assigned("t", "s1").await;
         let session = first.session();
@@ -112,6 +118,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
             assert!(members.result && members.msg.is_empty(), "{members:?}");
             assert_eq!(members.members.len(), 3);
         }
+
         let status = masters.query_status("t").await;
         assert_eq!(status.sources[0].sub_task_status[0].stage(), pb::Stage::Running);
         assert_eq!(status.sources[0].source_status.as_ref().unwrap().worker, "w1");
@@ -122,6 +129,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         first.wait_welcomed_by(&answer.new_leader).await;
         masters.stop(&answer.old_leader).await;
         masters.wait_leader().await;
+
         let second = start_worker(FakeWorker::hello("w2", "w2"), &masters);
         second.wait_welcomed().await;
         assert_eq!(first.session(), session, "the session goes on at the new leader");
@@ -130,6 +138,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         first.vanish().await;
         let taken = second.wait_assigned("t", "s1").await;
         assert!(taken.epoch > assigned.epoch, "{} > {}", taken.epoch, assigned.epoch);
+
         second.leave().await.unwrap();
         masters.wait_offline("w2").await;
         masters.stop_all().await;
@@ -142,27 +151,32 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
     let work = async {
         let mut masters = Masters::start(1, Duration::from_secs(5)).await;
         masters.wait_leader().await;
+
         let addr = masters.addresses()[0].clone();
         let mut meta = masters.meta(&addr).await;
         let put = PutRequest { key: "k".into(), value: "1".into(), client: "c".into(), seq: 1 };
         let first = meta.put(put.clone()).await.unwrap().into_inner();
         meta.put(PutRequest { value: "2".into(), seq: 2, ..put.clone() }).await.unwrap();
         meta.put(put).await.unwrap();
+
         let get = meta.get(GetRequest { key: "k".into() }).await.unwrap().into_inner();
         assert_eq!(get.value.as_deref(), Some("2"), "a repeated request changes nothing");
         assert!(get.revision > first.revision);
+
         let cas = |expect: Option<&str>| CasRequest {
             key: "k".into(),
             expect: expect.map(str::to_owned),
             value: "3".into(),
             ..CasRequest::default()
         };
+
         let refused = meta.cas(cas(None)).await.unwrap().into_inner();
         assert_eq!((refused.swapped, refused.current.as_deref()), (false, Some("2")));
         assert!(meta.cas(cas(Some("2"))).await.unwrap().into_inner().swapped);
 
         let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         worker.wait_welcomed().await;
+
         let impostor = start_worker(
             Hello { advertise_addr: "127.0.0.1:2".into(), ..FakeWorker::hello("w1", "impostor") },
             &masters,
@@ -182,9 +196,11 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
                 std::mem::replace(&mut alive, twin).vanish().await;
                 continue;
             };
+
             assert!(refusal.contains("[code=60403"), "{refusal}");
             break twin;
         };
+
         // when it is gone, the name is free
         alive.vanish().await;
         twin.wait_welcomed().await;
@@ -197,7 +213,9 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
             refusal.starts_with("this is cluster ") && refusal.ends_with(", not theirs"),
             "{refusal}"
         );
+
         stray.vanish().await;
+
         let members = masters
             .client(&addr)
             .await
@@ -219,12 +237,15 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
                 "task nope has no source or not exist, please check the task name and status"
             );
         }
+
         let bad = pb::StartTaskRequest { task: "{".into(), ..pb::StartTaskRequest::default() };
         assert!(client.start_task(bad).await.unwrap().into_inner().msg.starts_with("[code=20003"));
+
         let large =
             pb::StartTaskRequest { task: "x".repeat(1 << 20), ..pb::StartTaskRequest::default() };
         let status = client.start_task(large).await.unwrap_err();
         assert!(status.message().starts_with("[code=60316"), "{status}");
+
         let online = pb::OfflineMemberRequest {
             r#type: "worker".into(),
             name: "w1".into(),
@@ -254,6 +275,7 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
     let work = async {
         let mut masters = Masters::start(3, Duration::from_secs(5)).await;
         masters.wait_leader().await;
+
         let addr = masters.addresses()[0].clone();
         let occupied = masters.occupy_ordinary_lanes(&masters.addresses()).await;
         let mut client = masters.client(&addr).await;
@@ -264,6 +286,7 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
         let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         put_task(&masters, "s1").await;
         worker.wait_assigned("t", "s1").await;
+
         for addr in masters.addresses() {
             let members = masters
                 .client(&addr)
@@ -272,11 +295,13 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
                 .await
                 .unwrap();
             assert!(members.into_inner().result);
+
             for path in ["/healthz", "/metrics"] {
                 let answer = dm_tests::http::get_within(LIMIT, &addr, path).await.unwrap();
                 assert!(answer.head.contains("200 OK"), "{answer:?}");
             }
         }
+
         let answer = masters.transfer_to_another().await;
         assert!(answer.result, "{answer:?}");
         worker.wait_welcomed_by(&answer.new_leader).await;
@@ -293,6 +318,7 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
 async fn a_follower_waits_for_the_status_of_a_busy_leader() {
     /// Longer than a follower looks for a leader that it cannot reach.
     const BUSY_TIME: Duration = Duration::from_millis(1200);
+
     let work = async {
         let mut masters = Masters::start(3, Duration::from_secs(5)).await;
         masters.wait_leader().await;
@@ -320,9 +346,11 @@ fn methods(file: &str) -> Vec<String> {
     let word = |line: &str, at: usize| {
         line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned()
     };
+
     let mut package = String::new();
     let mut service = String::new();
     let mut methods = Vec::new();
+
     for line in file.lines().map(str::trim_start) {
         if line.starts_with("package ") {
             package = word(line, 1);
@@ -332,6 +360,7 @@ fn methods(file: &str) -> Vec<String> {
             methods.push(format!("/{package}.{service}/{}", word(line, 1)));
         }
     }
+
     methods
 }
 
@@ -344,6 +373,7 @@ async fn every_method_for_clients_needs_a_role() {
             })
             .await;
         masters.wait_leader().await;
+
         let addr = masters.addresses()[0].clone();
         let files = [
             include_str!("../../proto/proto/dm.proto"),
@@ -352,9 +382,11 @@ async fn every_method_for_clients_needs_a_role() {
         let is_of_master = |method: &String| !method.starts_with("/pb.Worker/");
         let all: Vec<String> = files.into_iter().flat_map(methods).filter(is_of_master).collect();
         assert!(all.len() >= 20 && all.contains(&"/dm.meta.Meta/Get".to_owned()), "{all:?}");
+
         for method in all {
             assert_eq!(masters.ask(&addr, &method).await, Code::Unauthenticated, "{method}");
         }
+
         assert_eq!(masters.ask(&addr, "/pb.Master/NoSuchMethod").await, Code::Unimplemented);
         masters.stop_all().await;
     };
@@ -367,16 +399,20 @@ async fn what_an_old_master_does_not_know_is_refused_until_it_is_upgraded() {
         let old = |at| if at == 2 { 1 } else { COMMAND_VERSION };
         let mut masters = Masters::start_with(3, Duration::from_secs(5), None, old).await;
         masters.wait_leader().await;
+
         let addr = masters.addresses()[0].clone();
         let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         worker.wait_welcomed().await;
         masters.wait_version(1).await;
+
         let drain = || pb::DrainWorkerRequest { name: "w1".into(), cancel: false };
         let answer = masters.client(&addr).await.drain_worker(drain()).await.unwrap().into_inner();
         assert!(!answer.result && answer.msg.starts_with("[code=60418"), "{answer:?}");
+
         masters.upgrade("m2", COMMAND_VERSION).await;
         masters.wait_version(COMMAND_VERSION).await;
         masters.wait_leader().await;
+
         let answer = masters.client(&addr).await.drain_worker(drain()).await.unwrap().into_inner();
         assert!(answer.result, "{answer:?}");
         masters.stop_all().await;

@@ -51,6 +51,7 @@ fn every_point_is_in_the_matrix() {
     for point in points {
         assert!(cell::ROWS.iter().any(|row| row.point == point), "no row passes {point}");
     }
+
     for wanted in cell::CI_ROWS {
         assert!(
             cell::ROWS.iter().any(|row| (row.point, row.scenario) == wanted),
@@ -74,12 +75,15 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
         })
         .step_by(number("DM_MATRIX_STEP", 1).max(1) as usize)
         .collect();
+
     let n_cells = cells.len();
     assert!(n_cells > 0, "no cell has `{wanted}`");
     println!("matrix: {n_cells} cells, DM_SEED={seed}");
+
     let servers = Servers::start().await.expect("start the servers");
     let done = Arc::new(Mutex::new(Vec::new()));
     let mut streams = Vec::new();
+
     // the proof reads everything that happens in a target, so each target is used by one cell at a
     // time
     for target in ServerKind::ALL {
@@ -99,12 +103,15 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
             }
         }));
     }
+
     for stream in streams {
         stream.await.expect("a stream of cells");
     }
+
     let done = done.lock();
     println!("{}", table(&done));
     println!("matrix: {} of {n_cells} cells in {:.0?}", done.len(), begun.elapsed());
+
     let failed: Vec<String> = done
         .iter()
         .filter_map(|(cell, ran)| {
@@ -132,6 +139,7 @@ fn table(done: &[(Cell, run::Done)]) -> String {
         let line = lines
             .entry((format!("{} ({:?})", cell.row.point, cell.row.scenario), action))
             .or_default();
+
         line.0 += 1;
         line.1 += u32::from(
             ran.hits.iter().any(|hit| hit.point == cell.row.point && hit.action == cell.action),
@@ -139,6 +147,7 @@ fn table(done: &[(Cell, run::Done)]) -> String {
         line.2 += u32::from(ran.result.is_err());
         line.3 += ran.took.as_secs_f64();
     }
+
     let mut text = format!(
         "{:<34} {:<5} {:>5} {:>5} {:>6} {:>8}\n",
         "point", "act", "cells", "hits", "failed", "s/cell"
@@ -149,5 +158,6 @@ fn table(done: &[(Cell, run::Done)]) -> String {
             seconds / f64::from(n.max(1))
         ));
     }
+
     text
 }

@@ -56,6 +56,7 @@ async fn the_status_port_needs_no_certificate_and_has_no_api() -> Result<()> {
     let authority = Authority::create(folder.path(), "ca")?;
     let signed = authority.sign("dm", &["127.0.0.1"])?;
     let files = [("ca", authority.ca()), ("cert", signed.cert), ("key", signed.key)];
+
     let [master, worker] = [free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
     let options = Options {
         n_masters: 1,
@@ -66,15 +67,19 @@ async fn the_status_port_needs_no_certificate_and_has_no_api() -> Result<()> {
         ..Options::default()
     };
     let mut cluster = Cluster::start(folder.path(), options).await?;
+
     for (name, addr) in [("worker1", worker), ("master1", master)] {
         wait_for(&addr, "/readyz", "200", "ok").await?;
         wait_for(&addr, "/metrics", "200", "process_open_fds").await?;
+
         for path in
             ["/api/v1/sources", "/dashboard/", "/pb.Master/ListConfigs", "/pb.Worker/GetCfg"]
         {
             wait_for(&addr, path, "404", path).await?;
         }
+
         assert_eq!(cluster.process(name)?.terminate(LIMIT)?, Some(0));
     }
+
     Ok(())
 }

@@ -32,6 +32,7 @@ async fn start(source: ServerKind, target: ServerKind) -> Result<Pair> {
                      mydumpers: {d: {threads: 2, rows: 3000}}\n"
         .to_owned();
     pair.syncer = "worker-count: 3, batch: 50".to_owned();
+
     Ok(pair)
 }
 
@@ -56,19 +57,23 @@ async fn fill(opts: Opts) -> Result<()> {
     for sql in TABLES {
         conn.query_drop(sql).await?;
     }
+
     let rows: Vec<String> =
         (0..200).map(|n| format!("({n}, {n}, {n}, 'row {n} \\'\\\\ ä\\n')")).collect();
     conn.query_drop(format!("INSERT INTO app.k VALUES {}", rows.join(","))).await?;
     conn.query_drop("INSERT INTO app.bag VALUES (1, 'x'), (1, 'x'), (2, NULL)").await?;
+
     for part in 0..20 {
         let rows: Vec<String> = (part * 1000..(part + 1) * 1000)
             .map(|n| format!("({n}, {}, 'note {n}')", n % 7))
             .collect();
         conn.query_drop(format!("INSERT INTO app.big VALUES {}", rows.join(","))).await?;
     }
+
     conn.query_drop("DELETE FROM app.big WHERE id % 100 = 3").await?;
     conn.query_drop("UPDATE app.big SET v = v + 1 WHERE id % 10 = 1").await?;
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -78,22 +83,28 @@ fn start_writer(opts: Opts, may_alter: Arc<AtomicBool>) -> Writer {
         let mut conn = Conn::new(opts).await?;
         let mut n = 1_000_u64;
         let mut n_alters = 0_u64;
+
         while !control.is_stopped() {
             n += 1;
             for sql in transaction(n) {
                 conn.query_drop(&sql).await.with_context(|| sql.clone())?;
             }
+
             if may_alter.load(Ordering::Relaxed) {
                 n_alters += 1;
                 for sql in ddl(n_alters) {
                     conn.query_drop(sql).await.context(sql)?;
                 }
             }
+
             control.count_change();
+
             // the two cores are also used by both servers and the worker
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
+
         conn.disconnect().await?;
+
         Ok(())
     })
 }
@@ -116,6 +127,7 @@ fn transaction(n: u64) -> Vec<String> {
             n * 37 % 20000 + 3
         ),
     ];
+
     sql.push(match n % 6 {
         0 => format!("DELETE FROM app.bag WHERE a = {} LIMIT 1", k % 7),
         1 => format!("INSERT INTO app.bag VALUES ({}, 'n'), ({}, 'n')", k % 7, k % 7),
@@ -124,6 +136,7 @@ fn transaction(n: u64) -> Vec<String> {
         4 => format!("REPLACE INTO app.pair (a, b, v) VALUES ('p{}', {}, {n} / 100)", k % 5, k % 3),
         _ => format!("UPDATE app.bag SET b = '{n}' WHERE a = {} LIMIT 1", k % 7),
     });
+
     sql.push("COMMIT".to_owned());
     sql
 }
@@ -143,9 +156,11 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(
 ) -> Result<()> {
     let pair = start(source, target).await?;
     fill(pair.source.root_opts()).await?;
+
     let may_alter = Arc::new(AtomicBool::new(false));
     let load = start_writer(pair.source.root_opts(), Arc::clone(&may_alter));
     load.go_on(20).await?;
+
     let run = pair.spawn().await?;
     wait::until("a chunk in the target", LIMIT, || async {
         ensure!(!run.ended.is_finished(), "the run ended: {:#?}", run.cell.read());
@@ -155,18 +170,22 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(
         Ok(n.ok().filter(|n| *n > 0))
     })
     .await?;
+
     run.kill().await?;
     load.go_on(30).await?;
+
     let run = pair.spawn().await?;
     pair.catch_up(&run).await?;
     may_alter.store(true, Ordering::Relaxed);
     load.go_on(150).await?;
     run.kill().await?;
+
     let run = pair.spawn().await?;
     load.go_on(150).await?;
     load.stop().await?;
     pair.catch_up(&run).await?;
     run.drain().await?;
+
     let verdict = prove(&pair).await?;
     println!("{source:?} to {target:?}: {verdict}\n{verdict:#?}");
     ensure!(verdict.is_proven(), "{verdict}");
@@ -174,12 +193,14 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(
         verdict.n_transactions > 300 && verdict.n_changes > 1000,
         "too little was seen: {verdict:#?}"
     );
+
     ensure!(verdict.n_ddls >= 6, "DDLs were seen: {verdict:#?}");
     ensure!(
         verdict.n_takeovers >= 3 && verdict.n_chunks > 5,
         "owners and chunks were seen: {verdict:#?}"
     );
     ensure!(verdict.n_confirmed > 19_000, "copied rows are confirmed: {verdict:#?}");
+
     Ok(())
 }
 
@@ -189,6 +210,7 @@ async fn a_step_that_writes_rows_is_proven() -> Result<()> {
     let pair = start(ServerKind::MariaDb, ServerKind::MySql).await?;
     let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     pair.on_source(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await?;
+
     let run = pair.begin().await?;
     let before = "INSERT INTO app.t VALUES (1, 0), (2, 0), (3, 0)";
     let after = "INSERT INTO app.t VALUES (2, 2)";
@@ -197,6 +219,7 @@ async fn a_step_that_writes_rows_is_proven() -> Result<()> {
     run.drain().await?;
     let verdict = prove(&pair).await?;
     ensure!(verdict.is_proven() && verdict.n_ddls == 2, "{verdict:#?}");
+
     Ok(())
 }
 

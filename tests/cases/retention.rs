@@ -32,11 +32,13 @@ impl Shop {
         source
             .execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200", "FLUSH BINARY LOGS"])
             .await?;
+
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters: 1, n_workers: 1, ..Options::default() },
         )
         .await?;
+
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
             + "mysql-instances: [{source-id: s1, block-allow-list: b}]\n\
                block-allow-list: {b: {do-dbs: [shop]}}\n";
@@ -46,6 +48,7 @@ impl Shop {
             config_text::source("s1", &config_text::database(source.port()), true),
         )?;
         cluster.dmctl().ok(&["operate-source", "create", "s1.yaml"]).await?;
+
         Ok(Self { cluster, source, target, _folder: folder })
     }
 
@@ -67,6 +70,7 @@ impl Shop {
     async fn restart_worker(&mut self) -> Result<http::Answer> {
         self.cluster.process("worker1")?.kill()?;
         self.cluster.start_worker("worker1")?;
+
         wait::until("a forecast", LIMIT, || async {
             let metrics =
                 http::get_within(LIMIT, &self.cluster.worker_addr("worker1")?, "/metrics").await?;
@@ -106,6 +110,7 @@ async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
         "{}",
         metrics.body
     );
+
     let has_aged = |it: &Value| {
         seconds(&it["binlogRetention"], "secondsBySettings")
             .is_ok_and(|left| (1..7_200).contains(&left))
@@ -115,14 +120,17 @@ async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
         .as_str()
         .and_then(|advice| advice.split_once("run: "))
         .context("find the fix")?;
+
     let text =
         shop.cluster.dmctl().run(&["query-status", "shop", "--output", "table"]).await?.stdout;
     ensure!(text.contains("may be purged in") && text.contains(fix), "{text}");
+
     let page =
         http::get_within(LIMIT, &shop.cluster.master_addr("master1")?, "/dashboard/task?name=shop")
             .await?
             .body;
     ensure!(page.contains("Binlog at risk") && page.contains("259200"), "{page}");
+
     shop.source.execute_as_root(&[fix]).await?;
     shop.wait_state("safe").await?;
 
@@ -133,6 +141,7 @@ async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
         seconds(&observed, "secondsByPurges")? < seconds(&observed, "secondsBySettings")?,
         "{observed}"
     );
+
     shop.source.execute(&["INSERT INTO shop.t VALUES (2)"]).await?;
     shop.purge().await?;
     shop.wait_state("purged").await.map(drop)
@@ -155,14 +164,17 @@ async fn a_paused_copy_keeps_its_warning_on_a_new_worker() -> Result<()> {
     shop.target
         .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.u (id INT PRIMARY KEY)"])
         .await?;
+
     let mut blocker = shop.target.connect().await?;
     blocker.query_drop("BEGIN; INSERT INTO shop.u VALUES (1)").await?;
     shop.cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
+
     let copying = shop
         .wait_status("the copy", |it| it["unit"] == "Load" && it["binlogRetention"].is_object())
         .await?;
     shop.cluster.dmctl().ok(&["pause-task", "shop"]).await?;
     shop.restart_worker().await?;
     ensure!(shop.wait_state("expiring").await?["file"] == copying["file"]);
+
     Ok(())
 }

@@ -25,6 +25,7 @@ const N_ROWS: u32 = 3000;
 const SHORT: &str = "max-view-age: 300ms";
 const LOCK_WAITS: &str =
     "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+
 const MERGE: &str = "shard-mode: optimistic\n\
                      routes: {r: {schema-pattern: app, table-pattern: 's_*', target-schema: app, \
                      target-table: s}}";
@@ -39,6 +40,7 @@ async fn servers(
     dm_tests::subtask::log();
     let mut pair = Pair::start(source, target, gtid).await?;
     pair.mode = "all";
+
     let numbers = Vec::from_iter((1..=N_ROWS).map(|n| format!("({n})"))).join(",");
     let mut script = vec![
         "CREATE DATABASE app CHARSET utf8mb4 COLLATE utf8mb4_general_ci".to_owned(),
@@ -53,7 +55,9 @@ async fn servers(
             format!("ANALYZE TABLE {name}"),
         ]);
     }
+
     pair.on_source(&Vec::from_iter(script.iter().map(String::as_str))).await?;
+
     Ok(pair)
 }
 
@@ -105,6 +109,7 @@ async fn write(
 ) -> Result<()> {
     let mut random = StdRng::seed_from_u64(47);
     session.query_drop("USE app").await?;
+
     while !is_done.load(Ordering::Relaxed) {
         let statement = statements[random.random_range(0..statements.len())];
         let mut key = || random.random_range(1..N_ROWS + N_ROWS / 3).to_string();
@@ -113,6 +118,7 @@ async fn write(
         );
         execute_write(&mut session, &sql).await?;
     }
+
     Ok(())
 }
 
@@ -157,22 +163,28 @@ async fn copy_under_writes(pair: &mut Pair, more: &str, statements: &[&str]) -> 
             pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
             next_round(pair, &run).await?;
             run.abort().await;
+
             let purge =
                 format!("PURGE BINARY LOGS TO '{}'", pair.source_end().await?.position.file);
             pair.source.execute_as_root(&[&purge]).await?;
         }
+
         let logs: Vec<mysql_async::Row> =
             pair.source.session().await?.query("SHOW BINARY LOGS").await?;
         ensure!(logs.len() <= 3, "the binlog of the first view was not purged: {logs:?}");
+
         let run = start(pair, 3000, SHORT, more).await?;
         run.until("the copy is complete", |_| true).await?;
         is_done.store(true, Ordering::Relaxed);
+
         Ok(run)
     };
+
     let (run, ()) = tokio::try_join!(Box::pin(copy), write(session, statements, &is_done))?;
     pair.settle(&run).await?;
     let view = run.view();
     ensure!(view.duplicate_rows.is_empty() && view.counts.n_rows_diverged == 0, "{view:?}");
+
     Ok(run)
 }
 
@@ -186,6 +198,7 @@ async fn unusual_keys(kind: ServerKind) -> Result<()> {
         ),
     ];
     let mut pair = servers(kind, kind, true, &tables).await?;
+
     let statements = [
         "UPDATE by_url SET url = REPEAT(MD5(-?), 7) WHERE u = ?",
         "UPDATE by_url SET url = CONCAT(url, 'x') WHERE u = ?",
@@ -197,6 +210,7 @@ async fn unusual_keys(kind: ServerKind) -> Result<()> {
     let n_views = "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk \
                    WHERE src_table = 'by_url'";
     ensure!(pair.target.number(n_views).await? > 1, "{:?}", run.view());
+
     pair.same(&["app"]).await
 }
 
@@ -220,11 +234,13 @@ async fn replication_takes_over_the_ends_at_which_a_table_grows() -> Result<()> 
         let run = start(&mut pair, 10, &format!("{SHORT}, threads: 1"), "").await?;
         let gaps = "FROM dm_meta.dm_snapshot_chunk WHERE state = 'done' AND last_key IS NULL";
         until(&pair, &run, &format!("SELECT COUNT(*) >= {n_ends} {gaps}")).await?;
+
         pair.on_source(&[&format!("INSERT INTO app.t SELECT kind, id + {N_ROWS} FROM app.t")])
             .await?;
         until(&pair, &run, &format!("SELECT COUNT(*) = {N_ROWS} FROM app.t WHERE id > {N_ROWS}"))
             .await?;
         run.drain().await?;
+
         let run = start(&mut pair, 0, SHORT, "").await?;
         pair.settle_same(&run, &["app"]).await?;
         let n_copied = pair
@@ -233,6 +249,7 @@ async fn replication_takes_over_the_ends_at_which_a_table_grows() -> Result<()> 
             .await?;
         ensure!(n_copied == u64::from(N_ROWS), "({key}): the copy has read {n_copied} rows");
     }
+
     Ok(())
 }
 
@@ -255,10 +272,12 @@ async fn ensure_merged(pair: &Pair, columns: &str) -> Result<()> {
             ))
             .await
     };
+
     let expected =
         digest(&pair.source, "(SELECT * FROM app.s_1 UNION ALL SELECT * FROM app.s_2)").await?;
     let found = digest(&pair.target, "app.s").await?;
     ensure!(found == expected, "{found} instead of {expected}");
+
     Ok(())
 }
 
@@ -271,6 +290,7 @@ async fn rows_with_text_keys_move_between_shards() -> Result<()> {
         "UPDATE s_1 SET v = v + 1 WHERE id > MD5(?) LIMIT 5",
     ];
     let _run = Box::pin(copy_under_writes(&mut pair, MERGE, &statements)).await?;
+
     ensure_merged(&pair, "id, v").await
 }
 
@@ -286,22 +306,26 @@ async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> 
         dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?
     };
     task.dmctl("start-task task.yaml").await?;
+
     let has = async |sql: &str| {
         wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? > 0).then_some(())) })
             .await
     };
     has("SELECT COUNT(*) FROM app.s").await?;
+
     pair.on_source(&[
         "ALTER TABLE app.s_1 CHANGE v w BIGINT",
         "UPDATE app.s_1 SET w = -w",
         "UPDATE app.s_2 SET v = 0",
     ])
     .await?;
+
     has("SELECT COUNT(*) FROM app.s WHERE v = 0").await?;
     pair.on_source(&["ALTER TABLE app.s_2 CHANGE v w BIGINT", "UPDATE app.s_2 SET w = 7"]).await?;
     has("SELECT MIN(w) < 0 AND MAX(w) = 7 AND COUNT(*) < 6000 FROM app.s").await?;
     task.dmctl("throttle t --copy-rows-per-second 0").await?;
     task.until("the end of the validation", |it| it.finished_pass > 0).await?;
+
     ensure_merged(&pair, "id, w").await
 }
 
@@ -310,14 +334,17 @@ async fn one_shard_is_copied_while_the_other_waits_for_the_lock() -> Result<()> 
 #[tokio::test]
 async fn a_merged_table_gets_a_required_column_during_a_round() -> Result<()> {
     const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+
     let tables = [("s_1", COLUMNS, "2 * n, n"), ("s_2", COLUMNS, "2 * n + 1, n")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
     let run = start(&mut pair, 200, "max-view-age: 10m", MERGE).await?;
     until(&pair, &run, "SELECT COUNT(*) FROM app.s").await?;
     pair.target.execute_as_root(&["ALTER TABLE app.s ADD note INT NOT NULL"]).await?;
+
     let n_before = pair.target.number("SELECT COUNT(*) FROM app.s").await?;
     until(&pair, &run, &format!("SELECT COUNT(*) > {n_before} FROM app.s")).await?;
     run.drain().await?;
+
     let run = start(&mut pair, 0, SHORT, MERGE).await?;
     pair.settle(&run).await?;
     ensure_merged(&pair, "id, v").await
@@ -327,18 +354,22 @@ async fn a_merged_table_gets_a_required_column_during_a_round() -> Result<()> {
 /// ranges.
 async fn partly_copied_shards_get_an_unsigned_key(mode: &str) -> Result<()> {
     const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+
     let tables = [("s_1", COLUMNS, "2 * n, n"), ("s_2", COLUMNS, "2 * n + 1, n")];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
     pair.instance = format!("mydumper: {{{SHORT}}}, route-rules: [r]");
     pair.sections =
         format!("throttle: {{copy-rows-per-second: 50}}\n{}", MERGE.replace("optimistic", mode));
+
     let task = dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?;
     task.dmctl("start-task task.yaml").await?;
+
     let has = async |sql: &str| {
         wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? > 0).then_some(())) })
             .await
     };
     has("SELECT COUNT(*) FROM app.s").await?;
+
     pair.on_source(&[
         "ALTER TABLE app.s_1 MODIFY id BIGINT UNSIGNED",
         "UPDATE app.s_1 SET v = -v",
@@ -350,6 +381,7 @@ async fn partly_copied_shards_get_an_unsigned_key(mode: &str) -> Result<()> {
     has("SELECT MAX(v) < 0 AND COUNT(*) < 6000 FROM app.s").await?;
     task.dmctl("throttle t --copy-rows-per-second 0").await?;
     task.until("the end of the validation", |it| it.finished_pass > 0).await?;
+
     ensure_merged(&pair, "id, v").await
 }
 
@@ -373,9 +405,11 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
         ("d", columns, "n, n, 3"),
     ];
     let mut pair = servers(ServerKind::MariaDb, ServerKind::MariaDb, true, &tables).await?;
+
     // The only reader turns to `b` just if a DDL interrupts `a` within a round.
     let run = start(&mut pair, 100, &format!("{SHORT}, threads: 1"), "").await?;
     next_round(&pair, &run).await?;
+
     for (script, n_restarts) in [
         ("ALTER TABLE a DROP KEY vu, ADD w INT DEFAULT 5 FIRST; UPDATE a SET w = id", 0),
         ("ALTER TABLE a MODIFY id BIGINT; DELETE FROM a WHERE id % 7 = 0", 0),
@@ -390,6 +424,7 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
         let swaps_rows = script.starts_with("RENAME")
             && pair.target.number("SELECT COUNT(*) FROM app.b").await? > 0;
         let n_restarts = n_restarts + u32::from(swaps_rows);
+
         pair.on_source(&Vec::from_iter(["USE app"].into_iter().chain(script.split("; ")))).await?;
         next_round(&pair, &run).await?;
         let restarted = run.view().progress.restarted_tables;
@@ -398,6 +433,7 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
             "{script}: {restarted:?}"
         );
     }
+
     // The new table is complete, but its cascades pass through one that is not begun.
     pair.on_source(&[
         "USE app",
@@ -409,10 +445,12 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
     .await?;
     next_round(&pair, &run).await?;
     run.drain().await?;
+
     let run = start(&mut pair, 0, SHORT, "").await?;
     pair.settle_same(&run, &["app"]).await?;
     let indexes = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app'";
     ensure!(pair.target.number(indexes).await? == pair.source.number(indexes).await?);
+
     Ok(())
 }
 
@@ -420,10 +458,12 @@ async fn only_a_new_key_or_name_restarts_a_table() -> Result<()> {
 #[tokio::test]
 async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<()> {
     const COLUMNS: &str = "id INT PRIMARY KEY, v INT";
+
     let mut pair =
         servers(ServerKind::MySql, ServerKind::MariaDb, true, &[("big", COLUMNS, "n, n")]).await?;
     pair.instance = "mydumper: {threads: 1, max-view-age: 2s}".to_owned();
     pair.sections = "online-ddl: true\nthrottle: {copy-rows-per-second: 100}".to_owned();
+
     let run = pair.spawn().await?;
     next_round(&pair, &run).await?;
     pair.on_source(&[
@@ -432,6 +472,7 @@ async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<(
     ])
     .await?;
     next_round(&pair, &run).await?;
+
     let swap = "RENAME TABLE big TO _big_del, _big_gho TO big";
     pair.on_source(&[
         "USE app",
@@ -443,6 +484,7 @@ async fn an_online_schema_change_is_noticed_within_a_view_of_mysql() -> Result<(
     next_round(&pair, &run).await?;
     run.drain().await?;
     pair.sections = "online-ddl: true".to_owned();
+
     let run = pair.spawn().await?;
     pair.settle_same(&run, &["app"]).await
 }
@@ -468,6 +510,7 @@ async fn a_growing_history_list_ends_the_round() -> Result<()> {
             ) => found?,
         }
     }
+
     Ok(())
 }
 
@@ -482,19 +525,23 @@ async fn a_stalled_target_does_not_keep_the_view_open() -> Result<()> {
     .await?;
     let run = start(&mut pair, 40, "max-view-age: 2s", "").await?;
     next_round(&pair, &run).await?;
+
     let mut locker = pair.target.session().await?;
     locker.query_drop("LOCK TABLES app.t READ").await?;
     until(&pair, &run, LOCK_WAITS).await?;
+
     // The server refreshes this list only after 0.1 s without a read.
     let views = "SELECT COUNT(*) + SLEEP(0.2) > 0 FROM information_schema.innodb_trx";
     wait::until("no view", LIMIT, || async {
         Ok((pair.source.number(views).await? == 0).then_some(()))
     })
     .await?;
+
     pair.on_source(&["UPDATE app.t SET v = id"]).await?;
     locker.disconnect().await?;
     next_round(&pair, &run).await?;
     run.drain().await?;
+
     let run = start(&mut pair, 0, SHORT, "").await?;
     pair.settle_same(&run, &["app"]).await
 }
@@ -515,15 +562,18 @@ async fn a_throttled_copy_does_not_list_many_tables_for_each_page() -> Result<()
             "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON",
         ])
         .await?;
+
     // Only a copy without the binlog compares InnoDB's ids.
     pair.mode = "full";
     let run = start(&mut pair, 10, "threads: 1, where: 'id > 0'", "").await?;
+
     // Each page has one row.
     until(&pair, &run, "SELECT COUNT(*) >= 20 FROM app.t").await?;
     let lists = "SELECT COUNT(*) FROM mysql.general_log \
                  WHERE argument LIKE 'SELECT name, table_id %innodb_sys_tables'";
     let n_lists = pair.source.number(lists).await?;
     ensure!((1..20).contains(&n_lists), "{n_lists}");
+
     Ok(())
 }
 
@@ -535,11 +585,13 @@ async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> R
     let run = start(&mut pair, 10, "threads: 1", "").await?;
     next_round(&pair, &run).await?;
     run.drain().await?;
+
     // These block the build of `a`, and the rows of the other tables.
     let mut others = pair.target.session().await?;
     let mut keyless = pair.target.session().await?;
     others.query_drop("BEGIN; SELECT 1 FROM app.a LIMIT 1; SELECT 1 FROM app.z FOR UPDATE").await?;
     keyless.query_drop("BEGIN; SELECT 1 FROM app.keyless FOR UPDATE").await?;
+
     let run = start(&mut pair, 0, "threads: 2", "").await?;
     until(&pair, &run, LOCK_WAITS).await?;
     keyless.disconnect().await?;
@@ -549,6 +601,7 @@ async fn the_indexes_of_a_keyless_table_do_not_queue_behind_another_build() -> R
         "SELECT COUNT(*) FROM information_schema.statistics WHERE table_name = 'keyless'",
     )
     .await?;
+
     others.disconnect().await?;
     pair.settle_same(&run, &["app"]).await
 }
@@ -571,24 +624,30 @@ async fn rounds_advance_if_each_view_opens_slowly() -> Result<()> {
     pair.sections =
         "throttle: {copy-rows-per-second: 10}\nblock-allow-list: {only: {do-dbs: [app]}}"
             .to_owned();
+
     let run = pair.spawn().await?;
     next_round(&pair, &run).await?;
+
     let semi_sync = [
         "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
         "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, \
          GLOBAL rpl_semi_sync_source_enabled = ON",
     ];
     pair.source.execute_as_root(&semi_sync).await?;
+
     let before = pair.source_end().await?.position;
     let mut writer = pair.source.session().await?;
     let written =
         tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
+
     wait::until("the commit", LIMIT, || async {
         Ok((pair.source_end().await?.position != before).then_some(()))
     })
     .await?;
+
     next_round(&pair, &run).await?;
     pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
     written.await??;
+
     run.drain().await
 }

@@ -30,6 +30,7 @@ async fn from_mysql_to_mariadb() -> Result<()> {
     coverage::the_throttle_limits_the_rows_examined(&shop).await?;
     findings::of_every_pair(&shop).await?;
     coverage::merged_shards_are_not_compared(&shop).await?;
+
     findings::django_would_add_dashes(&shop).await
 }
 

@@ -64,4 +64,5 @@ macro_rules! on_pairs {
         }
     };
 }
+
 pub(crate) use on_pairs;

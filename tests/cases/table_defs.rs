@@ -41,7 +41,9 @@ fn judge(version: Version, histories: &[History]) -> Result<()> {
         n_played > 2 * histories.len(),
         "{version} refused nearly everything: {n_played} statements"
     );
+
     println!("{version}: {n_played} statements in {} histories", histories.len());
+
     Ok(())
 }
 
@@ -54,6 +56,7 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
     for seed in seeds(150) {
         histories.push(History::of_columns(&mut source, seed).await?);
     }
+
     let mut from = pair.source.session().await?;
     let mut to = pair.target.session().await?;
     for _ in 0..N_STATEMENTS {
@@ -64,6 +67,7 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
                 changed.push(history);
             }
         }
+
         pair.settle(&run).await?;
         for history in changed {
             let name = history.name();
@@ -74,6 +78,7 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
             history.delete_row(&mut source).await?;
         }
     }
+
     run.drain().await?;
     judge(kind.into(), &histories)
 }
@@ -89,6 +94,7 @@ async fn play_keys(version: Version) -> Result<()> {
         }
         histories.push(history);
     }
+
     judge(version, &histories)
 }
 
@@ -112,8 +118,10 @@ async fn keys_are_those_of_the_servers() -> Result<()> {
         Err(_) => ServerKind::ALL.map(Version::from).into(),
     };
     ensure!(!versions.is_empty(), "DM_SERVERS names no known server");
+
     for version in versions {
         play_keys(version).await?;
     }
+
     Ok(())
 }

@@ -90,6 +90,7 @@ pub async fn prove_tasks(
     {
         let (task, _warnings) = TaskConfig::parse(task_yaml).context("read the task")?;
         meta_schema.clone_from(&task.meta_schema);
+
         let (source, _warnings) = SourceConfig::parse(source_yaml).context("read a source")?;
         let subtask = SubtaskConfig::resolve(&task, &source, None).context("resolve a subtask")?;
         let rules = subtask.rules()?;
@@ -105,6 +106,7 @@ pub async fn prove_tasks(
             log: log(server)?,
         });
     }
+
     let config = Config {
         meta_schema,
         subtasks,
@@ -112,6 +114,7 @@ pub async fn prove_tasks(
         tail,
         is_safe: false,
     };
+
     let target = log(&target)?;
     let verdict = tokio::task::spawn_blocking(move || dm_checker::check(config, target)).await?;
     verdict.context("read the binlogs")
@@ -134,6 +137,7 @@ pub fn log(since: &Since<'_>) -> Result<Log> {
             ToolText::new(tool(server, &server.dir().join("data").join(&name)), may_break_off);
         LogFile::new(name, BufReader::with_capacity(1 << 20, text))
     });
+
     Ok(Log::new(texts.collect::<Vec<_>>()))
 }
 
@@ -171,12 +175,14 @@ impl Read for ToolText {
         if self.is_over {
             return Ok(0);
         }
+
         if self.running.is_none() {
             let mut child = self.command.spawn()?;
             let output =
                 child.stdout.take().ok_or_else(|| io::Error::other("a tool without output"))?;
             self.running = Some((child, output));
         }
+
         let n_bytes = match &mut self.running {
             Some((_, output)) => output.read(buffer)?,
             None => 0,
@@ -184,6 +190,7 @@ impl Read for ToolText {
         if n_bytes > 0 || buffer.is_empty() {
             return Ok(n_bytes);
         }
+
         self.is_over = true;
         if let Some((child, output)) = self.running.take() {
             drop(output);
@@ -196,6 +203,7 @@ impl Read for ToolText {
                 )));
             }
         }
+
         Ok(0)
     }
 }
@@ -225,8 +233,10 @@ pub async fn table_facts(server: &Server) -> Result<BTreeMap<TableName, TableFac
                s.index_name <> 'PRIMARY', s.index_name, s.seq_in_index";
     let rows: Vec<Row> = conn.query(sql).await?;
     let mut indexes: BTreeMap<TableName, Vec<Unique>> = BTreeMap::new();
+
     for row in rows {
         type Column = (String, String, String, usize, bool, bool);
+
         let (schema, table, name, column, is_nullable, is_prefix): Column =
             mysql_async::from_row_opt(row).ok().context("read a key's column")?;
         let of_table = indexes.entry(TableName::new(schema, table)).or_default();
@@ -238,17 +248,20 @@ pub async fn table_facts(server: &Server) -> Result<BTreeMap<TableName, TableFac
                 is_prefix: false,
             });
         }
+
         if let Some(unique) = of_table.last_mut() {
             unique.columns.push(column - 1);
             unique.is_nullable |= is_nullable;
             unique.is_prefix |= is_prefix;
         }
     }
+
     conn.disconnect().await?;
     let facts = indexes.into_iter().map(|(name, indexes)| {
         let key = indexes.iter().find(|unique| !unique.is_nullable && !unique.is_prefix);
         (name, TableFacts { key: key.map(|key| key.columns.clone()).unwrap_or_default() })
     });
+
     Ok(facts.collect())
 }
 

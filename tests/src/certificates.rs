@@ -33,6 +33,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.distinguished_name.push(DnType::CommonName, name);
+
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?;
         let authority = Self {
@@ -41,6 +42,7 @@ impl Authority {
             issuer: Issuer::new(params, key),
         };
         write(&authority.ca(), &certificate.pem())?;
+
         Ok(authority)
     }
 
@@ -63,11 +65,13 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         let signed = self.path_of(common_name);
         write(&signed.cert, &certificate.pem())?;
         write(&signed.key, &key.serialize_pem())?;
+
         Ok(signed)
     }
 }

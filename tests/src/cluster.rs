@@ -78,6 +78,7 @@ impl Options {
     pub fn plain(programs: &Path) -> Self {
         let dmctl_programs = programs.to_owned();
         let programs = programs.to_owned();
+
         Self {
             n_masters: 1,
             n_workers: 1,
@@ -138,15 +139,18 @@ impl Cluster {
             )?;
             options.master_args.push(format!("--config={}", config.display()));
         }
+
         let mut masters = BTreeMap::new();
         for i in 1..=options.n_masters {
             let place = MasterPlace { client_port: free_port()?, peer_port: free_port()? };
             masters.insert(format!("master{i}"), place);
         }
+
         let mut workers = BTreeMap::new();
         for i in 1..=options.n_workers {
             workers.insert(format!("worker{i}"), free_port()?);
         }
+
         // whom to let in is no question of dmctl's
         let dmctl_flags = options
             .tls_args
@@ -155,17 +159,20 @@ impl Cluster {
             .filter(|flag| flag.starts_with("--ssl-"))
             .cloned()
             .collect();
+
         let processes = BTreeMap::new();
         let mut cluster =
             Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
         for name in cluster.master_names() {
             cluster.start_master(&name)?;
         }
+
         cluster.wait_leader(Duration::from_secs(30)).await?;
         for name in cluster.worker_names() {
             cluster.start_worker(&name)?;
         }
         cluster.wait_workers().await?;
+
         Ok(cluster)
     }
 
@@ -223,6 +230,7 @@ impl Cluster {
             format!("--initial-cluster={}", initial.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
+
         let process = Process::start(
             &self.folder,
             name,
@@ -231,6 +239,7 @@ impl Cluster {
             &self.options.master_env,
         )?;
         self.processes.insert(name.to_owned(), process);
+
         Ok(())
     }
 
@@ -247,6 +256,7 @@ impl Cluster {
             format!("--join={}", self.master_addrs().join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.worker_args).cloned());
+
         let at = self.workers.keys().position(|other| other == name).unwrap_or_default();
         let wrapper: Vec<String> = match self.options.first_worker_gid {
             Some(first) => {
@@ -259,6 +269,7 @@ impl Cluster {
             }
             None => Vec::new(),
         };
+
         let env = &self.options.worker_env;
         let process = Process::start_under(
             &self.folder,
@@ -269,6 +280,7 @@ impl Cluster {
             env,
         )?;
         self.processes.insert(name.to_owned(), process);
+
         Ok(())
     }
 
@@ -331,6 +343,7 @@ impl Cluster {
             Ok(Some(name.to_owned()).filter(|name| answer["result"] == true && !name.is_empty()))
         })
         .await;
+
         match leader {
             Ok(name) => Ok(name),
             Err(error) => bail!("{error:#}\n{}", self.log_tails()),
@@ -352,6 +365,7 @@ impl Cluster {
             Ok((n_alive == n_workers).then_some(()))
         })
         .await;
+
         match seen {
             Ok(()) => Ok(()),
             Err(error) => bail!("{error:#}\n{}", self.log_tails()),

@@ -24,9 +24,11 @@ pub async fn same(source: (&Server, &str), target: (&Server, &str)) -> Result<()
     let there = tables(source.0, source.1).await?;
     let here = tables(target.0, target.1).await?;
     ensure!(there == here, "tables of {}: {there:?}, in the target {here:?}", source.1);
+
     for table in &there {
         same_rows(source, target, table).await?;
     }
+
     Ok(())
 }
 
@@ -46,6 +48,7 @@ pub async fn same_rows(
     let columns = columns(&mut from, &there).await?;
     compare((&mut from, &[there]), (&mut to, &here), &columns).await?;
     from.disconnect().await?;
+
     Ok(to.disconnect().await?)
 }
 
@@ -63,6 +66,7 @@ pub async fn same_table(
     let [wanted, found] =
         [&there, &here].map(|all| Vec::from_iter(all.iter().map(|(name, _)| name)));
     ensure!(wanted == found, "{} has the columns {found:?} instead of {wanted:?}", target.1);
+
     let columns = Vec::from_iter(
         there.into_iter().zip(here).map(|((name, one), (_, other))| (name, one || other)),
     );
@@ -83,6 +87,7 @@ async fn compare(
         target.1.table,
         difference(columns, &there, &here)
     );
+
     Ok(())
 }
 
@@ -94,6 +99,7 @@ fn difference(columns: &[(String, bool)], there: &Rows, here: &Rows) -> String {
             let _infallible = write!(text, "\n {side}: {n} × {row:?}");
         }
     }
+
     text
 }
 
@@ -126,6 +132,7 @@ async fn rows(conn: &mut Conn, tables: &[TableName], columns: &[(String, bool)])
         let sql = format!("SELECT {} FROM {table}", list.join(", "));
         rows.extend(conn.exec::<Row, _, _>(&sql, ()).await.context(sql)?);
     }
+
     let mut counted = BTreeMap::new();
     for row in rows {
         let image = row
@@ -136,6 +143,7 @@ async fn rows(conn: &mut Conn, tables: &[TableName], columns: &[(String, bool)])
             .collect();
         *counted.entry(image).or_default() += 1;
     }
+
     Ok(counted)
 }
 

@@ -26,9 +26,11 @@ impl Gate {
         const WRITTEN: &str = "(SELECT CAST(variable_value AS UNSIGNED) \
                                FROM information_schema.global_status \
                                WHERE variable_name = 'HANDLER_WRITE')";
+
         let mut holder = holder(target).await?;
         let written: Option<u64> = holder.query_first(format!("SELECT {WRITTEN}")).await?;
         let limit = written.context("the server's counter")? + n_rows;
+
         Self::close_while(holder, task, &format!("NEW.state <> 'planned' AND {WRITTEN} > {limit}"))
             .await
     }
@@ -55,6 +57,7 @@ impl Gate {
         let is_ours: Option<u64> =
             holder.query_first(format!("SELECT GET_LOCK('{name}', 0)")).await?;
         ensure!(is_ours == Some(1), "the gate is held by someone else");
+
         // every transaction of a copy ends with the checkpoint of its chunk
         holder
             .query_drop(format!(
@@ -63,6 +66,7 @@ impl Gate {
                  AND {condition} DO DO SLEEP(0.02); END WHILE"
             ))
             .await?;
+
         Ok(Self { holder })
     }
 

@@ -56,11 +56,13 @@ pub async fn get_within(limit: Duration, address: &str, path: &str) -> Result<An
 
 async fn ask(address: &str, path: &str) -> Result<Answer> {
     let mut stream = TcpStream::connect(address).await.context("connect")?;
+
     // With this version, the body does not come in chunks.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.context("ask")?;
     let mut text = Vec::new();
     stream.read_to_end(&mut text).await.context("read an answer")?;
+
     let text = String::from_utf8_lossy(&text).into_owned();
     let (head, body) = text.split_once("\r\n\r\n").context("read an answer's head")?;
     Ok(Answer { head: head.to_owned(), body: body.to_owned() })

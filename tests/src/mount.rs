@@ -46,12 +46,14 @@ impl SmallDisk {
             .append(true)
             .open(self.filler())
             .context("make a filler")?;
+
         loop {
             let stat = nix::sys::statvfs::statvfs(&self.0).context("measure the disk")?;
             let free = stat.blocks_available() * stat.fragment_size();
             if free <= n_mib << 20 {
                 return Ok(());
             }
+
             let n_bytes = usize::try_from((free - (n_mib << 20)).min(1 << 20)).unwrap_or(1 << 20);
             match file.write_all(&chunk[..n_bytes]) {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(()),
@@ -97,6 +99,7 @@ impl FailingDisk {
         backing.push(".backing");
         let backing = SmallDisk::mount(Path::new(&backing), BACKING_MIB)?;
         fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
+
         let image = backing.path().join("image");
         let ran = |program: &str, args: &[&str], paths: &[&Path]| {
             Command::new(program)
@@ -105,10 +108,12 @@ impl FailingDisk {
                 .output()
                 .is_ok_and(|output| output.status.success())
         };
+
         let mounted = ran("truncate", &["-s", Self::IMAGE], &[&image])
             && ran("mkfs.ext4", &["-q", "-F", "-m", "0", "-O", "^has_journal"], &[&image])
             && ran("mount", &["-o", "loop,noatime"], &[&image, at]);
         ensure!(mounted, "cannot mount an ext4 image at {}", at.display());
+
         Ok(Self { at: at.to_owned(), backing })
     }
 

@@ -84,11 +84,13 @@ impl Pair {
         } else {
             target.into()
         };
+
         let target_options = target_options.with_server_id(2);
         let (source, target) = tokio::try_join!(
             Server::start(source, options),
             Server::start(target, target_options)
         )?;
+
         Ok(Self::between(source, target))
     }
 
@@ -122,6 +124,7 @@ impl Pair {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
         let instance =
             if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
+
         format!(
             "name: t\ntask-mode: {}\nmeta-schema: dm_meta\n\
              target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm, \
@@ -177,6 +180,7 @@ impl Pair {
         let is_unsaid = self.mode == "incremental"
             && self.start_time.is_none()
             && !self.instance.contains("meta:");
+
         if let BeginsAt::End(begin) = &self.begins_at
             && is_unsaid
         {
@@ -186,6 +190,7 @@ impl Pair {
                 &format!("syncer-config-name: s, {}", meta(begin)),
             );
         }
+
         let subtask = Subtask {
             task_yaml,
             source_yaml: self.source_yaml(),
@@ -194,6 +199,7 @@ impl Pair {
             operators,
             table_commands: Vec::new(),
         };
+
         subtask.run(epoch)
     }
 

@@ -120,6 +120,7 @@ pub fn longest_gap(acks: &[Instant], from: Instant, to: Instant) -> Duration {
         longest = longest.max(ack.saturating_duration_since(last));
         last = *ack;
     }
+
     longest
 }
 
@@ -131,12 +132,14 @@ async fn probe<M: Member>(
     let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     for (n, member) in members.iter().cycle().enumerate() {
         pace.tick().await;
         if *stopped.borrow() {
             return;
         }
         let Ok(permit) = Arc::clone(&in_flight).try_acquire_owned() else { continue };
+
         let mut member = member.clone();
         let acks = Arc::clone(&acks);
         tokio::spawn(async move {

@@ -61,6 +61,7 @@ impl Process {
         let binary = binary(program)?;
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).context("open log file")?;
+
         // Masters must answer heartbeats within 50 ms, although here they share the processors with
         // busy databases.
         let is_preferred = program == "dm-master" && nix::unistd::Uid::current().is_root();
@@ -69,6 +70,7 @@ impl Process {
         } else {
             Vec::new()
         };
+
         let mut command = match [&nice, wrapper].concat().as_slice() {
             [] => Command::new(&binary),
             [first, rest @ ..] => {
@@ -77,6 +79,7 @@ impl Process {
                 command
             }
         };
+
         let child = command
             .args(args)
             .env("DM_PROXY_DATA_DIR", "proxy-data")
@@ -87,6 +90,7 @@ impl Process {
             .current_dir(folder)
             .spawn()
             .with_context(|| format!("start {}", binary.display()))?;
+
         Ok(Self { name: name.to_owned(), log, child })
     }
 
@@ -131,6 +135,7 @@ impl Process {
                 self.kill()?;
                 bail!("{} did not end within {limit:?} after SIGTERM", self.name);
             }
+
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -151,6 +156,7 @@ impl Process {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
+
         bail!("{} is still running after {limit:?}; log:\n{}", self.name, self.log_tail(20))
     }
 
@@ -186,6 +192,7 @@ pub fn binary(program: &str) -> Result<PathBuf> {
         }
         folder = dir.parent();
     }
+
     bail!("{program} is not built: run `make build` first (looked beside {})", own.display())
 }
 
@@ -201,17 +208,20 @@ pub fn free_port() -> Result<u16> {
     /// The unused ports of each block of this process, and the abstract socket whose name reserves
     /// the block.
     static RESERVED: Mutex<Vec<(Range<u16>, UnixListener)>> = Mutex::new(Vec::new());
+
     let mut reserved = RESERVED.lock();
     for _ in PORTS {
         let mut unused = reserved.iter_mut().flat_map(|(ports, _)| ports);
         if let Some(port) = unused.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
             return Ok(port);
         }
+
         let first = rand::random_range(PORTS) / BLOCK * BLOCK;
         let name = SocketAddr::from_abstract_name(format!("dm-test-ports-{first}"))?;
         if let Ok(reservation) = UnixListener::bind_addr(&name) {
             reserved.push((first..first + BLOCK, reservation));
         }
     }
+
     bail!("no port in {PORTS:?} is free")
 }

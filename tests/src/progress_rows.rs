@@ -39,6 +39,7 @@ pub async fn read(conn: &mut Conn, task: &str, source: &str) -> Result<Option<Ap
              AND stream = 0"
         ))
         .await;
+
     let row: Option<Row> = match answer {
         Err(mysql_async::Error::Server(error))
             if matches!(error.code, NO_SUCH_SCHEMA | NO_SUCH_TABLE) =>
@@ -51,6 +52,7 @@ pub async fn read(conn: &mut Conn, task: &str, source: &str) -> Result<Option<Ap
     let (epoch, row_versions, low_watermark, low_watermark_file, low_watermark_offset) =
         mysql_async::from_row_opt::<Columns>(row).ok().context("read progress rows")?;
     let Some(epoch) = epoch else { return Ok(None) };
+
     Ok(Some(Appliers {
         epoch,
         n_transactions: row_versions.unwrap_or_default() as u64,

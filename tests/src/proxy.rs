@@ -53,6 +53,7 @@ impl Proxy {
         let masters = cluster.master_addrs().join(",");
         let listen = port.to_string();
         let own = ["--master-addr", &masters, "--task", task, "--name", name, "--listen", &listen];
+
         let all = [&own[..], &["--status-addr", &status_addr], flags].concat();
         let args: Vec<_> = all.into_iter().map(str::to_owned).collect();
         let process = Process::start(cluster.folder(), name, program, &args, &[])?;
@@ -117,6 +118,7 @@ pub async fn start_mirror(cluster: &Cluster, task: &str) -> Result<()> {
         .await?
         .into_inner();
     ensure!(started.result, "{}", started.msg);
+
     let runs = || async {
         let request = GetMirrorRequest { task: task.to_owned(), with_statements: false };
         let report =
@@ -124,5 +126,6 @@ pub async fn start_mirror(cluster: &Cluster, task: &str) -> Result<()> {
         wait::always(report.state == "running", || format!("{report:?}"))?;
         Ok((!report.proxies.is_empty()).then_some(()))
     };
+
     wait::until("the start of the mirror", LIMIT, runs).await
 }

@@ -53,6 +53,7 @@ impl RowImage {
                 rest = after;
             }
         }
+
         values
     }
 }
@@ -115,6 +116,7 @@ impl Differences {
         self.n_missing += other.n_missing;
         self.n_different += other.n_different;
         self.n_doubled += other.n_doubled;
+
         for sample in other.samples {
             self.sample(|| sample);
         }
@@ -130,6 +132,7 @@ impl Differences {
     fn compare_group(&mut self, key: i64, mut sources: Vec<RowImage>, mut target: Vec<RowImage>) {
         sources.sort_unstable();
         target.sort_unstable();
+
         let mut left_sources = Vec::new();
         for image in sources {
             match target.binary_search(&image) {
@@ -139,15 +142,18 @@ impl Differences {
                 Err(_) => left_sources.push(image),
             }
         }
+
         let n_different = left_sources.len().min(target.len());
         for (source, target) in left_sources.iter().zip(&target) {
             self.n_different += 1;
             self.sample(|| format!("key {key} differs:\n  source {source:?}\n  target {target:?}"));
         }
+
         for image in left_sources.iter().skip(n_different) {
             self.n_missing += 1;
             self.sample(|| format!("key {key} is missing in the target:\n  source {image:?}"));
         }
+
         for image in target.iter().skip(n_different) {
             self.n_doubled += 1;
             self.sample(|| format!("key {key} has no source:\n  target {image:?}"));
@@ -168,6 +174,7 @@ where
     let mut found = Differences::default();
     let mut sources: Vec<Ordered<S>> = sources.into_iter().map(Ordered::new).collect();
     let mut target = Ordered::new(target);
+
     loop {
         let mut key = target.key()?;
         for source in &mut sources {
@@ -176,15 +183,18 @@ where
                 (a, b) => a.or(b),
             };
         }
+
         let Some(key) = key else { return Ok(found) };
         let mut of_sources = Vec::with_capacity(1);
         for source in &mut sources {
             source.take_all(key, &mut of_sources)?;
         }
+
         let mut of_target = Vec::with_capacity(1);
         target.take_all(key, &mut of_target)?;
         found.n_sources += of_sources.len() as u64;
         found.n_target += of_target.len() as u64;
+
         if of_sources != of_target {
             found.compare_group(key, of_sources, of_target);
         }
@@ -218,6 +228,7 @@ impl<I: Iterator<Item = Result<KeyedRow>>> Ordered<I> {
                 self.last.unwrap_or_default()
             );
         }
+
         Ok(Some(key))
     }
 
@@ -248,10 +259,12 @@ where
         counts.entry(image?).or_default().0 += 1;
         found.n_sources += 1;
     }
+
     for image in target {
         counts.entry(image?).or_default().1 += 1;
         found.n_target += 1;
     }
+
     for (image, (in_sources, in_target)) in counts {
         if in_sources != in_target {
             found.n_missing += in_sources.saturating_sub(in_target);
@@ -263,6 +276,7 @@ where
             });
         }
     }
+
     Ok(found)
 }
 

@@ -201,6 +201,7 @@ impl Server {
              sql_mode = 'NO_ENGINE_SUBSTITUTION,NO_AUTO_VALUE_ON_ZERO'",
         )
         .await?;
+
         Ok(conn)
     }
 
@@ -223,6 +224,7 @@ impl Server {
                 "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS; PURGE BINARY LOGS TO '{file}'"
             ))
             .await?;
+
             let first: Option<mysql_async::Row> = root.query_first("SHOW BINARY LOGS").await?;
             Ok(first
                 .and_then(|row| row.get::<String, _>(0))

@@ -14,11 +14,13 @@ pub async fn ensure_nothing_waits(dmctl: &Dmctl, target: &mut Conn, task: &str) 
         "locks are left: {}",
         answer["locks"]
     );
+
     let sql = format!(
         "SELECT CONCAT(src_schema, '.', src_table, ' ', LEFT(reason, 300)) \
          FROM dm_meta.dm_table_stream WHERE task = '{task}' AND NOT (stream <=> 0)"
     );
     let detached: Vec<String> = target.query(sql).await?;
     ensure!(detached.is_empty(), "tables are detached: {}", detached.join("; "));
+
     Ok(())
 }

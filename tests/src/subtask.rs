@@ -73,6 +73,7 @@ impl Subtask {
         log();
         let id = SubtaskId::new(self.name("name:")?, self.source()?);
         let assignment = self.assignment(epoch);
+
         let cell = Board::new().open(id.clone(), Epoch(epoch), 1);
         let (desired, receiver) = watch::channel(assignment.clone());
         let leader = Leader::of(&self.task_yaml);
@@ -86,6 +87,7 @@ impl Subtask {
             locks: leader.client(),
             start_turn: StartTurn::default(),
         };
+
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let told = stop.clone();
         let kept = leader.clone();
@@ -97,6 +99,7 @@ impl Subtask {
             }
             end
         });
+
         Ok(Run { stop, ended, cell, leader, desired })
     }
 
@@ -150,11 +153,13 @@ impl Run {
     /// As [`Run::until`].
     pub async fn command(&self, table: TableName, action: TableAction) -> Result<()> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1 << Epoch::INDEX_BITS);
+
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         self.desired
             .send_modify(|desired| desired.table_commands.push(TableCommand { id, table, action }));
         self.until_view("the end of a table command", |view| view.consumed.operators.contains(&id))
             .await?;
+
         self.desired
             .send_modify(|desired| desired.table_commands.retain(|command| command.id != id));
         Ok(())
@@ -185,6 +190,7 @@ impl Run {
         .await
         .with_context(|| format!("{:#?}", self.view()))?;
         ensure!(waited, "the run ended before: {what}");
+
         Ok(())
     }
 

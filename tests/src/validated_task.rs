@@ -40,17 +40,20 @@ impl ValidatedTask {
         let source = pair.source_yaml();
         fs::write(folder.path().join("task.yaml"), &task)?;
         fs::write(folder.path().join("source.yaml"), &source)?;
+
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters: 1, n_workers, ..Options::default() },
         )
         .await?;
         cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
+
         let config = SubtaskConfig::resolve(
             &TaskConfig::parse(&task)?.0,
             &SourceConfig::parse(&source)?.0,
             None,
         )?;
+
         Ok(Self {
             cluster,
             store: Mutex::new(ValidationStore::connect(&config).await?),
@@ -113,6 +116,7 @@ impl ValidatedTask {
     pub async fn run_pass(&self) -> Result<Status> {
         self.dmctl("validation start t --mode full --again").await?;
         let pass = self.store.lock().await.settings().await?.min_pass;
+
         self.until("the end of a pass", |it| {
             it.min_pass >= pass
                 && it.finished_pass >= pass
@@ -130,6 +134,7 @@ impl ValidatedTask {
             .and_then(|all| all.iter().map(describe).collect::<Option<Vec<_>>>());
         let mut lines = lines.with_context(|| format!("read {answer:#}"))?;
         lines.sort();
+
         Ok(lines)
     }
 
@@ -142,11 +147,13 @@ impl ValidatedTask {
         let former = self.store.get_mut().owner().await?;
         self.cluster.process(owner)?.kill()?;
         self.cluster.start_worker(owner)?;
+
         let store = &self.store;
         wait::until("a takeover", LIMIT, || async {
             Ok((store.lock().await.owner().await? != former).then_some(()))
         })
         .await?;
+
         Ok(self.cluster.process(owner)?.pid())
     }
 
@@ -183,6 +190,7 @@ fn describe(error: &Value) -> Option<String> {
             .collect::<Vec<_>>()
             .join(","),
     };
+
     Some(format!(
         "{} {} {what}",
         error["dstTable"].as_str()?.replace('`', ""),

@@ -66,12 +66,14 @@ where
             }
             Err(error) => last_error = Some(error),
         }
+
         if start.elapsed() > limit {
             match last_error {
                 Some(error) => bail!("waited {limit:?} for {what}; last error: {error:#}"),
                 None => bail!("waited {limit:?} for {what}"),
             }
         }
+
         tokio::time::sleep(pause_after(start.elapsed())).await;
     }
 }
@@ -112,6 +114,7 @@ mod tests {
         let ask = |ends_at: u32, holds: bool| {
             let n_asked = &n_asked;
             n_asked.set(0);
+
             until("the end", Duration::from_secs(3_600), move || async move {
                 n_asked.set(n_asked.get() + 1);
                 always(holds || n_asked.get() < 3, || "seen".to_owned())?;
@@ -122,6 +125,7 @@ mod tests {
                 }
             })
         };
+
         assert_eq!(ask(5, true).await.unwrap(), 5);
         let error = ask(5, false).await.unwrap_err();
         assert_eq!(

@@ -89,11 +89,13 @@ impl Worker for WorkerService {
         if !self.is_from_master(&request) && self.proxies.has_sent(request.extensions()) {
             return Err(Status::permission_denied(proxy_certificates::REFUSAL));
         }
+
         self.check_name(&request.get_ref().name)?;
         let version = version::text();
         let metrics = self.metrics.render();
         let mut response =
             pb::GetDiagnosticsResponse { result: true, version, metrics, ..Default::default() };
+
         match self.admit(request) {
             Ok(_) => {
                 (response.settings, response.log) = (self.config.to_toml(), telemetry::recent())
@@ -103,6 +105,7 @@ impl Worker for WorkerService {
                     "the worker has no session, so it cannot authenticate the master".to_owned()
             }
         }
+
         Ok(Response::new(response))
     }
 
@@ -140,6 +143,7 @@ impl Worker for WorkerService {
             }
             Err(error) => (false, error.to_report().to_string()),
         };
+
         Ok(Response::new(pb::CommonWorkerResponse { result, msg, ..Default::default() }))
     }
 
@@ -155,6 +159,7 @@ impl Worker for WorkerService {
             Some(job::run(request, key).await)
         };
         let ended = self.drain.run_until_cancelled(run).await.flatten();
+
         ended.ok_or_else(|| Status::unavailable("the worker is shutting down"))?.map(Response::new)
     }
 
@@ -176,6 +181,7 @@ impl Worker for WorkerService {
                 rows.extend(unresolved.map(|row| message(&id.source, row)));
             }
         }
+
         Ok(Response::new(ShowRefusedRowsResponse { result: true, msg: String::new(), rows }))
     }
 }

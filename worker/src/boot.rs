@@ -41,14 +41,17 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     for warning in warnings {
         warn!("{warning}");
     }
+
     let tls = config.tls.clone().map(|TlsPaths { ca, cert, key, allowed_cn }| {
         Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
     });
     let tls = tls.transpose().context("set up TLS")?;
+
     token::from_env(token::CLUSTER_TOKEN_ENV)?;
     dm_mysql::password::allow(&config.allowed_passwords);
     dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
+
     // A subtask needs several file descriptors for its runtime and its connections, and the usual
     // soft limit is 1,024.
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
@@ -56,11 +59,13 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     if let Err(error) = raised {
         warn!(%error, "cannot raise the limit of open files");
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("start the runtime")?;
     let ended = runtime.block_on(run(config, tls, secret_key));
+
     // blocking calls of libraries must not keep the process alive
     runtime.shutdown_timeout(std::time::Duration::from_millis(500));
     ended
@@ -77,8 +82,10 @@ fn configure(file: Option<String>, flags: Config) -> Result<(ResolvedWorker, Vec
         }
         None => (Config::default(), Vec::new()),
     };
+
     config.merge(flags);
     warnings.extend(config.no_effect().iter().map(ToString::to_string));
+
     Ok((config.finish().context("check configuration")?, warnings))
 }
 
@@ -103,8 +110,10 @@ async fn run(
 ) -> Result<()> {
     let handed_over = CancellationToken::new();
     let shutdown = signals::listen(handed_over.clone()).context("listen to signals")?;
+
     // Subtasks replicate during the hand-over, so the API and the metrics are served until its end.
     let serving = Shutdown { drain: handed_over.clone(), kill: shutdown.kill.clone() };
+
     // The lease depends only on these threads, which drive the session's connection and timers, and
     // on the main thread, which polls the session and runs no task.
     let session_threads = Threads::start("session", 1).context("start the session's thread")?;
@@ -113,6 +122,7 @@ async fn run(
     let board = Board::new();
     let counted = Arc::new(ProcessMetrics::default());
     crate::metrics::register(&metrics, &config.name, &board, &counted);
+
     let listener = serve::listen(&config.worker_addr).await?;
     let status_listener = serve::listen_if_set(config.status_addr.as_deref()).await?;
     info!(
@@ -121,6 +131,7 @@ async fn run(
         version = version::VERSION,
         "dm-worker starts"
     );
+
     let identity = WorkerIdentity {
         name: config.name.clone(),
         instance_uuid: Uuid::new_v4().to_string(),
@@ -128,6 +139,7 @@ async fn run(
         keepalive_ttl: config.keepalive_ttl,
         ephemeral: config.ephemeral,
     };
+
     let token = identity.instance_uuid.clone();
     let session = session::SessionService::new(
         identity,
@@ -138,6 +150,7 @@ async fn run(
         config.self_fence_after,
         secret_key,
     );
+
     let proxies = session.proxy_certificates();
     let api = crate::api::routes(
         &config,
@@ -148,9 +161,11 @@ async fn run(
         proxies.clone(),
         serving.drain.clone(),
     );
+
     let (locks, requests) = LockClient::channel();
     let leader = session.leader();
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
+
     let supervisor = supervisor::SupervisorService::new(
         session.desired(),
         board.clone(),
@@ -160,6 +175,7 @@ async fn run(
         locks,
         supervisor::relays::Relays::new(&config),
     );
+
     let attached = session.leader();
     let readiness =
         move || attached.borrow().is_some().then_some(()).ok_or("no session with a leader");
@@ -167,6 +183,7 @@ async fn run(
         serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), readiness));
     let status_port = status_listener
         .map(|listener| probes::spawn_status_port(&tasks, listener, monitoring.clone()));
+
     let routes = api.merge(proxies.keep_out_of(monitoring)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, serving));
     let drained = CancellationToken::new();
@@ -174,6 +191,7 @@ async fn run(
         "lock-client",
         drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop),
     );
+
     let supervise = tasks.spawn("supervisor", {
         let shutdown = shutdown.clone();
         let drained = drained.clone();
@@ -183,6 +201,7 @@ async fn run(
             supervisor.run(shutdown, handed_over).await;
         }
     });
+
     // The main runtime has its threads already, and only they start those of subtasks. So no
     // subtask inherits this.
     session_threads
@@ -191,6 +210,7 @@ async fn run(
         .await
         .context("raise the session's priority")?;
     priority::raise();
+
     // The session closes only after all subtasks have ended, so that the leader does not reassign
     // one that this worker still writes.
     let ended = session_threads.host(session.run(drained, shutdown.clone())).await;
@@ -198,12 +218,15 @@ async fn run(
     if ended.is_err() {
         shutdown.kill.cancel();
     }
+
     for task in [supervise, http, asking] {
         task.await.context("a part of the worker panicked")?;
     }
+
     drop(status_port);
     tasks.finish().await;
     shutdown.kill.cancel();
     info!("dm-worker ends");
+
     ended.map_err(anyhow::Error::from)
 }

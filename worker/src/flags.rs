@@ -119,12 +119,14 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
         }
         Err(error) => return WorkerInvocation::Print(error.render().to_string()),
     };
+
     if flags.version {
         return WorkerInvocation::Print(dm_runtime::version::text());
     }
     if flags.print_sample_config {
         return WorkerInvocation::Print(SAMPLE.to_owned());
     }
+
     let self_fence_after =
         match flags.self_fence_after.as_deref().map(|text| (text, GoDuration::parse(text))) {
             Some((text, None)) => {
@@ -135,6 +137,7 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
             Some((_, Some(duration))) => Some(duration),
             None => None,
         };
+
     let config = Config {
         log: RawLog {
             log_level: flags.log_level,
@@ -165,5 +168,6 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
         },
         allowed_s3_endpoints: flags.allowed_s3_endpoints,
     };
+
     WorkerInvocation::Run { file: flags.config, flags: Box::new(config) }
 }

@@ -17,6 +17,7 @@ fn main() -> ExitCode {
     dm_mysql::packet_buffers::limit();
     dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dm_runtime::shutdown::exit_with_parent();
+
     let (file, flags) = match flags::parse(std::env::args().collect()) {
         WorkerInvocation::Run { file, flags } => (file, *flags),
         WorkerInvocation::Print(text) => {
@@ -28,6 +29,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     match boot::start(file, flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

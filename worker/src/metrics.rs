@@ -45,6 +45,7 @@ pub fn register(
             process: Arc::clone(process),
         })
     };
+
     metrics.register(|registry| registry.register_collector(collector(NameOrigin::OfDm)));
     metrics
         .register_of_tools(|registry| registry.register_collector(collector(NameOrigin::OfTools)));
@@ -64,6 +65,7 @@ impl Collector for WorkerCollector {
         let cells = self.board.cells();
         let views: Vec<StatusView> = cells.iter().map(|(_, cell)| cell.read()).collect();
         let now = clock::wall();
+
         for series in COUNTED.iter().filter(|series| series.names == self.names) {
             let mut out =
                 encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
@@ -73,6 +75,7 @@ impl Collector for WorkerCollector {
                 }
             }
         }
+
         for table::ReadSeries { series, read } in
             READ.iter().chain(relay::RELAY).filter(|read| read.series.names == self.names)
         {
@@ -109,6 +112,7 @@ impl Collector for WorkerCollector {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -138,6 +142,7 @@ impl WorkerCollector {
                 (*label, value)
             })
             .collect();
+
         let labels = joined(labels);
         let out = out.encode_family(&labels)?;
         match value {
@@ -157,6 +162,7 @@ fn joined(mut labels: Vec<(&'static str, String)>) -> Vec<(String, String)> {
     for (name, value) in &labels {
         text.push_str(name);
         text.push_str("=\"");
+
         for character in value.chars() {
             match character {
                 '\\' => text.push_str("\\\\"),
@@ -165,8 +171,10 @@ fn joined(mut labels: Vec<(&'static str, String)>) -> Vec<(String, String)> {
                 other => text.push(other),
             }
         }
+
         text.push_str("\",");
     }
+
     text.push_str(last_name);
     vec![(text, last_value)]
 }

@@ -233,11 +233,13 @@ impl SessionService {
             }
         };
         let mut given_up = std::pin::pin!(given_up);
+
         loop {
             self.self_fence();
             if drained.is_cancelled() && self.session_id == 0 {
                 return Ok(());
             }
+
             self.is_answered = false;
             for (addr, reserve) in self.candidates() {
                 // nobody may answer at an old address, and waiting there costs time during an
@@ -245,6 +247,7 @@ impl SessionService {
                 if reserve == Reserve::Yes && self.is_answered {
                     break;
                 }
+
                 let attached = tokio::select! {
                     biased;
                     () = shutdown.kill.cancelled() => return Ok(()),
@@ -252,17 +255,21 @@ impl SessionService {
                     attached = self.attach(&addr) => attached,
                 };
                 let Some((outbox, stream)) = attached? else { continue };
+
                 pauses.reset();
                 self.leader.send_replace(self.dialer.lazy(&addr).ok());
                 self.leader_hint = Some(addr);
+
                 let end = self.converse(outbox, stream, &drained, &shutdown).await;
                 self.leader.send_replace(None);
+
                 match end {
                     SessionStreamEnd::Lost => break,
                     SessionStreamEnd::Left => return Ok(()),
                     SessionStreamEnd::Fatal(error) => return Err(error),
                 }
             }
+
             tokio::select! {
                 () = shutdown.kill.cancelled() => return Ok(()),
                 () = &mut given_up => return Ok(()),
@@ -280,6 +287,7 @@ impl SessionService {
                 all.push((addr.clone(), reserve));
             }
         }
+
         all
     }
 
@@ -300,6 +308,7 @@ impl SessionService {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => {
                 let error = dm_model::error::Chain(&error).to_string();
+
                 // Before the first session, the cause is probably a wrong name or certificate.
                 // Digits are ignored, because a certificate error can contain the current time.
                 if self.cluster_id.is_none()
@@ -307,6 +316,7 @@ impl SessionService {
                 {
                     info!(addr, %error, "waiting for dm-master");
                 }
+
                 debug!(addr, %error, "master does not answer");
                 return Ok(None);
             }
@@ -315,6 +325,7 @@ impl SessionService {
                 return Ok(None);
             }
         };
+
         let (outbox, queue) = mpsc::channel(OUTBOX);
         let hello = wire::Hello {
             worker: self.identity.name.to_string(),
@@ -328,9 +339,11 @@ impl SessionService {
             ephemeral: self.identity.ephemeral,
             key_fingerprint: self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default(),
         };
+
         if outbox.send(WorkerMessage { body: Some(Up::Hello(hello)) }).await.is_err() {
             return Ok(None);
         }
+
         let mut client = SessionClient::with_interceptor(channel, Bearer::of_cluster())
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -339,6 +352,7 @@ impl SessionService {
             let first = stream.message().await?;
             Ok::<_, tonic::Status>((first, stream))
         });
+
         let (first, stream) = match answer.await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
@@ -352,6 +366,7 @@ impl SessionService {
             }
             Err(_) => return Ok(None),
         };
+
         match first.and_then(|message| message.body) {
             Some(Body::Welcome(welcome)) => {
                 self.is_answered = true;
@@ -365,7 +380,9 @@ impl SessionService {
                     );
                     return Ok(None);
                 }
+
                 self.on_welcome(welcome);
+
                 Ok(Some((outbox, stream)))
             }
             Some(Body::Rejected(rejected)) => self.on_rejected(addr, rejected).map(|()| None),
@@ -389,8 +406,10 @@ impl SessionService {
                 "session continued"
             );
         }
+
         self.session_id = welcome.session_id;
         self.cluster_id = Some(ClusterId(welcome.cluster_id));
+
         // Choose the key for encrypted passwords. `secret_key_kept` means that the masters have
         // one, but did not send it.
         self.secret_key = match (<[u8; 32]>::try_from(&*welcome.secret_key), &self.own_key) {
@@ -399,6 +418,7 @@ impl SessionService {
             (Err(_), None) if welcome.secret_key_kept => PasswordKey::Missing,
             (Err(_), None) => PasswordKey::None,
         };
+
         self.name_refused_since = None;
         self.logged.clear();
         self.learn_masters(welcome.master_addrs);
@@ -415,11 +435,14 @@ impl SessionService {
             self.on_foreign(addr, &message);
             return Ok(());
         }
+
         self.is_answered = true;
+
         // a master that does not name its cluster may belong to any
         if ours.is_none_or(|ours| rejected.cluster_id == ours) {
             self.learn_masters(rejected.master_addrs);
         }
+
         match reason {
             Reason::NotLeader => {
                 self.leader_hint = Some(rejected.leader_addr).filter(|addr| !addr.is_empty());
@@ -447,6 +470,7 @@ impl SessionService {
                 return Err(Error::Retired { name: self.identity.name.clone(), message });
             }
         }
+
         Ok(())
     }
 
@@ -486,12 +510,14 @@ impl SessionService {
         if !self.newest.takes(leader, now) {
             return false;
         }
+
         // a former leader without a majority must not renew anything
         if ack.quorum_lease_valid {
             self.lease.renewed = now;
             self.newest.confirmed(leader, now);
             self.proxies.replace(ack.proxy_certificates);
         }
+
         self.learn_masters(ack.master_addrs);
         true
     }
@@ -502,6 +528,7 @@ impl SessionService {
         if self.lease.renewed.elapsed() <= limit {
             return;
         }
+
         self.desired.send_if_modified(|desired| match desired {
             Some(desired) if !desired.subtasks.is_empty() => {
                 warn!(
@@ -524,12 +551,14 @@ impl SessionService {
         shutdown: &Shutdown,
     ) -> SessionStreamEnd {
         let mut seq = 0;
+
         // Until its first heartbeat, the leader takes a worker for one that accepts sources.
         let is_staying = !self.acted.is_handing_over() && !self.acted.is_leaving();
         let share = if is_staying { rand::random() } else { 0.0 };
         let mut pace = Pace::new(Instant::now(), self.board.cells().len(), share);
         let mut beat = interval_at(pace.pause_end(), Duration::from_millis(500));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         // If the leader does not answer heartbeats for this long, the stream counts as lost.
         let silence_limit = Duration::from_secs(3);
         let mut last_heard = Instant::now();
@@ -551,9 +580,11 @@ impl SessionService {
                             .await;
                         let _ = outbox.send(goodbye).await;
                         drop(outbox);
+
                         while let Ok(Some(_)) = stream.message().await {}
                     })
                     .await;
+
                     return SessionStreamEnd::Left;
                 }
                 // `message` is cancel safe: a partly received message stays in the stream
@@ -599,8 +630,10 @@ impl SessionService {
                         info!("the leader is silent");
                         return SessionStreamEnd::Lost;
                     }
+
                     seq += 1;
                     dm_subtask::fail_point::pass("report");
+
                     let n_reports = offer(&outbox, self.heartbeat(seq));
                     pace.on_periodic(Instant::now(), n_reports);
                     dm_subtask::fail_point::pass("reported");
@@ -616,6 +649,7 @@ impl SessionService {
         let leaving = self.acted.is_leaving();
         let subtasks = self.board.reports(clock::wall());
         let sources = self.board.source_reports();
+
         wire::Heartbeat {
             seq,
             revision,
@@ -632,6 +666,7 @@ impl SessionService {
         let mut subtasks = BTreeMap::new();
         let mut former = BTreeMap::new();
         let peer_source_yamls = wire.peer_source_yamls.into();
+
         for one in wire.subtasks {
             let known = assignment::parse_former(&one);
             match assignment::parse(one) {
@@ -646,6 +681,7 @@ impl SessionService {
                 }
             }
         }
+
         let next = Assignments {
             revision: wire.revision,
             session_id: self.session_id,
@@ -656,6 +692,7 @@ impl SessionService {
             ending: assignment::parse_ending(wire.ending),
             relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.secret_key),
         };
+
         self.desired.send_if_modified(|old| {
             let newer =
                 old.as_ref().is_none_or(|old| old.revision <= next.revision && *old != next);

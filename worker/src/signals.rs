@@ -31,6 +31,7 @@ pub(crate) fn listen(handed_over: CancellationToken) -> io::Result<Shutdown> {
         };
         info!(signal = name, "draining");
         own.drain.cancel();
+
         let overdue = async {
             handed_over.cancelled().await;
             sleep(DRAIN_LIMIT).await;
@@ -41,7 +42,9 @@ pub(crate) fn listen(handed_over: CancellationToken) -> io::Result<Shutdown> {
             () = overdue => warn!(limit = ?DRAIN_LIMIT, "drain took too long, leaving now"),
             () = own.kill.cancelled() => {}
         }
+
         own.kill.cancel();
     });
+
     Ok(shutdown)
 }

@@ -93,6 +93,7 @@ impl SupervisorService {
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
         let queues = StartQueues::default();
         let running = BTreeMap::new();
+
         Self {
             desired,
             board,
@@ -118,13 +119,16 @@ impl SupervisorService {
             () = shutdown.drain.cancelled() => {}
             () = async { while self.step().await {} } => {}
         }
+
         shutdown.kill.run_until_cancelled(self.hand_over()).await;
         handed_over.cancel();
+
         // nothing begins any more from here on
         self.acted.leaving();
         for running in self.running.values() {
             running.mailbox.end();
         }
+
         while !self.running.is_empty() {
             tokio::select! {
                 biased;
@@ -139,6 +143,7 @@ impl SupervisorService {
                 }
             }
         }
+
         info!("all subtasks have ended");
     }
 
@@ -156,6 +161,7 @@ impl SupervisorService {
                 }
             }
         }
+
         self.reconcile();
         true
     }
@@ -167,8 +173,10 @@ impl SupervisorService {
         if n_sources <= FEW_SOURCES {
             return;
         }
+
         info!(n_sources, "handing the sources over");
         self.acted.hand_over();
+
         let patience =
             MAX_PATIENCE.min(PATIENCE_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
         let follow = async {
@@ -177,6 +185,7 @@ impl SupervisorService {
             {}
         };
         let _overdue = timeout(HAND_OVER_LIMIT, follow).await;
+
         if self.n_sources() > FEW_SOURCES {
             info!(
                 n_sources = self.n_sources(),
@@ -194,6 +203,7 @@ impl SupervisorService {
                 return false;
             }
         }
+
         true
     }
 
@@ -203,6 +213,7 @@ impl SupervisorService {
 
     fn reconcile(&mut self) {
         let Some(desired) = self.desired.borrow_and_update().clone() else { return };
+
         // First, so that a starting subtask does not ask the source for a binlog that only the
         // relay log has.
         self.relays.reconcile(&desired, &self.board, &self.tasks);
@@ -223,9 +234,11 @@ impl SupervisorService {
                 )
             })
             .collect();
+
         for step in plan::plan(&have, &want) {
             self.act(step, &desired);
         }
+
         // The subtasks of an expired session have successors, whose takeovers fence whatever is in
         // flight. A drain would only add logins and writes to the overload that may have made the
         // session expire.
@@ -234,6 +247,7 @@ impl SupervisorService {
                 running.mailbox.kill();
             }
         }
+
         // a subtask that has ended is reported only while the leader waits for it
         self.board.keep(|id, epoch| self.running.contains_key(id) || desired.is_ours(id, epoch));
         self.acted.on(desired.revision);
@@ -244,6 +258,7 @@ impl SupervisorService {
             SupervisorStep::Start(id) => {
                 let Some(assignment) = desired.subtasks.get(&id) else { return };
                 info!(subtask = %id, epoch = %assignment.epoch, "starting subtask");
+
                 let have = Have {
                     epoch: assignment.epoch,
                     revision: assignment.desired_revision,
@@ -251,6 +266,7 @@ impl SupervisorService {
                     task_yaml: assignment.task_yaml.clone(),
                     ending: false,
                 };
+
                 let former = desired.former.get(&id);
                 let cell = self.board.succeed(
                     id.clone(),
@@ -268,6 +284,7 @@ impl SupervisorService {
                     self.locks.clone(),
                     self.queues.clone(),
                 );
+
                 let board = self.board.clone();
                 let ended = self.ended_tx.clone();
                 let ended_id = id.clone();
@@ -286,6 +303,7 @@ impl SupervisorService {
                 else {
                     return;
                 };
+
                 running.have.revision = assignment.desired_revision;
                 running.have.operators = assignment.operator_ids();
                 running.have.task_yaml.clone_from(&assignment.task_yaml);
@@ -340,6 +358,7 @@ mod tests {
             LockClient::channel().0,
             Relays::default(),
         );
+
         let [waited_for, revoked] = ["a", "b"].map(|source| {
             SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap())
         });
@@ -353,11 +372,14 @@ mod tests {
             ending: BTreeSet::new(),
             relays: Vec::new(),
         };
+
         desired.send_replace(Some(wanted.clone()));
         let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
+
         while acted.revision() != 1 {
             acted.news().await;
         }
+
         board
             .cells()
             .iter()
@@ -366,11 +388,14 @@ mod tests {
         wanted.ending.remove(&(revoked.clone(), Epoch(5)));
         wanted.revision = 2;
         desired.send_replace(Some(wanted));
+
         while board.views().iter().any(|(id, _)| *id == revoked) {
             acted.news().await;
         }
+
         shutdown.drain.cancel();
         running.await.unwrap();
+
         let left: Vec<_> =
             board.views().into_iter().map(|(id, view)| (id, view.ownership.unsettled)).collect();
         assert_eq!(left, [(waited_for.clone(), true)], "every life has ended");
@@ -399,12 +424,14 @@ mod tests {
             LockClient::channel().0,
             Relays::default(),
         );
+
         let id = |idx| {
             SubtaskId::new(
                 TaskName::parse("t").unwrap(),
                 SourceId::parse(format!("s{idx}")).unwrap(),
             )
         };
+
         let wanted = |revision, n_sources: usize| Assignments {
             revision,
             session_id: 1,
@@ -415,19 +442,24 @@ mod tests {
             ending: BTreeSet::new(),
             relays: Vec::new(),
         };
+
         desired.send_replace(Some(wanted(1, 60)));
         let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
+
         while acted.revision() != 1 {
             acted.news().await;
         }
+
         shutdown.drain.cancel();
         while !acted.is_handing_over() {
             acted.news().await;
         }
+
         desired.send_replace(Some(wanted(2, 30)));
         while board.cells().len() > 30 {
             board.announced().await;
         }
+
         assert_eq!((board.cells().len(), acted.revision(), acted.is_leaving()), (30, 2, false));
         desired.send_replace(Some(wanted(3, FEW_SOURCES)));
         running.await.unwrap();
@@ -448,6 +480,7 @@ mod tests {
             LockClient::channel().0,
             Relays::default(),
         );
+
         let empty = |revision| Assignments {
             revision,
             session_id: 1,
@@ -458,16 +491,20 @@ mod tests {
             ending: BTreeSet::new(),
             relays: Vec::new(),
         };
+
         desired.send_replace(Some(empty(7)));
         assert_eq!(acted.revision(), 0, "nobody has acted yet");
         let running = tokio::spawn(service.run(shutdown.clone(), CancellationToken::new()));
+
         while acted.revision() != 7 {
             acted.news().await;
         }
+
         assert!(!acted.is_leaving());
         shutdown.drain.cancel();
         running.await.unwrap();
         assert!(acted.is_leaving());
+
         desired.send_replace(Some(empty(8)));
         assert_eq!(acted.revision(), 7, "what comes now is acted on by nobody");
     }

@@ -53,6 +53,7 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
         Ok(resolved) => resolved,
         Err(report) => return UnitEnd::Failed(Failure::new(report)),
     };
+
     // Polled first, so that no row is read before the limits are set.
     let limits =
         Box::pin(throttle::follow(context.desired.clone(), &resolved.config, &context.cell));
@@ -67,11 +68,13 @@ async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &
     if resolved.config.mode == TaskMode::Dump {
         return dm_copy::dump::run(context, resolved, stop).await;
     }
+
     let mut n_lost = 0;
     loop {
         let begun = Instant::now();
         let ended = run_ownership(context, resolved, stop).await;
         context.start_turn.end();
+
         match ended {
             Ok(end) | Err(EarlyEnd::End(end)) => return end,
             Err(EarlyEnd::TakeOverAgain(report)) => {
@@ -82,6 +85,7 @@ async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &
                 warn!(error = %report, n_lost, "taking the target over again");
             }
         }
+
         if stop.is_requested() {
             return UnitEnd::Drained;
         }
@@ -109,6 +113,7 @@ async fn run_ownership(
         () = stop.requested() => return Ok(UnitEnd::Drained),
         heartbeat = Heartbeat::start(&connector) => heartbeat?,
     };
+
     let stop = &Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
     let mut silence = Box::pin(async {
         let seconds = heartbeat.silence().await.as_secs();
@@ -117,6 +122,7 @@ async fn run_ownership(
             format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
         EarlyEnd::from(Report::new(TARGET_SILENT, Retry::Backoff, message))
     });
+
     let (validator, inbox) = dm_validator::Handle::new();
     let begin = Box::pin(async {
         let mut ownership = Ownership::begin(context, resolved, validator).await?;
@@ -128,23 +134,27 @@ async fn run_ownership(
         ownership = begin => ownership?,
         end = &mut silence => return Err(end),
     };
+
     dm_subtask::fail_point::pass("taken-over");
     context.cell.announce(|view| {
         view.stage = Stage::Running;
         // the takeover has ended all earlier connections of this subtask
         view.ownership.unsettled = false;
     });
+
     let target = Arc::clone(&ownership.target);
     let ended = tokio::select! {
         biased;
         ended = run_units(ownership, inbox, resolved, begun, stop) => ended,
         end = silence => Err(end),
     };
+
     // a statement that was interrupted may still reach the target
     if stop.kill.is_cancelled() || !target.is_settled() {
         warn!("the target has not answered all that was sent: it may still take effect");
         context.cell.announce(|view| view.ownership.unsettled = true);
     }
+
     ended
 }
 
@@ -158,10 +168,12 @@ async fn run_units(
     let mut copier = dm_copy::Copier::new(&ownership);
     copier.may_use_binlog = ownership.config.mode == TaskMode::Full
         && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
+
     if ownership.config.mode.has_load() {
         copier.begin(&mut ownership, stop).await?;
         dm_subtask::fail_point::pass("unit-change");
     }
+
     let ownership = Arc::new(ownership);
     if ownership.config.mode.has_sync()
         || ownership.copy.as_ref().is_some_and(|copy| copy.is_running)
@@ -175,12 +187,15 @@ async fn run_units(
                 async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await },
             )
         };
+
         let end = gap_watch::guard(resolved, begun, stop, replicate).await?;
         if !matches!(end, UnitEnd::Finished) {
             return Ok(end);
         }
     }
+
     ownership.context.start_turn.end();
+
     Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }
 

@@ -37,10 +37,12 @@ fn main() -> ExitCode {
         n_tasks: flags.tasks,
         keep_logs: flags.keep_logs,
     };
+
     let ended = netns::enter().and_then(|()| {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         runtime.block_on(ha::run(&options, &mut std::io::stdout()))
     });
+
     match ended {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => {

@@ -29,10 +29,12 @@ pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -
     let master =
         probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
     super::throughput::write(&master, 32, super::throughput::Until::Writes(N_WRITES)).await?;
+
     let mut memory = Samples::new("a master's peak memory", " MB", Limit::max(150.0));
     for name in env.cluster.master_names() {
         memory.push(peak_mb(env.cluster.process(&name)?.pid()), Duration::ZERO);
     }
+
     let mut start = Samples::new(
         format!("a master's start after {N_WRITES} writes, until it answers"),
         " ms",
@@ -40,11 +42,13 @@ pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -
     );
     let others: Vec<String> =
         env.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
+
     for at in 0..N_STARTS {
         let name = &others[at % others.len()];
         env.cluster.process(name)?.kill()?;
         let begun = Instant::now();
         env.cluster.start_master(name)?;
+
         let addr = env.cluster.master_addr(name)?;
         let client = probe::masters(&[addr])?.pop().context("find the master")?;
         wait::until_every(wait::PAUSE, "an answer of the master", RECOVERY_LIMIT, || async {
@@ -52,11 +56,14 @@ pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -
             Ok(client.get(GetRequest { key: "demo/probe/0".to_owned() }).await.ok().map(|_| ()))
         })
         .await?;
+
         start.push_ms(begun.elapsed(), Duration::ZERO);
         env.wait_whole().await?;
     }
+
     writeln!(out, "  {} MB at most", memory.quantile(1.0).round())?;
     table.add(memory);
     table.add(start);
+
     Ok(())
 }

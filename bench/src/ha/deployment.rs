@@ -59,6 +59,7 @@ impl Deployment {
         for (source, id) in sources.iter().zip(SOURCES) {
             let mut conn = source.root().await?;
             conn.query_drop("CREATE DATABASE ha").await?;
+
             let table = table_of(id);
             conn.query_drop(format!(
                 "CREATE TABLE ha.{table} (id BIGINT AUTO_INCREMENT PRIMARY KEY, \
@@ -68,16 +69,19 @@ impl Deployment {
             conn.query_drop(format!("INSERT INTO ha.{table} VALUES (1, 0, 0)")).await?;
             conn.disconnect().await?;
         }
+
         let options = Options {
             n_workers: N_WORKERS,
             first_worker_gid: Some(netns::FIRST_GID),
             raft_profile: "lan",
             ..Options::default()
         };
+
         let cluster = Cluster::start(&folder.join("cluster"), options).await?;
         let ports =
             cluster.master_addrs().iter().map(|addr| port(addr)).collect::<Result<Vec<_>>>()?;
         netns::watch_workers(N_WORKERS as u32, &ports)?;
+
         // connections from before the filter carry no mark
         let mut env = Self {
             cluster,
@@ -91,12 +95,14 @@ impl Deployment {
             env.cluster.process(&name)?.kill()?;
             env.cluster.start_worker(&name)?;
         }
+
         env.start_task(folder).await?;
         for (source, id) in env.sources.iter().zip(SOURCES) {
             let conn = source.root().await?;
             env.writers.push(tokio::spawn(write(conn, table_of(id), env.stop.subscribe())));
         }
         env.wait_flow().await?;
+
         Ok(env)
     }
 
@@ -107,9 +113,11 @@ impl Deployment {
             fs::write(&file, source_yaml(id, source)).context("write a source's file")?;
             dmctl.ok(&["operate-source", "create", &file.display().to_string()]).await?;
         }
+
         let file = folder.join("task.yaml");
         fs::write(&file, &self.task).context("write the task's file")?;
         dmctl.ok(&["start-task", &file.display().to_string()]).await?;
+
         Ok(())
     }
 
@@ -144,6 +152,7 @@ impl Deployment {
                     .map_or(0, |appliers| appliers.low_watermark),
             );
         }
+
         wait::until("changes of both sources in the target", RECOVERY_LIMIT, || async {
             let mut conn = conn.lock().await;
             let mut flows = true;
@@ -153,6 +162,7 @@ impl Deployment {
                     .await?
                     .is_some_and(|appliers| appliers.low_watermark > *before);
             }
+
             Ok(flows.then_some(()))
         })
         .await
@@ -174,6 +184,7 @@ impl Deployment {
         for id in SOURCES {
             epochs.push(self.appliers(&mut conn, id).await?.map(|appliers| appliers.epoch));
         }
+
         conn.disconnect().await?;
         Ok(epochs)
     }
@@ -206,6 +217,7 @@ impl Deployment {
             let newest = newest.context("read the newest row")?;
             lags.push(Duration::from_millis(u64::try_from(now_ms() - newest).unwrap_or_default()));
         }
+
         Ok(lags)
     }
 
@@ -221,6 +233,7 @@ impl Deployment {
             let n_masters = members.masters().filter(|master| master.alive).count();
             Ok((n_workers == N_WORKERS && n_masters == 3).then_some(()))
         });
+
         whole.await
     }
 
@@ -235,6 +248,7 @@ impl Deployment {
         for writer in self.writers.drain(..) {
             n_written += writer.await.context("end a writer")??;
         }
+
         let mut found = Differences::default();
         for (source, id) in self.sources.iter().zip(SOURCES) {
             let table = table_of(id);
@@ -242,6 +256,7 @@ impl Deployment {
             let state = |server: &Server| {
                 let opts = server.root_opts();
                 let table = table.clone();
+
                 async move {
                     let mut conn = Conn::new(opts).await?;
                     let sql = format!("SELECT COUNT(*), SUM(v), MAX(written_ms) FROM ha.{table}");
@@ -250,15 +265,18 @@ impl Deployment {
                     anyhow::Ok(state)
                 }
             };
+
             wait::until("the last change in the target", RECOVERY_LIMIT, || async {
                 Ok((state(source).await? == state(&self.target).await?).then_some(()))
             })
             .await?;
             found.add(dm_tests::rows::read::keyed(&[at(source)], &at(&self.target), "id").await?);
         }
+
         ensure!(found.is_equal(), "rows differ: {found:?}");
         let verdict = self.prove().await?;
         ensure!(verdict.is_proven(), "not proven: {verdict}");
+
         Ok(format!(
             "{n_written} transactions written, {} rows compared: equal\n{verdict}",
             found.n_target
@@ -273,6 +291,7 @@ impl Deployment {
             .map(|(server, id)| (source_yaml(id, server), server))
             .collect();
         let sources = texts.iter().map(|(text, server)| (text.as_str(), *server));
+
         binlog_text::prove(&self.task, sources, &self.target, Tail::Settled).await
     }
 }
@@ -300,12 +319,14 @@ fn now_ms() -> i64 {
 async fn write(mut conn: Conn, table: String, stop: watch::Receiver<bool>) -> Result<u64> {
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     let mut n_written = 0;
     while !*stop.borrow() {
         pace.tick().await;
         conn.query_drop("BEGIN").await?;
         conn.query_drop(format!("INSERT INTO ha.{table} (written_ms, v) VALUES ({}, 0)", now_ms()))
             .await?;
+
         conn.query_drop(format!(
             "UPDATE ha.{table} SET v = v + 1 WHERE id = {}",
             1 + n_written % 97
@@ -314,7 +335,9 @@ async fn write(mut conn: Conn, table: String, stop: watch::Receiver<bool>) -> Re
         conn.query_drop("COMMIT").await?;
         n_written += 1;
     }
+
     conn.disconnect().await?;
+
     Ok(n_written)
 }
 
@@ -332,6 +355,7 @@ fn task_yaml(target: &Server) -> String {
             )
         })
         .collect();
+
     let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));
     format!(
         "{head}mysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"ha\"]\n\

@@ -49,12 +49,14 @@ impl Disk {
                 if done.is_err() {
                     return;
                 }
+
                 if let Ok(mut list) = list.lock() {
                     list.push((begun, begun.elapsed()));
                 }
                 std::thread::sleep(PACE);
             }
         });
+
         Ok(Self { seen, is_over, thread: Some(thread) })
     }
 

@@ -80,6 +80,7 @@ impl EtcdMember {
             .0
             .unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec)
             .await?;
+
         Ok(answer.into_inner())
     }
 
@@ -118,6 +119,7 @@ impl Etcd {
     pub async fn start(folder: &Path, name: &str, timings: Timings) -> Result<Self> {
         let folder = folder.join(format!("etcd-{name}"));
         fs::create_dir_all(&folder).context("make a folder for etcd")?;
+
         let mut places = Vec::new();
         for _ in 0..3 {
             places.push(Place {
@@ -126,11 +128,13 @@ impl Etcd {
                 process: None,
             });
         }
+
         let mut etcd = Self { folder, timings, places };
         for at in 0..3 {
             etcd.start_member(at)?;
         }
         etcd.wait_leader(None).await?;
+
         Ok(etcd)
     }
 
@@ -142,11 +146,13 @@ impl Etcd {
             .enumerate()
             .map(|(n, place)| format!("m{n}={}", url(place.peer_port)))
             .collect();
+
         let place = self.places.get_mut(at).context("find a member")?;
         let log = File::options()
             .create(true)
             .append(true)
             .open(self.folder.join(format!("m{at}.log")))?;
+
         let flags = [
             ("name", format!("m{at}")),
             ("data-dir", self.folder.join(format!("m{at}.data")).display().to_string()),
@@ -159,6 +165,7 @@ impl Etcd {
             ("election-timeout", self.timings.election.to_string()),
             ("log-level", "error".to_owned()),
         ];
+
         let child = Command::new("etcd")
             .args(flags.iter().map(|(flag, value)| format!("--{flag}={value}")))
             .arg("--pre-vote")
@@ -168,6 +175,7 @@ impl Etcd {
             .spawn()
             .context("start etcd")?;
         place.process = Some(child);
+
         Ok(())
     }
 
@@ -194,6 +202,7 @@ impl Etcd {
                     return Ok(Some(at));
                 }
             }
+
             Ok(None)
         })
         .await
@@ -258,6 +267,7 @@ pub async fn failover(
         let mut etcd = Etcd::start(folder, name, timings).await?;
         let prober = Prober::start(etcd.members()?);
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+
         while samples.wants_more() {
             etcd.wait_whole().await?;
             let leader = etcd.wait_leader(None).await?;
@@ -265,18 +275,22 @@ pub async fn failover(
             etcd.kill(leader)?;
             etcd.wait_leader(Some(leader)).await?;
             prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+
             let gap = prober.longest_gap(begun);
             samples.push_ms(gap, disk.p99(begun));
             etcd.start_member(leader)?;
             write!(out, "  {:.0} ms", gap.as_secs_f64() * 1000.0)?;
             prober.wait_acks(150, RECOVERY_LIMIT).await?;
         }
+
         writeln!(out, "\n  {what}")?;
         prober.stop().await;
         table.add(samples);
+
         // its members have stopped writing before the next ones start
         drop(etcd);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     Ok(())
 }

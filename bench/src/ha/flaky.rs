@@ -38,6 +38,7 @@ pub async fn run(n: usize, env: &mut Deployment, table: &mut Table) -> Result<()
         ),
         ("10 % of packets are dropped", 3, "numgen random mod 10 0 drop", Limit::NONE),
     ];
+
     for (what, n_masters, statement, gate) in faults {
         let n_before = n_elections(env);
         for _ in 0..n {
@@ -46,11 +47,13 @@ pub async fn run(n: usize, env: &mut Deployment, table: &mut Table) -> Result<()
             netns::heal()?;
             sleep(CALM_TIME).await;
         }
+
         env.wait_whole().await?;
         let mut elections = Samples::new(format!("elections: {what}"), "", gate);
         elections.push((n_elections(env) - n_before) as f64, Duration::ZERO);
         table.add(elections);
     }
+
     Ok(())
 }
 

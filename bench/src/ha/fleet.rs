@@ -41,6 +41,7 @@ pub async fn run(
 async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Result<()> {
     let fleet = &mut Box::pin(Fleet::start(folder, n_tasks)).await?;
     start::first_task(fleet).await.context("start the first task")?;
+
     let check_alone = report.step("check-task with one task", cost::check_task(fleet).await);
     let copy_alone = report.step("a copy with one task", cost::copy(fleet, &fleet.copies[0]).await);
     let transfer_alone =
@@ -51,6 +52,7 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
     report.step("start all tasks", started);
     report.ratio("check-task", check_alone, cost::check_task(fleet).await);
     report.ratio("a full copy", copy_alone, cost::copy(fleet, &fleet.copies[1]).await);
+
     let read = cost::reads(fleet, report).await;
     report.step("read the status", read);
     report.ratio(
@@ -59,6 +61,7 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
         faults::transfer_leader(fleet).await,
     );
     report.ratio("leader SIGKILL, write gap", kill_alone, faults::kill_leader(fleet).await);
+
     let idle = cost::idle(fleet, report).await;
     report.step("idle", idle);
 
@@ -72,8 +75,10 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
         Limit::max(0.0),
         fleet.cluster.log_lines_with("silent for").len(),
     );
+
     let compared = probe::burst_and_compare(fleet, report).await;
     report.step("a burst, and the comparison of the rows", compared);
+
     Ok(())
 }
 
@@ -85,5 +90,6 @@ fn copy_logs(from: &Path, to: &Path) -> Result<()> {
             fs::copy(entry.path(), to.join(entry.file_name()))?;
         }
     }
+
     Ok(())
 }

@@ -82,46 +82,57 @@ pub async fn run(
     let epochs = env.epochs().await?;
     let prober = env.probe()?;
     prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+
     let flow = Flow::watch(env).await?;
     while samples.wants_more() {
         env.wait_whole().await?;
         let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
         let begun = Instant::now();
+
         match fault {
             Fault::Transfer => transfer(&env.cluster, &leader).await?,
             Fault::Kill => env.cluster.process(&leader)?.kill()?,
             Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGSTOP)?,
         }
+
         wait_another(&env.cluster, &leader).await?;
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+
         let gap = prober.longest_gap(begun);
         let disk_p99 = disk.p99(begun);
         flow.stalls(begun, Instant::now())
             .into_iter()
             .for_each(|stall| stalls.push_ms(stall, disk_p99));
+
         match fault {
             Fault::Transfer => {}
             Fault::Kill => env.cluster.start_master(&leader)?,
             Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGCONT)?,
         }
+
         samples.push_ms(gap, disk_p99);
         write!(out, "  {:.0} ms", gap.as_secs_f64() * 1000.0)?;
         settle(&prober).await?;
+
         let resting = Instant::now();
         settle(&prober).await?;
+
         let disk_p99 = disk.p99(resting);
         flow.stalls(resting, Instant::now())
             .into_iter()
             .for_each(|stall| rests.push_ms(stall, disk_p99));
     }
+
     flow.stop().await?;
     writeln!(out)?;
     prober.stop().await;
     env.wait_whole().await?;
     ensure!(env.epochs().await? == epochs, "a subtask was restarted by a change of the leader");
+
     for samples in [samples, stalls, rests] {
         table.add(samples);
     }
+
     Ok(())
 }
 
@@ -144,6 +155,7 @@ pub(super) async fn transfer(cluster: &Cluster, leader: &str) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     bail!("no master takes the leadership over: {last:?}")
 }
 
@@ -157,6 +169,7 @@ pub(super) async fn wait_another(cluster: &Cluster, than: &str) -> Result<()> {
         .collect::<Result<_>>()?;
     let first = others.first().context("find another master")?;
     let dmctl = cluster.dmctl().at(others.join(","));
+
     wait::until_every(wait::PAUSE, "another leader", RECOVERY_LIMIT, || async {
         let answer = dmctl
             .json(&["list-member", "--leader"])

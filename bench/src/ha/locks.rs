@@ -47,20 +47,24 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     .await?;
     let worker = start_worker("idle", &cluster);
     let dmctl = cluster.dmctl();
+
     wait::until("the worker's session", RECOVERY_LIMIT, || async {
         Ok((worker.session() != 0).then_some(()))
     })
     .await?;
+
     let db = config_text::database(server.port());
     let file = folder.join("locks.yaml").display().to_string();
     for source in SOURCES {
         fs::write(&file, config_text::source(source, &db, false))?;
         dmctl.ok(&["operate-source", "create", &file]).await?;
     }
+
     let leader = cluster.wait_leader(RECOVERY_LIMIT).await?;
     let channel = Channel::from_shared(format!("http://{}", cluster.master_addr(&leader)?))?
         .connect()
         .await?;
+
     let (client, requests) = LockClient::channel();
     let leader = watch::Sender::new(Some(channel));
     tokio::spawn(lock_client::serve(requests, move |question| {
@@ -74,18 +78,21 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
         let settings = "shard-mode: optimistic\nignore-checking-items: [all]";
         fs::write(&file, format!("{head}{settings}\nmysql-instances: [{instances}]\n"))?;
         dmctl.ok(&["start-task", &file]).await?;
+
         let assigned = worker.assignments().into_iter().filter(|it| it.task == task);
         let sources = assigned
             .map(|it| Shards::new(client.clone(), it, N_TABLES, n_locks))
             .collect::<Result<_>>()?;
         measure(&dmctl, sources, n_locks, table).await?;
     }
+
     let mut memory =
         Samples::new("a master's peak memory with these locks", " MB", Limit::max(200.0));
     for name in cluster.master_names() {
         memory.push(peak_mb(cluster.process(&name)?.pid()), Duration::ZERO);
     }
     table.add(memory);
+
     Ok(())
 }
 
@@ -103,15 +110,18 @@ async fn measure(
     let mut resolved =
         Samples::new(format!("{what}: last DDL until all go on"), " ms", Limit::max(5000.0));
     try_join_all(sources.iter_mut().map(Shards::settle)).await?;
+
     for repetition in 0..N_SAMPLES {
         for (at, shards) in sources.iter_mut().enumerate() {
             shards.rename(repetition, if at == 0 { n_locks..N_TABLES } else { 0..N_TABLES })?;
             shards.ask().await?;
         }
+
         let begun = Instant::now();
         let text = dmctl.run(&["shard-ddl-lock"]).await?.stdout;
         listed.push_ms(begun.elapsed(), Duration::ZERO);
         ensure!(text.matches("\"ID\"").count() == n_locks, "not {n_locks} locks: {text:.2000}");
+
         sources[0].rename(repetition, 0..n_locks)?;
         let begun = Instant::now();
         let n_executed: usize =
@@ -119,7 +129,9 @@ async fn measure(
         resolved.push_ms(begun.elapsed(), Duration::ZERO);
         ensure!(n_executed == n_locks, "{n_executed} DDLs were executed for {n_locks} locks");
     }
+
     table.add(listed);
     table.add(resolved);
+
     Ok(())
 }

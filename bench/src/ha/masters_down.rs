@@ -30,6 +30,7 @@ pub async fn run(
 ) -> Result<()> {
     env.wait_whole().await?;
     env.wait_flow().await?;
+
     let epochs = env.epochs().await?;
     let mut conn = env.target().await?;
     let mut before = Samples::new("lag of the target while all masters run", " ms", Limit::NONE);
@@ -38,16 +39,20 @@ pub async fn run(
         " ms",
         Limit::max(1000.0),
     );
+
     look(env, &mut conn, Duration::from_secs(5), &mut before).await?;
     for name in env.cluster.master_names() {
         env.cluster.process(&name)?.kill()?;
     }
+
     look(env, &mut conn, Duration::from_secs(seconds), &mut during).await?;
     ensure!(env.epochs().await? == epochs, "a subtask was restarted while no master ran");
     let begun = Instant::now();
+
     for name in env.cluster.master_names() {
         env.cluster.start_master(&name)?;
     }
+
     env.cluster.wait_leader(RECOVERY_LIMIT).await?;
     let led = begun.elapsed();
     let mut caught_up = Samples::new(
@@ -57,6 +62,7 @@ pub async fn run(
     )
     .with_goal(Limit::max(2000.0));
     caught_up.push_ms(catch_up(env, &mut conn).await?, Duration::ZERO);
+
     let dmctl = env.cluster.dmctl();
     wait::until_every(wait::PAUSE, "all subtasks in query-status", RECOVERY_LIMIT, || async {
         let status = dmctl.status(TASK).await?;
@@ -66,20 +72,24 @@ pub async fn run(
         Ok(SOURCES.into_iter().all(runs).then_some(()))
     })
     .await?;
+
     let told = begun.elapsed();
     look(env, &mut conn, Duration::from_secs(5), &mut during).await?;
     conn.disconnect().await?;
     ensure!(env.epochs().await? == epochs, "a subtask was restarted when the masters came back");
+
     writeln!(
         out,
         "  a leader after {led:.1?}, all subtasks running in query-status after {told:.1?}"
     )?;
+
     let mut back =
         Samples::new("masters back: all subtasks running in query-status", " ms", Limit::NONE);
     back.push_ms(told, Duration::ZERO);
     for samples in [before, during, caught_up, back] {
         table.add(samples);
     }
+
     Ok(())
 }
 
@@ -95,6 +105,7 @@ async fn catch_up(env: &Deployment, conn: &mut mysql_async::Conn) -> Result<Dura
             BinlogPosition::new(appliers.low_watermark_file, appliers.low_watermark_offset),
         );
     }
+
     let dmctl = env.cluster.dmctl();
     wait::until_every(
         wait::PAUSE,
@@ -110,6 +121,7 @@ async fn catch_up(env: &Deployment, conn: &mut mysql_async::Conn) -> Result<Dura
         },
     )
     .await?;
+
     Ok(begun.elapsed())
 }
 
@@ -127,5 +139,6 @@ async fn look(
         }
         tokio::time::sleep(LOOK).await;
     }
+
     Ok(())
 }

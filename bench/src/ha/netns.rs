@@ -19,6 +19,7 @@ pub fn enter() -> Result<()> {
     if std::env::var_os(INSIDE).is_some() {
         return run("ip", &["link", "set", "lo", "up"], "");
     }
+
     let own = std::env::current_exe().context("find own binary")?;
     let error = Command::new("unshare")
         .arg("--net")
@@ -27,6 +28,7 @@ pub fn enter() -> Result<()> {
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")
         .exec();
+
     Err(error).context("make a network namespace (only root may)")
 }
 
@@ -41,6 +43,7 @@ pub fn watch_workers(n_workers: u32, master_ports: &[u16]) -> Result<()> {
         .map(|at| FIRST_GID + at)
         .map(|gid| format!("meta skgid {gid} tcp dport {{ {ports} }} ct mark set {gid};\n"))
         .collect();
+
     run(
         "nft",
         &["-f", "-"],
@@ -98,11 +101,13 @@ fn run(program: &str, args: &[&str], input: &str) -> Result<()> {
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).with_context(|| format!("speak with {program}"))?;
     }
+
     let output = child.wait_with_output().with_context(|| format!("wait for {program}"))?;
     ensure!(
         output.status.success(),
         "{program} {args:?}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(())
 }

@@ -36,6 +36,7 @@ pub async fn run(n: usize, disk: &Disk, table: &mut Table) -> Result<()> {
                 Box::pin(ReplicaSet::start(ServerKind::MariaDb, ServerKind::MariaDb.into(), ""))
                     .await?;
             set.migrate(&[set.target.port()]).await?;
+
             // Stopping a replica can wait for a frozen primary, which would hide the time of the
             // detection.
             set.new.execute(&["STOP REPLICA"]).await?;
@@ -44,12 +45,15 @@ pub async fn run(n: usize, disk: &Disk, table: &mut Table) -> Result<()> {
                 Fault::Stop => set.old.freeze()?,
                 Fault::Demote => set.old.execute(&["SET GLOBAL read_only = ON"]).await?,
             }
+
             set.promote().await?;
             let promoted = Instant::now();
             set.flows(&set.new, 2).await?;
             samples.push_ms(promoted.elapsed(), disk.p99(promoted));
         }
+
         table.add(samples);
     }
+
     Ok(())
 }

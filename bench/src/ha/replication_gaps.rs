@@ -49,14 +49,18 @@ impl Flow {
                     {
                         seen.push(Instant::now());
                     }
+
                     low = low.max(now);
                     tokio::time::sleep(LOOK).await;
                 }
+
                 conn.disconnect().await?;
                 anyhow::Ok(())
             });
+
             sources.push((changes, looking));
         }
+
         Ok(Self { is_over, sources })
     }
 

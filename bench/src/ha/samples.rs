@@ -142,6 +142,7 @@ impl Samples {
         } else {
             format!(" ({})", self.gate.text(unit))
         };
+
         format!("{}: {value}: {}{gate}", self.what, self.verdict())
     }
 
@@ -149,12 +150,14 @@ impl Samples {
         if self.gate.is_none() && self.goal.is_none() {
             return "reported".to_owned();
         }
+
         if self.healthy.is_empty() {
             return "not judged: slow disk".to_owned();
         }
         if !self.is_enough() {
             return format!("not judged: too few, {} of {}", self.healthy.len(), self.n_desired);
         }
+
         let gate = if self.keeps(self.gate) { "met" } else { "NOT MET" };
         let goal = if self.keeps(self.goal) { "goal met" } else { "goal missed" };
         match (self.gate.is_none(), self.goal.is_none()) {
@@ -202,6 +205,7 @@ impl Table {
             let find = |name: &str| self.0.iter().find(|samples| samples.what == name);
             let (Some(own), Some(theirs)) = (find(OWN_LEADER_KILL), find(theirs)) else { continue };
             let mut ratio = Samples::new(what, "×", gate);
+
             // if one side has too few samples with a healthy disk, the ratio depends on the disk
             let is_judged = own.is_enough() && theirs.is_enough();
             let disk_p99 =
@@ -224,6 +228,7 @@ impl fmt::Display for Table {
             "{:<66} {:>4} {:>9} {:>9} {:>9}  {:<28} {:<28} {:>9}  verdict",
             "what", "n", "p50", "p90", "max", "gate", "goal", "disk p99"
         )?;
+
         for samples in &self.0 {
             let Samples { what, transaction, gate, goal, healthy, apart, disk_p99, n_desired: _ } =
                 samples;
@@ -231,6 +236,7 @@ impl fmt::Display for Table {
             let [p50, p90, max] = [0.5, 0.9, 1.0]
                 .map(|q| format!("{:.*}", decimals(transaction), samples.quantile(q)));
             let gate = gate.text(transaction);
+
             let goal = goal.text(transaction);
             let disk = format!("{:.1} ms", disk_p99.as_secs_f64() * 1000.0);
             let verdict = samples.verdict();
@@ -239,6 +245,7 @@ impl fmt::Display for Table {
                 "{what:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  {gate:<28} {goal:<28} \
                  {disk:>9}  {verdict}"
             )?;
+
             if !apart.is_empty() && !healthy.is_empty() {
                 let [p50, p90, max] = [0.5, 0.9, 1.0]
                     .map(|q| format!("{:.*}", decimals(transaction), quantile(apart, q)));
@@ -250,6 +257,7 @@ impl fmt::Display for Table {
                 )?;
             }
         }
+
         Ok(())
     }
 }
@@ -292,9 +300,11 @@ mod tests {
     fn a_goal_is_shown_and_fails_nothing() {
         let goal = Limit::max(10.0);
         assert_eq!(samples(Limit::NONE, &[9.0]).with_goal(goal).verdict(), "goal met");
+
         let missed = samples(Limit::max(20.0), &[11.0]).with_goal(goal);
         assert_eq!(missed.verdict(), "met, goal missed");
         assert!(Table(vec![missed]).is_met());
+
         let failed = samples(Limit::max(20.0), &[21.0]).with_goal(goal);
         assert_eq!(failed.verdict(), "NOT MET, goal missed");
         assert!(!Table(vec![failed]).is_met());
@@ -307,11 +317,14 @@ mod tests {
         two.push(900.0, slow);
         assert!(two.wants_more());
         assert_eq!(two.verdict(), "not judged: too few, 1 of 2");
+
         let mut given_up = two.clone();
         given_up.push(900.0, slow);
         assert!(given_up.wants_more());
+
         given_up.push(900.0, slow);
         assert!(!given_up.wants_more(), "twice as many as were wanted");
+
         two.push(6.0, SLOW);
         assert!(!two.wants_more());
         assert_eq!(two.verdict(), "met");
@@ -322,9 +335,11 @@ mod tests {
         let mut mixed = samples(Limit::max(20.0), &[5.0]);
         mixed.push(900.0, SLOW + Duration::from_millis(1));
         assert_eq!(mixed.verdict(), "met");
+
         let mut table = Table::default();
         table.add(mixed);
         assert!(table.to_string().contains("while the disk was slow"), "{table}");
+
         let mut apart = Samples::new("x", " ms", Limit::max(20.0));
         apart.push(900.0, Duration::from_secs(1));
         assert_eq!(apart.verdict(), "not judged: slow disk");
@@ -340,6 +355,7 @@ mod tests {
             samples.push(value, Duration::ZERO);
             table.add(samples);
         }
+
         table.compare_failover();
         assert_eq!(table.0.len(), 5);
         assert_eq!(table.0[3].verdict(), "NOT MET");
@@ -358,6 +374,7 @@ mod tests {
                 samples.push(value, disk_p99);
                 table.add(samples);
             }
+
             table.compare_failover();
             assert_eq!(table.0[2].verdict(), "not judged: slow disk", "{slow}");
         }

@@ -44,6 +44,7 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     conn.query_drop("CREATE DATABASE many").await?;
     conn.query_drop("CREATE TABLE many.t (id INT PRIMARY KEY)").await?;
     conn.disconnect().await?;
+
     let mut cluster = Cluster::start(
         &folder.join("scale"),
         Options { n_workers: 0, raft_profile: "lan", ..Options::default() },
@@ -54,14 +55,17 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
         let name = format!("idle-{at:03}");
         workers.insert(name.clone(), start_worker(&name, &cluster));
     }
+
     wait::until_every(wait::PAUSE, "all workers to be welcome", RECOVERY_LIMIT, || async {
         Ok(workers.values().all(|worker| worker.session() != 0).then_some(()))
     })
     .await?;
+
     let begun = Instant::now();
     create(folder, &cluster.dmctl(), &server).await?;
     let n_subtasks = N_SOURCES * N_TASKS;
     wait_placed(&workers, n_subtasks).await.context("place all subtasks")?;
+
     writeln!(
         out,
         "  {n_subtasks} subtasks of {N_TASKS} tasks on {N_WORKERS} workers after {:.1?}",
@@ -70,6 +74,7 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
 
     let leader = cluster.wait_leader(RECOVERY_LIMIT).await?;
     let pid = cluster.process(&leader)?.pid();
+
     let mut cpu = Samples::new(
         format!("CPU of a core, leader of {n_subtasks} subtasks, progress at 1 Hz"),
         "%",
@@ -92,10 +97,12 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
         moved.push_ms(begun.elapsed(), disk.p99(begun));
         write!(out, "  {:.0} ms", begun.elapsed().as_secs_f64() * 1000.0)?;
     }
+
     writeln!(out)?;
     for samples in [cpu, moved] {
         table.add(samples);
     }
+
     Ok(())
 }
 
@@ -111,12 +118,14 @@ async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
         fs::write(&file, config_text::source(&format!("many-{at:03}"), &db, true))?;
         dmctl.ok(&["operate-source", "create", &file.display().to_string()]).await?;
     }
+
     for at in 0..N_TASKS {
         let instances: String = (0..N_SOURCES)
             .map(|source| {
                 format!("  - source-id: \"many-{source:03}\"\n    block-allow-list: \"all\"\n")
             })
             .collect();
+
         let head = config_text::task_head(&format!("many-{at}"), "incremental", &db);
         let text = format!(
             "{head}ignore-checking-items: [\"all\"]\n\
@@ -124,10 +133,12 @@ async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
         );
         let file = folder.join("many-task.yaml");
         fs::write(&file, text)?;
+
         let file = file.display().to_string();
         let args = ["start-task", &file, "--start-time", "2020-01-01 00:00:00"];
         tokio::time::timeout(CREATE_LIMIT, dmctl.ok(&args)).await.context("wait for a task")??;
     }
+
     Ok(())
 }
 

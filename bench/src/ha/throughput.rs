@@ -54,6 +54,7 @@ pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Res
         .map(|_| {
             let mut member = member.clone();
             let n_begun = Arc::clone(&n_begun);
+
             tokio::spawn(async move {
                 let mut times = Vec::new();
                 loop {
@@ -65,6 +66,7 @@ pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Res
                     if is_over {
                         return anyhow::Ok(times);
                     }
+
                     let one = Instant::now();
                     member.put(format!("bench/{}", n % N_KEYS), "v".repeat(VALUE_BYTES)).await?;
                     times.push(one.elapsed().as_secs_f64() * 1000.0);
@@ -72,11 +74,13 @@ pub async fn write<M: Member>(member: &M, n_clients: usize, until: Until) -> Res
             })
         })
         .collect();
+
     let mut times = Vec::new();
     for client in clients {
         times.extend(client.await.context("end a client")??);
     }
     times.sort_by(f64::total_cmp);
+
     Ok(Repetition { per_second: times.len() as f64 / begun.elapsed().as_secs_f64(), times })
 }
 
@@ -111,6 +115,7 @@ pub async fn run(
         probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
     let etcd = Etcd::start(env.cluster.folder(), "throughput", Timings::EQUAL).await?;
     let theirs = etcd.leader().await?;
+
     for n_clients in N_CLIENTS {
         let name = |what: &str| format!("{what}, {n_clients} clients");
         let mut ratio =
@@ -119,18 +124,21 @@ pub async fn run(
         let goals = goals(n_clients);
         let mut own_rate =
             Samples::new(name("  ours: writes/s"), "/s", Limit::NONE).with_goal(goals.rate);
+
         let mut their_rate = Samples::new(name("  etcd 3.4: writes/s"), "/s", Limit::NONE);
         let mut own_p50 =
             Samples::new(name("  ours: p50 of a write"), " ms", Limit::NONE).with_goal(goals.p50);
         let mut own_p99 =
             Samples::new(name("  ours: p99 of a write"), " ms", Limit::NONE).with_goal(goals.p99);
         let mut their_p99 = Samples::new(name("  etcd 3.4: p99 of a write"), " ms", Limit::NONE);
+
         while ratio.wants_more() {
             let begun = Instant::now();
             let ours = write(&own, n_clients, Until::Time(REPETITION)).await?;
             let etcds = write(&theirs, n_clients, Until::Time(REPETITION)).await?;
             let p99 = disk.p99(begun);
             ratio.push(ours.per_second / etcds.per_second.max(0.001), p99);
+
             own_rate.push(ours.per_second, p99);
             their_rate.push(etcds.per_second, p99);
             own_p50.push(quantile(&ours.times, 0.5), p99);
@@ -138,11 +146,13 @@ pub async fn run(
             their_p99.push(quantile(&etcds.times, 0.99), p99);
             write!(out, "  {:.0} : {:.0}", ours.per_second, etcds.per_second)?;
         }
+
         writeln!(out, "  writes/s, {n_clients} clients")?;
         for samples in [ratio, own_rate, their_rate, own_p50, own_p99, their_p99] {
             table.add(samples);
         }
     }
+
     reads(own.client(), disk, table).await
 }
 
@@ -162,10 +172,12 @@ async fn reads(
             .context("read a key")?;
         times.push(one.elapsed().as_secs_f64() * 1000.0);
     }
+
     times.sort_by(f64::total_cmp);
     let mut samples = Samples::new("p99 of a linearizable read, one client", " ms", Limit::NONE)
         .with_goal(Limit::max(2.0));
     samples.push(quantile(&times, 0.99), disk.p99(begun));
     table.add(samples);
+
     Ok(())
 }

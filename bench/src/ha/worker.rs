@@ -63,8 +63,10 @@ pub async fn run(
         if !samples.wants_more() {
             break;
         }
+
         env.wait_whole().await?;
         env.wait_flow().await?;
+
         let worker = env.worker_of(source).await?;
         let mut conn = env.target().await?;
         let before = env.appliers(&mut conn, source).await?.context("find progress rows")?;
@@ -72,6 +74,7 @@ pub async fn run(
         let mut last_change = (begun, before.n_transactions);
         let mut stall = Duration::ZERO;
         strike(fault, env, &worker)?;
+
         let mut taken_over = None;
         let gap = loop {
             let appliers = env.appliers(&mut conn, source).await?.context("find progress rows")?;
@@ -79,20 +82,24 @@ pub async fn run(
                 stall = stall.max(last_change.0.elapsed());
                 last_change = (Instant::now(), appliers.n_transactions);
             }
+
             if appliers.epoch > before.epoch {
                 let n_at_takeover = *taken_over.get_or_insert(appliers.n_transactions);
                 if appliers.n_transactions > n_at_takeover {
                     break begun.elapsed();
                 }
             }
+
             if begun.elapsed() > RECOVERY_LIMIT {
                 bail!(
                     "nobody applies changes of {source} {RECOVERY_LIMIT:?} after {fault:?} of \
                      {worker}: {appliers:?}"
                 );
             }
+
             tokio::time::sleep(Duration::from_millis(5)).await;
         };
+
         conn.disconnect().await?;
         let disk_p99 = disk.p99(begun);
         undo(fault, env, &worker)?;
@@ -100,10 +107,12 @@ pub async fn run(
         stalls.push_ms(stall, disk_p99);
         write!(out, "  {:.0} ms", gap.as_secs_f64() * 1000.0)?;
     }
+
     writeln!(out)?;
     env.wait_whole().await?;
     table.add(samples);
     table.add(stalls);
+
     Ok(())
 }
 

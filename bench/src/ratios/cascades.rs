@@ -24,6 +24,7 @@ enum Deleter {
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let n_transactions = if options.quick { 40_000 } else { 100_000 };
     writeln!(out, "cascades: {n_transactions} transactions, one in a hundred deletes a parent")?;
+
     let mut ratios = Series::default();
     for repetition in 1..=options.n_repetitions() {
         let with = rate(Deleter::ForeignKeys, n_transactions).await?;
@@ -35,12 +36,14 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         )?;
         ratios.push(with / without);
     }
+
     verdicts.add(
         "cascades: speed over that without foreign keys".to_owned(),
         Goal::AtLeast(0.5),
         "×",
         ratios,
     );
+
     Ok(())
 }
 
@@ -50,6 +53,7 @@ async fn rate(deleter: Deleter, n_transactions: u32) -> Result<f64> {
     let mut pair = Pair::start_both(server(0), server(1)).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
     pair.set_validator("mode: none");
+
     let child = |name: &str, parent: &str| {
         let key = match deleter {
             Deleter::ForeignKeys => {
@@ -59,6 +63,7 @@ async fn rate(deleter: Deleter, n_transactions: u32) -> Result<f64> {
         };
         format!("CREATE TABLE app.{name} (id INT PRIMARY KEY, up INT, note CHAR(32), {key})")
     };
+
     let orders = "CREATE TABLE app.orders (id INT PRIMARY KEY)";
     pair.on_source(&[
         "CREATE DATABASE app",
@@ -68,12 +73,14 @@ async fn rate(deleter: Deleter, n_transactions: u32) -> Result<f64> {
     ])
     .await?;
     pair.begin().await?.drain().await?;
+
     let delete_children = match deleter {
         Deleter::ForeignKeys => "",
         Deleter::Application => {
             "DELETE FROM app.note WHERE up = n - 50; DELETE FROM app.line WHERE up = n - 50;"
         }
     };
+
     let backlog = format!(
         "FOR n IN 1..{n_transactions} DO START TRANSACTION; INSERT INTO app.orders VALUES (n); \
          INSERT INTO app.line VALUES (n, n, MD5(n)), (-n, n, MD5(-n)); \
@@ -82,11 +89,14 @@ async fn rate(deleter: Deleter, n_transactions: u32) -> Result<f64> {
          COMMIT; END FOR"
     );
     pair.on_source(&[&backlog]).await?;
+
     let begun = Instant::now();
     let run = pair.spawn().await?;
     pair.settle(&run).await?;
+
     let seconds = begun.elapsed().as_secs_f64();
     run.drain().await?;
     pair.same(&["app"]).await?;
+
     Ok(f64::from(n_transactions) / seconds)
 }

@@ -67,6 +67,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
         let cluster = Cluster::start(folder.path(), members).await?;
         migrate(&cluster, &servers).await?;
+
         let application = Application {
             servers: &servers,
             n_tables,
@@ -74,6 +75,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             n_commits: Cell::new(0),
             is_stopped: Cell::new(false),
         };
+
         let clients = try_join_all((0..N_CLIENTS).map(|_| application.client()));
         let moved = tokio::try_join!(
             clients,
@@ -84,7 +86,9 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             clients.iter().all(|pauses| pauses.len() == n_cutovers),
             "a client has not moved once per cutover"
         );
+
         application.verify(&servers[n_cutovers % 2], n_cutovers).await?;
+
         let pause_ms = |idx: usize| {
             let (refused, accepted): (Vec<Instant>, Vec<Instant>) =
                 clients.iter().map(|pauses| pauses[idx]).unzip();
@@ -92,6 +96,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         };
         let pauses: Vec<f64> = (0..n_cutovers).filter_map(pause_ms).collect();
         writeln!(out, "  pauses of the clients, ms: {pauses:.0?}")?;
+
         let pauses = Series::from_iter(pauses);
         let what = format!("cutover, {n_tables} tables");
         verdicts.add(
@@ -108,6 +113,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             rates,
         );
     }
+
     Ok(())
 }
 
@@ -125,16 +131,19 @@ async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
         // would cap this.
         server.execute_as_root(&["SET GLOBAL table_open_cache = 16000"]).await?;
     }
+
     // So the first cutover, too, decides when the target accepts writes.
     target.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
     let mut conn = source.session().await?;
     conn.query_drop("CREATE DATABASE app").await?;
+
     for idx in 0..n_tables {
         conn.query_drop(format!(
             "CREATE TABLE app.t{idx} (id BIGINT AUTO_INCREMENT PRIMARY KEY, v CHAR(36))"
         ))
         .await?;
     }
+
     Ok([source, target])
 }
 
@@ -147,6 +156,7 @@ pub(super) async fn migrate(cluster: &Cluster, [source, target]: &[Server; 2]) -
     std::fs::write(cluster.folder().join("task.yaml"), task)?;
     cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
     cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
+
     wait::until("the end of the copy", LIMIT, || async {
         let status = cluster.dmctl().status("app").await?;
         Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
@@ -171,8 +181,10 @@ async fn move_repeatedly(
         rates.push((application.n_commits.get() - n_before) as f64 / took.as_secs_f64());
         writeln!(out, "  {verb}: command {took:.1?}; {}", outage_text(&report))?;
     }
+
     sleep(WARM_UP).await;
     application.is_stopped.set(true);
+
     Ok(rates)
 }
 
@@ -197,6 +209,7 @@ pub(super) async fn cut_over(cluster: &Cluster, verb: &str, flags: &[&str]) -> R
         .with_finding_ids(&[&[verb, "app", "--watch", "1ms"], flags].concat())
         .await?;
     dmctl.args(["--master-addr", &cluster.master_addrs().join(",")]).args(words);
+
     let output = dmctl.current_dir(cluster.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, output).await.context("wait for dmctl cutover")??;
     let report = String::from_utf8_lossy(&output.stdout);
@@ -205,6 +218,7 @@ pub(super) async fn cut_over(cluster: &Cluster, verb: &str, flags: &[&str]) -> R
         "the cutover has failed: {report}{}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(serde_json::from_str(&report)?)
 }
 
@@ -214,12 +228,14 @@ impl Application<'_> {
         let mut pauses = Vec::new();
         let mut ticks = interval(Duration::from_secs(1) * N_CLIENTS / self.rate);
         let mut conn = self.connect_and_write(&self.servers[0]).await?;
+
         while !self.is_stopped.get() {
             ticks.tick().await;
             let began = Instant::now();
             if self.write(&mut conn).await.is_ok() {
                 continue;
             }
+
             conn = loop {
                 match self.connect_and_write(&self.servers[(pauses.len() + 1) % 2]).await {
                     Ok(conn) => break conn,
@@ -229,8 +245,10 @@ impl Application<'_> {
                     Err(_) => sleep(RETRY).await,
                 }
             };
+
             pauses.push((began, Instant::now()));
         }
+
         Ok(pauses)
     }
 
@@ -253,12 +271,14 @@ impl Application<'_> {
         let n_rows = primary
             .number(&format!("SELECT SUM(n) FROM ({}) counts", counts.join(" UNION ALL ")))
             .await?;
+
         let n_commits = self.n_commits.get();
         let n_unknown = u64::from(N_CLIENTS) * n_cutovers as u64;
         ensure!(
             (n_commits..=n_commits + n_unknown).contains(&n_rows),
             "{n_commits} writes have left {n_rows} rows"
         );
+
         Ok(())
     }
 }

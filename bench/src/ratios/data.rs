@@ -29,6 +29,7 @@ const N_WRITERS: u32 = 8;
 /// The rows in the folder `binlog`, which are only decoded.
 const N_WIDE_ROWS: u64 = 2_400_000;
 const ROWS_PER_STATEMENT: u64 = 50_000;
+
 const WIDE_TABLE: &str = "CREATE TABLE bench.wide (id BIGINT NOT NULL PRIMARY KEY, \
                           account INT UNSIGNED NOT NULL, customer VARCHAR(64) NOT NULL, \
                           note VARCHAR(160), amount DECIMAL(14,4) NOT NULL, weight DOUBLE, \
@@ -79,6 +80,7 @@ impl Data {
         if has(&[Part::Sync1, Part::Sync2, Part::Hot1, Part::Hot2, Part::Snapshot]) {
             data.make("baseline", out, data.baseline_server()).await?;
         }
+
         for (wanted, load) in
             [(&[Part::Sync1, Part::Sync2], Load::Four), (&[Part::Hot1, Part::Hot2], Load::Hot)]
         {
@@ -86,9 +88,11 @@ impl Data {
                 data.make(&data.source_name(load), out, data.source_server(load)).await?;
             }
         }
+
         if has(&[Part::Decode]) {
             data.make("binlog", out, binlog_server()).await?;
         }
+
         Ok(data)
     }
 
@@ -125,14 +129,17 @@ impl Data {
         if folder.join("complete").is_file() {
             return Ok(());
         }
+
         writeln!(out, "making {} (once)", folder.display())?;
         out.flush()?;
         if folder.exists() {
             fs::remove_dir_all(&folder).context("remove an incomplete folder")?;
         }
+
         fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
         let mut server = server.await?;
         server.stop().await?;
+
         let copied = Command::new("cp")
             .arg("-a")
             .arg(server.dir().join("data"))
@@ -140,6 +147,7 @@ impl Data {
             .status()
             .context("copy a data folder")?;
         ensure!(copied.success(), "cannot copy to {}", folder.display());
+
         fs::write(folder.join("complete"), "").context("mark a folder as complete")
     }
 
@@ -150,6 +158,7 @@ impl Data {
         root.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
         root.disconnect().await?;
         sysbench(&server, &[&format!("--tables={N_TABLES}"), "--threads=2", "prepare"])?;
+
         Ok(server)
     }
 
@@ -160,6 +169,7 @@ impl Data {
         let threads = format!("--threads={N_WRITERS}");
         let events = format!("--events={}", self.n_transactions());
         sysbench(&server, &[&tables, &threads, &events, "--time=0", "--rand-seed=7", "run"])?;
+
         Ok(server)
     }
 }
@@ -172,6 +182,7 @@ async fn binlog_server() -> Result<Server> {
     root.query_drop("CREATE DATABASE bench").await.context("make a schema")?;
     root.query_drop("USE bench").await.context("choose a schema")?;
     root.query_drop(WIDE_TABLE).await.context("make a table")?;
+
     let mut first = 1;
     while first <= N_WIDE_ROWS {
         let last = first + ROWS_PER_STATEMENT - 1;
@@ -185,7 +196,9 @@ async fn binlog_server() -> Result<Server> {
         root.query_drop(sql).await.context("fill a binlog")?;
         first = last + 1;
     }
+
     root.disconnect().await?;
+
     Ok(server)
 }
 
@@ -225,6 +238,7 @@ fn sysbench(server: &Server, words: &[&str]) -> Result<()> {
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(())
 }
 
@@ -244,8 +258,10 @@ pub async fn warm_server(options: ServerOptions, folder: &Path) -> Result<Server
             root.query_drop(sql).await.context("read a table")?;
         }
     }
+
     root.disconnect().await?;
     flush_disk();
+
     Ok(server)
 }
 
@@ -267,5 +283,6 @@ pub async fn checksums(server: &Server) -> Result<Vec<(String, Option<u64>)>> {
         .await
         .context("checksum tables")?;
     root.disconnect().await?;
+
     Ok(sums)
 }

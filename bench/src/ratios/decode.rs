@@ -45,18 +45,21 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         let n_events = ours.events.len();
         theirs.keep_readable();
         ours.events.retain(|(frame, ..)| theirs.events.iter().any(|(other, ..)| other == frame));
+
         let n_ours = ours.repetition()?;
         let n_theirs = theirs.repetition();
         if n_ours == 0 {
             writeln!(out, "  {name}: nothing that both can read")?;
             continue;
         }
+
         let mut best_ours = 0.0_f64;
         let mut best_theirs = 0.0_f64;
         for _ in 0..pace.n_repetitions {
             best_ours = best_ours.max(pace.rows_per_second(|| ours.repetition())?);
             best_theirs = best_theirs.max(pace.rows_per_second(|| Ok(theirs.repetition()))?);
         }
+
         let n_left_out = n_events - ours.events.len();
         let n_columns = ours.n_columns();
         writeln!(
@@ -65,6 +68,7 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
              events left out because mysql_common cannot read them"
         )?;
         writeln!(out, "    dm-binlog     {best_ours:>12.0} rows/CPU s")?;
+
         writeln!(
             out,
             "    mysql_common  {best_theirs:>12.0} rows/CPU s{}",
@@ -72,6 +76,7 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         )?;
         writeln!(out, "    ratio         {:>12.1}", best_ours / best_theirs)?;
     }
+
     Ok(())
 }
 
@@ -93,6 +98,7 @@ pub(super) fn frames(file: &[u8]) -> Result<Vec<&[u8]>> {
         frames.push(frame);
         rest = after;
     }
+
     Ok(frames)
 }
 
@@ -106,6 +112,7 @@ impl<'a> Ours<'a> {
         let mut decoder = Decoder::new(flavor);
         let mut tables = Tables::new();
         let mut events = Vec::new();
+
         for (at, frame) in frames.iter().enumerate() {
             match decoder.decode(frame).context("decode an event")?.body {
                 Body::TableMap(map) => {
@@ -121,6 +128,7 @@ impl<'a> Ours<'a> {
                 _ => {}
             }
         }
+
         Ok(Self { events })
     }
 
@@ -140,6 +148,7 @@ impl<'a> Ours<'a> {
                 std::hint::black_box((&before, &after));
             }
         }
+
         Ok(n_rows)
     }
 }
@@ -153,9 +162,11 @@ impl Theirs {
         let mut format = FormatDescriptionEvent::new(BinlogVersion::Version4);
         let mut map = None;
         let mut events = Vec::new();
+
         for (at, frame) in frames.iter().enumerate() {
             let Ok(event) = Event::read(&format, *frame) else { continue };
             format = event.fde().clone();
+
             match event.read_data() {
                 Ok(Some(EventData::TableMapEvent(new))) => map = Some(new.into_owned()),
                 Ok(Some(EventData::RowsEvent(rows))) => {
@@ -164,6 +175,7 @@ impl Theirs {
                 Ok(_) | Err(_) => {}
             }
         }
+
         Self { events }
     }
 
@@ -187,6 +199,7 @@ impl Theirs {
                 std::hint::black_box((&before, &after));
             }
         }
+
         n_rows
     }
 }

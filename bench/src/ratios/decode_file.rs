@@ -28,6 +28,7 @@ pub fn run(
     let path = data.binlog_folder().join("mysql-bin.000001");
     let file = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
     let frames = decode::frames(&file)?;
+
     let mut per_cpu = Series::default();
     let mut mb_per_cpu = Series::default();
     let mut n_rows = 0;
@@ -38,6 +39,7 @@ pub fn run(
         per_cpu.push(n_rows as f64 / seconds / 1e6);
         mb_per_cpu.push(file.len() as f64 / seconds / 1e6);
     }
+
     let mb = file.len() / 1_000_000;
     writeln!(
         out,
@@ -45,12 +47,14 @@ pub fn run(
     )?;
     writeln!(out, "  million rows per CPU second  {}", per_cpu.text(2))?;
     writeln!(out, "  MB per CPU second            {}", mb_per_cpu.text(0))?;
+
     verdicts.add(
         format!("decode {mb} MB, 12 columns: rows per CPU second"),
         Goal::AtLeast(2.0),
         " M",
         per_cpu,
     );
+
     Ok(())
 }
 
@@ -58,6 +62,7 @@ fn decode_all(frames: &[&[u8]]) -> Result<u64> {
     let mut decoder = Decoder::new(Flavor::MariaDb);
     let mut tables = Tables::new();
     let mut n_rows = 0;
+
     for frame in frames {
         match decoder.decode(frame).context("decode an event")?.body {
             Body::TableMap(map) => {
@@ -76,5 +81,6 @@ fn decode_all(frames: &[&[u8]]) -> Result<u64> {
             _ => {}
         }
     }
+
     Ok(n_rows)
 }

@@ -27,8 +27,10 @@ impl Machine {
             file.sync_data().context("sync a temporary file")?;
             times.push(begun.elapsed().as_micros());
         }
+
         times.sort_unstable();
         let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+
         Ok(Self {
             n_cores: std::thread::available_parallelism().map_or(1, usize::from),
             load: load.split_whitespace().take(3).collect::<Vec<_>>().join(" "),

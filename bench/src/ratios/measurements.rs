@@ -98,6 +98,7 @@ impl fmt::Display for Verdicts {
             };
             writeln!(f, "{what:<66} {text:>10} {:>26}  {verdict}", measured.text(2))?;
         }
+
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ pub fn cpu_seconds(pid: u32) -> f64 {
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
+
     // the kernel reports in USER_HZ, which is 100 on Linux
     (ticks(11) + ticks(12)) / 100.0
 }
@@ -34,11 +35,13 @@ pub async fn cpu_seconds_during<T, const N: usize>(
     let total = |threads: &BTreeMap<PathBuf, u64>| threads.values().sum::<u64>();
     let before = threads.each_ref().map(total);
     ensure!(!before.contains(&0), "cannot read the schedstat files of the processes {pids:?}");
+
     loop {
         let ended = tokio::time::timeout(Duration::from_secs(1), &mut work).await;
         for (known, pid) in threads.iter_mut().zip(pids) {
             known.extend(thread_nanos(pid));
         }
+
         if let Ok(output) = ended {
             let seconds =
                 |idx: usize| total(&threads[idx]).saturating_sub(before[idx]) as f64 / 1e9;

@@ -39,12 +39,14 @@ impl Deployment {
     async fn start(pair: Pair) -> Result<Self> {
         let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
+
         let (source, target) = match pair {
             Pair::Mysql => (Version::MYSQL_8_4, Version::MYSQL_8_4),
             Pair::Mariadb => (Version::MARIADB_10_11, Version::MARIADB_10_11),
             Pair::MariadbMysql => (Version::MARIADB_10_11, Version::MYSQL_8_4),
             Pair::MysqlTidb => (Version::MYSQL_8_4, Version::TIDB),
         };
+
         let servers: [Server; 2] =
             tokio::try_join!(start_server(source, 1), start_server(target, 2))?.into();
         let schema = [
@@ -52,19 +54,23 @@ impl Deployment {
             "CREATE TABLE app.orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT, n INT)",
         ];
         servers[0].execute(&schema).await?;
+
         let folder = tempfile::tempdir()?;
         let members =
             cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
         let cluster = Cluster::start(folder.path(), members).await?;
         migrate(&cluster, &servers).await?;
+
         // A login to MariaDB does not reveal the password that MySQL's caching_sha2_password asks
         // for.
         std::fs::write(
             folder.path().join("passwords"),
             if pair == Pair::MariadbMysql { "app:app" } else { "" },
         )?;
+
         let proxy =
             Proxy::start(&cluster, "app", "proxy", &["--password-file", "passwords"]).await?;
+
         Ok(Self { proxy, cluster, servers, _folder: folder })
     }
 
@@ -85,6 +91,7 @@ async fn start_server(version: Version, id: u32) -> Result<Server> {
             if version == Version::MYSQL_8_4 { "redo-log-capacity" } else { "log-file-size" };
         options = options.with("--max-connections=3100").with(format!("--innodb-{redo_log}=100M"));
     }
+
     let server = Server::start(version, options).await?;
     server
         .execute_as_root(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"])

@@ -88,6 +88,7 @@ pub async fn run(
         "snapshot: {n_rows} rows in {N_TABLES} tables, target at flush={FLUSH} without binlog, \
          {N_THREADS} threads"
     )?;
+
     let mut measurements: Vec<(Contender, Measurements)> = Contender::ALL
         .into_iter()
         .filter(|contender| !options.ours_only || *contender == Contender::Worker)
@@ -95,6 +96,7 @@ pub async fn run(
         .collect();
     let mut over_pipe = Series::default();
     let mut over_files = Series::default();
+
     for repetition in 0..options.n_repetitions() {
         let mut seconds = [0.0_f64; 3];
         let n = measurements.len();
@@ -113,11 +115,13 @@ pub async fn run(
                 outcome.source_cpu,
                 100.0 * outcome.idle_share
             )?;
+
             out.flush()?;
             if repetition == 0 {
                 let found = data::checksums(&target).await?;
                 ensure!(found == sums, "{contender} left other rows: {found:?}, not {sums:?}");
             }
+
             if let Some(slot) = Contender::ALL
                 .iter()
                 .position(|c| c == contender)
@@ -125,17 +129,21 @@ pub async fn run(
             {
                 *slot = outcome.seconds;
             }
+
             measurements.add(&outcome, n_rows);
         }
+
         let [pipe, files, ours] = seconds;
         if !options.ours_only {
             over_pipe.push(pipe / ours);
             over_files.push(files / ours);
         }
     }
+
     for (contender, measurements) in &measurements {
         measurements.write(*contender, out)?;
     }
+
     if !options.ours_only {
         verdicts.add(
             "snapshot: speed over mariadb-dump | mariadb",
@@ -150,9 +158,11 @@ pub async fn run(
             over_files,
         );
     }
+
     if let Some((_, ours)) = measurements.pop() {
         verdicts.add("snapshot: worker's peak memory", Goal::AtMost(300.0), " MB", ours.worker_mb);
     }
+
     Ok(())
 }
 
@@ -173,6 +183,7 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
     let target =
         Server::start(ServerKind::MariaDb, data::options(2, FLUSH).with("--skip-log-bin")).await?;
     data::flush_disk();
+
     let pid = |server: &Server| {
         server.pid().and_then(|pid| u32::try_from(pid).ok()).context("find a server's process")
     };
@@ -182,6 +193,7 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
         let cpu = (process::cpu_seconds(target_pid), process::cpu_seconds(source_pid));
         Ok((process::children_cpu_seconds()?, cpu, process::machine_cpu_seconds()))
     };
+
     let (programs, cpu, machine) = read()?;
     let begun = Instant::now();
     let worker_mb = match contender {
@@ -193,6 +205,7 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
         }
         Contender::Worker => worker(source, &target).await?,
     };
+
     let seconds = begun.elapsed().as_secs_f64();
     let (programs_after, cpu_after, machine_after) = read()?;
     let outcome = Outcome {
@@ -203,6 +216,7 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
         worker_mb,
         idle_share: 1.0 - (machine_after.0 - machine.0) / (machine_after.1 - machine.1).max(0.01),
     };
+
     Ok((outcome, target))
 }
 
@@ -234,6 +248,7 @@ fn shell(line: &str) -> Result<f64> {
         .output()
         .context("run a shell")?;
     ensure!(output.status.success(), "{line} failed:\n{}", String::from_utf8_lossy(&output.stderr));
+
     Ok(0.0)
 }
 
@@ -244,6 +259,7 @@ async fn worker(source: &Server, target: &Server) -> Result<f64> {
     );
     let instance = ", mydumper-config-name: d, loader-config-name: l";
     let mut subtask = Subtask::start(source, target, "full", instance, &sections)?;
+
     let begun = Instant::now();
     let mut peak = 0.0_f64;
     while subtask.ended()?.is_none() {
@@ -253,6 +269,7 @@ async fn worker(source: &Server, target: &Server) -> Result<f64> {
         }
         tokio::time::sleep(POLL).await;
     }
+
     Ok(peak)
 }
 
@@ -278,9 +295,11 @@ impl Measurements {
         writeln!(out, "    CPU s per million rows: target server {}", self.target_cpu.text(2))?;
         writeln!(out, "    CPU s per million rows: source server {}", self.source_cpu.text(2))?;
         writeln!(out, "    CPU of the machine idle, %            {}", self.idle.text(0))?;
+
         if contender == Contender::Worker {
             writeln!(out, "    peak memory of the worker, MB         {}", self.worker_mb.text(0))?;
         }
+
         Ok(())
     }
 }

@@ -35,6 +35,7 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
             *best = best.max(pace.rows_per_second(|| work.repetition())?);
         }
     }
+
     for (best, kind) in best.iter().zip([Kind::Inserts, Kind::Updates, Kind::Mixed]) {
         let work = Work::new(kind)?;
         let (n_statements, n_bytes) = work.size()?;
@@ -45,6 +46,7 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
              {N_ROWS} rows become {n_statements} statements, {n_bytes} bytes)"
         )?;
     }
+
     Ok(())
 }
 
@@ -77,6 +79,7 @@ impl Work {
             ends_in_2038: true,
         })
         .context("map the table")?;
+
         Ok(Self { kind, mapping })
     }
 
@@ -92,6 +95,7 @@ impl Work {
             };
             changes.push(self.mapping.change(before, after).context("render a row")?);
         }
+
         Ok(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL))
     }
 
@@ -110,6 +114,7 @@ fn row(id: i64, state: u16) -> [Value<'static>; 9] {
     let mut amount = DecimalText::new();
     let fits = amount.push(b"1234567.8900");
     debug_assert!(fits, "a decimal has room for 12 characters");
+
     [
         Value::Int { value: id, width: 8 },
         Value::Bytes("Łukasz 123456".as_bytes()),

@@ -79,9 +79,11 @@ impl Subtask {
              validator-config-name: v{instance}}}\n\
              validators: {{v: {{mode: {validation}}}}}\n{sections}",
         );
+
         let from = config_text::source("one", &config_text::database(source), false);
         fs::write(folder.path().join("task.yaml"), task).context("write the task")?;
         fs::write(folder.path().join("source.yaml"), from).context("write the source")?;
+
         let log = fs::File::create(folder.path().join("log")).context("make a log file")?;
         let child = Command::new(program)
             .arg("subtask")
@@ -91,6 +93,7 @@ impl Subtask {
             .stderr(log)
             .spawn()
             .context("start a subtask")?;
+
         Ok(Self { child, folder })
     }
 
@@ -110,6 +113,7 @@ impl Subtask {
                 fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
             );
         }
+
         Ok(status)
     }
 }

@@ -57,6 +57,7 @@ pub async fn run(
     let source = data::warm_server(data::options(1, 2), &data.source(load)).await?;
     let n_transactions = replica::n_transactions(&source).await?;
     let env = Environment { data, source: &source, flush, n_transactions, options };
+
     let title = format!(
         "{} at flush={flush}",
         if load == Load::Four { "sync, 4 tables" } else { "sync, 1 hot table" }
@@ -67,17 +68,20 @@ pub async fn run(
          target {} binlog",
         if options.target_binlog { "with" } else { "without" }
     )?;
+
     let threads = match &options.replica {
         _ if options.ours_only => None,
         Some(text) => Some(Threads::parse(text)?),
         None => Some(replica::find_best(&env, out).await?),
     };
+
     let contenders: Vec<Contender> =
         threads.map(Contender::Replica).into_iter().chain([Contender::Worker]).collect();
     let sums = data::checksums(&source).await?;
     let mut measurements: Vec<Measurements> =
         contenders.iter().map(|_| Measurements::default()).collect();
     let mut ratios = Series::default();
+
     for repetition in 0..options.n_repetitions() {
         let mut rates = Vec::new();
         for at in order(repetition, contenders.len()) {
@@ -86,17 +90,21 @@ pub async fn run(
             else {
                 continue;
             };
+
             let machine = Machine::measure()?.brief();
             let (outcome, target) =
                 run::run(&env, *contender).await.with_context(|| contender.to_string())?;
             writeln!(out, "  repetition {} {contender:<28} {outcome} [{machine}]", repetition + 1)?;
             out.flush()?;
+
             if repetition == 0 {
                 same(&sums, &target).await.with_context(|| format!("rows after {contender}"))?;
             }
+
             measurements.add(&outcome);
             rates.push((*contender, outcome.rows_per_second()));
         }
+
         let rate = |is_ours: bool| {
             rates.iter().find(|(c, _)| (*c == Contender::Worker) == is_ours).map(|(_, r)| *r)
         };
@@ -104,9 +112,11 @@ pub async fn run(
             ratios.push(ours / theirs);
         }
     }
+
     for (contender, measurements) in contenders.iter().zip(&measurements) {
         measurements.write(*contender, out)?;
     }
+
     let goal = if flush == 1 { Goal::AtLeast(2.0) } else { Goal::AtLeast(0.8) };
     if let Some(theirs) = threads {
         verdicts.add(
@@ -116,6 +126,7 @@ pub async fn run(
             ratios,
         );
     }
+
     if let Some(ours) = measurements.pop() {
         verdicts.add(
             format!("{title}: worker's peak memory"),
@@ -124,6 +135,7 @@ pub async fn run(
             ours.worker_mb,
         );
     }
+
     Ok(())
 }
 
@@ -144,12 +156,14 @@ impl Measurements {
         let per_million = 1e6 / outcome.n_rows();
         self.worker_cpu.push(outcome.worker_cpu * per_million);
         self.target_cpu.push(outcome.target_cpu * per_million);
+
         self.source_cpu.push(outcome.source_cpu * per_million);
         self.idle.push(100.0 * outcome.idle_share);
         self.worker_mb.push(outcome.worker_mb);
         self.target_mb.push(outcome.target_mb);
         self.fsyncs.push(outcome.fsyncs);
         self.statements.push(outcome.statements / outcome.n_rows());
+
         if let Some(commits) = outcome.commits {
             self.rows_per_commit.push(outcome.n_rows() / commits.n_commits);
             self.commit_ms.push(1e3 * outcome.seconds * commits.n_appliers / commits.n_commits);
@@ -163,18 +177,23 @@ impl Measurements {
             "    rows/s                                {}",
             self.rows_per_second.text(0)
         )?;
+
         if contender == Contender::Worker {
             writeln!(out, "    CPU s per million rows: worker        {}", self.worker_cpu.text(2))?;
         }
+
         writeln!(out, "    CPU s per million rows: target server {}", self.target_cpu.text(2))?;
         writeln!(out, "    CPU s per million rows: source server {}", self.source_cpu.text(2))?;
         writeln!(out, "    CPU of the machine idle, %            {}", self.idle.text(0))?;
+
         if contender == Contender::Worker {
             writeln!(out, "    peak memory of the worker, MB         {}", self.worker_mb.text(0))?;
         }
+
         writeln!(out, "    peak memory of the target, MB         {}", self.target_mb.text(0))?;
         writeln!(out, "    fsyncs of the target's engine         {}", self.fsyncs.text(0))?;
         writeln!(out, "    statements of the target per row      {}", self.statements.text(2))?;
+
         if contender == Contender::Worker {
             writeln!(
                 out,
@@ -187,6 +206,7 @@ impl Measurements {
                 self.commit_ms.text(2)
             )?;
         }
+
         Ok(())
     }
 }

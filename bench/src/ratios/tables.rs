@@ -38,6 +38,7 @@ pub async fn growth(options: &Options, out: &mut dyn Write, verdicts: &mut Verdi
             verdicts.add(title, Goal::AtMost(1.5), "×", Series::from_iter([ratio]));
         }
     }
+
     Ok(())
 }
 
@@ -55,11 +56,13 @@ pub async fn distance(
     let mut source =
         Server::start(Version::MYSQL_8_4, ServerOptions::default().with_gtid(true)).await?;
     source.execute(&["CREATE DATABASE app"]).await?;
+
     for n in 0..N_FAR_TABLES {
         // The definitions differ, because the precheck tries equal ones only once.
         let create = format!("CREATE TABLE app.t{n} (id INT PRIMARY KEY, v{n} INT)");
         source.execute(&[&create, &format!("INSERT INTO app.t{n} VALUES (1, {n})")]).await?;
     }
+
     let mut ratios = Series::default();
     for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
         let mut times = Vec::new();
@@ -73,15 +76,18 @@ pub async fn distance(
             times.push(Box::pin(copy_time(&pair)).await?);
             source = pair.source;
         }
+
         writeln!(out, "  near {:.1?}, {ROUND_TRIP:?} away {:.1?}", times[0], times[1])?;
         ratios.push(times[1].div_duration_f64(times[0]));
     }
+
     verdicts.add(
         format!("{N_FAR_TABLES} tables: time to a far target over a near one"),
         Goal::AtMost(3.0),
         "×",
         ratios,
     );
+
     Ok(())
 }
 

@@ -18,6 +18,7 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
     let mut pair = Pair::start_both(server(1), server(2)).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
     pair.set_validator("mode: none, budget: 100%");
+
     let statements = [
         "CREATE DATABASE app",
         "CREATE TABLE app.t (id INT PRIMARY KEY, name VARCHAR(255))",
@@ -28,5 +29,6 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
         "ANALYZE TABLE app.t",
     ];
     pair.source.execute_as_root(&statements).await?;
+
     Ok(pair)
 }

@@ -21,21 +21,25 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         options.n_validation_rows.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
     let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
     let mut peaks = Vec::new();
+
     for n_rows in [n_small, 10 * n_small] {
         writeln!(out, "validation: {n_rows} rows")?;
         let pair = filled_pair(n_rows).await?;
         let mut task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
         peaks.push(copy_and_compare(&mut task, n_rows, out, verdicts).await?);
         task.dmctl("validation update t --budget 10%").await?;
+
         // At this size a pass outlasts the measurement, so the validator always has work.
         if n_rows > n_small {
             Box::pin(throughput::run(&pair, &task, (n_repetitions, n_rows), out, verdicts)).await?;
         }
         ensure!(task.differences().await?.is_empty(), "validation has reported differences");
+
         let sum = "SELECT SUM(CRC32(CONCAT_WS(',', id, n, name))) FROM app.t";
         let (source, target) = tokio::try_join!(pair.source.text(sum), pair.target.text(sum))?;
         ensure!(source == target, "the target has other rows than the source");
     }
+
     let growth = Series::from_iter([peaks[1] / peaks[0]]);
     verdicts.add(
         "validation: peak memory with ten times the rows",
@@ -43,6 +47,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         "×",
         growth,
     );
+
     Ok(())
 }
 
@@ -55,6 +60,7 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
     let mut pair = Pair::start_both(source, target).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
     pair.set_validator("mode: none");
+
     let fill = format!("INSERT INTO app.t SELECT seq, 0, HEX(seq) FROM app.seq_1_to_{n_rows}");
     let statements = [
         "CREATE DATABASE app",
@@ -65,6 +71,7 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
     ];
     pair.source.execute_as_root(&statements).await?;
     data::flush_disk();
+
     Ok(pair)
 }
 
@@ -78,19 +85,23 @@ async fn copy_and_compare(
     let began = Instant::now();
     task.start().await?;
     let copy = began.elapsed();
+
     // A new process has none of the copy's memory.
     let pid = task.kill_owner().await?;
     task.dmctl("validation update t --budget 100%").await?;
     task.until("the new owner to lift the budget", |it| it.budget.percent() == 100).await?;
+
     let began = Instant::now();
     let status = task.run_pass().await?;
     let comparison = began.elapsed();
     let peak_mb = process::peak_mb(pid);
     ensure!(status.n_pass_rows == n_rows, "the pass has not compared every row: {status:?}");
+
     writeln!(
         out,
         "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB"
     )?;
+
     let ratio = Series::from_iter([comparison.div_duration_f64(copy)]);
     verdicts.add(
         format!("validation, {n_rows} rows: comparison time over copy time"),
@@ -98,5 +109,6 @@ async fn copy_and_compare(
         "×",
         ratio,
     );
+
     Ok(peak_mb)
 }

@@ -38,6 +38,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         "writers: {n_rows} rows into a target whose statements take {} ms longer",
         DELAY.as_millis()
     )?;
+
     let source = Server::start(ServerKind::MariaDb, data::options(1, 0)).await?;
     let fill = [
         "SET sql_log_bin = 0",
@@ -48,6 +49,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         "ANALYZE TABLE narrow",
     ];
     source.execute_as_root(&fill).await?;
+
     let mut ratios = Series::default();
     for repetition in 1..=options.n_repetitions.unwrap_or(1) {
         let mut measure = async |name: &str, loader: &str| {
@@ -58,8 +60,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
                 "  repetition {repetition} {name:<14} {seconds:6.2} s, {:6.0} rows/s",
                 f64::from(n_rows) / seconds
             )?;
+
             anyhow::Ok(seconds)
         };
+
         let by_default = measure("default", "").await?;
         let mut best = f64::INFINITY;
         for size in POOL_SIZES {
@@ -68,14 +72,17 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
                     .await?,
             );
         }
+
         ratios.push(best / by_default);
     }
+
     verdicts.add(
         "writers: speed of the default over the best fixed number",
         Goal::AtLeast(0.8),
         "×",
         ratios,
     );
+
     Ok(())
 }
 
@@ -86,6 +93,7 @@ async fn copy(source: &Server, keys: &str) -> Result<f64> {
     let slow = SlowTarget::start(target.port(), DELAY).await?;
     let mut subtask =
         Subtask::start_program(&env::current_exe()?, (source.port(), slow.port), "full", keys, "")?;
+
     let exists =
         format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{SCHEMA}'");
     let started_at = Instant::now();
@@ -97,10 +105,12 @@ async fn copy(source: &Server, keys: &str) -> Result<f64> {
         }
         sleep(POLL).await;
     }
+
     let seconds = created_at.unwrap_or(started_at).elapsed().as_secs_f64();
     let contents =
         format!("SELECT CONCAT(COUNT(*), ' rows, sum ', SUM(id ^ v)) FROM {SCHEMA}.narrow");
     let (expected, found) = tokio::try_join!(source.text(&contents), target.text(&contents))?;
     ensure!(found == expected, "the target has {found}, and the source {expected}");
+
     Ok(seconds)
 }

@@ -24,12 +24,15 @@ pub(super) async fn run(
     writeln!(out, "copy: {n_rows} rows, {N_CONNECTIONS} connections")?;
     let mut lists: Vec<Vec<String>> =
         (0..N_CONNECTIONS).map(|table| bulk(table, n_rows / N_CONNECTIONS).collect()).collect();
+
     // The copy names the columns.
     for sql in lists.iter_mut().flatten() {
         *sql = sql.replacen("VALUES", "(`id`,`k`,`name`,`pad`) VALUES", 1);
     }
+
     create(&pair.source, N_CONNECTIONS, PRIMARY_KEY).await?;
     clients(&pair.source, &lists).await?;
+
     let mut ratios = Series::default();
     for repetition in 1..=n_repetitions {
         let mut ours = 0.0;
@@ -46,14 +49,18 @@ pub(super) async fn run(
             } else {
                 plain = n_rows as f64 / clients(&pair.target, &lists).await?;
             }
+
             compare(pair, 0..N_CONNECTIONS).await?;
         }
+
         writeln!(
             out,
             "  repetition {repetition}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s"
         )?;
         ratios.push(ours / plain);
     }
+
     verdicts.add("copy: speed over plain clients", Goal::AtLeast(0.9), "×", ratios);
+
     Ok(())
 }

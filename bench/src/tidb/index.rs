@@ -26,20 +26,25 @@ pub(super) async fn run(
 ) -> Result<()> {
     writeln!(out, "ADD INDEX on {n_rows} rows")?;
     tokio::try_join!(create(&pair.source, 2, PRIMARY_KEY), create(&pair.target, 2, PRIMARY_KEY))?;
+
     let mut source = pair.source.session().await?;
     let mut target = pair.target.session().await?;
     fill(&mut target, n_rows).await?;
     new_task(pair, "incremental").await?;
+
     let run = pair.begin().await?;
     source.query_drop("ALTER TABLE bench.t0 ADD INDEX (k)").await?;
+
     let begun = Instant::now();
     let mut lags = Series::default();
     let mut shown = None;
     let is_done = "SELECT 1 FROM dm_meta.dm_ddl_intent WHERE state = 'done'";
+
     for id in n_rows.. {
         source.query_drop(insert(0, id..id + 1, 'a')).await?;
         let written = Instant::now();
         source.query_drop(insert(1, id..id + 1, 'a')).await?;
+
         while target
             .query_first::<u8, _>(format!("SELECT 1 FROM bench.t1 WHERE id = {id}"))
             .await?
@@ -48,14 +53,17 @@ pub(super) async fn run(
             ensure!(written.elapsed() < LIMIT, "a row does not arrive: {:?}", run.view());
             tokio::time::sleep(PAUSE).await;
         }
+
         lags.push(written.elapsed().as_secs_f64());
         shown = run.view().sync().and_then(|sync| sync.running_ddls.first().cloned()).or(shown);
         if target.query_first::<u8, _>(is_done).await?.is_some() {
             break;
         }
+
         ensure!(begun.elapsed() < INDEX_LIMIT, "the index is not added: {shown:?}");
         tokio::time::sleep(5 * PAUSE).await;
     }
+
     writeln!(
         out,
         "  took {:.1} s; lag of the other table {} s",
@@ -65,12 +73,14 @@ pub(super) async fn run(
     writeln!(out, "  last status: {}", shown.unwrap_or_default())?;
     run.drain().await?;
     compare(pair, 1..2).await?;
+
     verdicts.add(
         "ADD INDEX: largest lag of another table",
         Goal::AtMost(1.0),
         " s",
         Series::from_iter([lags.max()]),
     );
+
     Ok(())
 }
 
@@ -78,6 +88,7 @@ pub(super) async fn run(
 /// them.
 async fn fill(target: &mut Conn, n_rows: u64) -> Result<()> {
     const TRANSACTION_ROWS: u64 = 20_000;
+
     target.query_drop(insert(0, 0..1, 'a')).await?;
     let mut n_filled = 1;
     while n_filled < n_rows {
@@ -90,5 +101,6 @@ async fn fill(target: &mut Conn, n_rows: u64) -> Result<()> {
             .await?;
         n_filled += n_new;
     }
+
     Ok(())
 }

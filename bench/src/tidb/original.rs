@@ -40,14 +40,17 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
         tidb::origin().is_some(),
         "set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to an empty TiDB"
     );
+
     let ours = process::binary("dmctl")?.parent().context("find our programs")?.to_owned();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
     if cfg!(debug_assertions) {
         writeln!(out, "Our programs are unoptimised: do not quote these results.")?;
     }
+
     let mut contenders =
         [("ours", &ours, ""), ("original", &original, ""), ("original, tuned", &original, TUNING)];
     let mut results = BTreeMap::<_, Series>::new();
+
     for repetition in 1..=options.repetitions {
         for (name, programs, tuning) in contenders {
             writeln!(out, "repetition {repetition}, {name} ({})", Machine::measure()?.brief())?;
@@ -60,16 +63,20 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             record("replication, row changes/s", migration.catch_up().await?)?;
             record("worker's CPU time, s", migration.worker_cpu_seconds())?;
             record("worker's peak memory, MB", migration.worker_peak_mb())?;
+
             // The tuning does not affect failover, which is slow to measure.
             if tuning.is_empty() {
                 record("worker failover, s", migration.fail_over().await?)?;
             }
         }
+
         contenders.rotate_left(1);
     }
+
     writeln!(out, "\n{:<28} {:<16} median (min–max)", "what", "contender")?;
     for ((what, name), series) in results {
         writeln!(out, "{what:<28} {name:<16} {}", series.text(1))?;
     }
+
     Ok(())
 }

@@ -32,15 +32,18 @@ pub(super) async fn run(
         "replication: {n_transactions} transactions of one INSERT, {n_connections} connections; \
          rows/s"
     )?;
+
     let inserts = |first_letter| -> Vec<Vec<String>> {
         let ids = |first| (first..n_transactions).step_by(n_connections as usize);
         (0..n_connections)
             .map(|first| ids(first).map(|id| insert(0, id..id + 1, first_letter)).collect())
             .collect()
     };
+
     let latin = inserts('a');
     let chinese = inserts('一');
     let [mut over_plain, mut over_keyed, mut over_latin] = <[Series; 3]>::default();
+
     for repetition in 1..=n_repetitions {
         create(&pair.target, 1, PRIMARY_KEY).await?;
         let plain = n_transactions as f64 / clients(&pair.target, &latin).await?;
@@ -48,6 +51,7 @@ pub(super) async fn run(
         let keyless = catch_up(pair, "", &latin).await?;
         let unique_latin = catch_up(pair, UNIQUE_TEXT, &latin).await?;
         let unique_chinese = catch_up(pair, UNIQUE_TEXT, &chinese).await?;
+
         writeln!(
             out,
             "  repetition {repetition}: plain clients {plain:.0}, worker {keyed:.0}; \
@@ -57,6 +61,7 @@ pub(super) async fn run(
         over_keyed.push(keyless / keyed);
         over_latin.push(unique_chinese / unique_latin);
     }
+
     verdicts.add(
         "replication: speed over plain clients that commit each row",
         Goal::AtLeast(4.0),
@@ -70,6 +75,7 @@ pub(super) async fn run(
         "×",
         over_latin,
     );
+
     Ok(())
 }
 
@@ -78,18 +84,22 @@ pub(super) async fn run(
 async fn catch_up(pair: &mut Pair, keys: &str, lists: &[Vec<String>]) -> Result<f64> {
     tokio::try_join!(create(&pair.source, 1, keys), create(&pair.target, 1, keys))?;
     new_task(pair, "incremental").await?;
+
     // After its first row, the task knows the table's definition.
     let run = pair.begin().await?;
     pair.on_source(&["INSERT INTO bench.t0 (id) VALUES (-1)"]).await?;
     pair.settle(&run).await?;
     run.drain().await?;
     clients(&pair.source, lists).await?;
+
     let n_rows = lists.iter().map(Vec::len).sum::<usize>() as u64;
     let begun = Instant::now();
     let run = pair.spawn().await?;
     run.until("the last row", |view| view.total_rows >= n_rows).await?;
+
     let seconds = begun.elapsed().as_secs_f64();
     run.drain().await?;
     compare(pair, 0..1).await?;
+
     Ok(n_rows as f64 / seconds)
 }

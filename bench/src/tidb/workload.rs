@@ -17,6 +17,7 @@ pub(super) async fn create(server: &Server, n_tables: u64, keys: &str) -> Result
             "CREATE DATABASE bench COLLATE utf8mb4_general_ci",
         ])
         .await?;
+
     for table in 0..n_tables {
         let sql = format!(
             "CREATE TABLE bench.t{table} (id BIGINT NOT NULL, k INT, name VARCHAR(64), \
@@ -24,6 +25,7 @@ pub(super) async fn create(server: &Server, n_tables: u64, keys: &str) -> Result
         );
         server.execute(&[&sql]).await?;
     }
+
     Ok(())
 }
 
@@ -70,6 +72,7 @@ pub(super) async fn clients(server: &Server, lists: &[Vec<String>]) -> Result<f6
         anyhow::Ok(conn.disconnect().await?)
     }))
     .await?;
+
     Ok(begun.elapsed().as_secs_f64())
 }
 

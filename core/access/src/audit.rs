@@ -104,6 +104,7 @@ impl Record {
                 *text = format!("{}…", &text[..end]);
             }
         }
+
         self
     }
 }
@@ -127,12 +128,14 @@ impl Log {
             }
             return;
         }
+
         if record.is_unprivileged()
             && self.0.iter().filter(|known| known.is_unprivileged()).count() >= MAX_UNPRIVILEGED
             && let Some(oldest) = self.0.iter().position(|known| known.is_unprivileged())
         {
             self.0.remove(oldest);
         }
+
         if self.0.len() >= MAX_RECORDS {
             self.0.pop_front();
         }
@@ -154,9 +157,11 @@ impl Log {
             (task.is_empty() || it.task == task)
                 && fields.iter().any(|field| field.to_lowercase().contains(&text))
         };
+
         let mut found: Vec<&Record> =
             self.0.iter().rev().map(Arc::as_ref).filter(matches).collect();
         found.sort_by_key(|record| std::cmp::Reverse(record.time));
+
         found
     }
 }

@@ -42,12 +42,14 @@ impl Client {
         if !is_signed || !policy.allows(&self.identity, Role::Master) {
             return Err(Denial::Forwarder);
         }
+
         let client =
             hex::decode(claim).ok().and_then(|json| serde_json::from_slice::<Self>(&json).ok());
         let mut client = client.ok_or(Denial::Forwarder)?;
         if key.is_none() && client.address != self.address {
             client.address = format!("{:.45} via {}", client.address, self.address);
         }
+
         Ok(client)
     }
 }

@@ -35,6 +35,7 @@ pub fn plan(rules: &Rules, change: Change, members: &[Member]) -> Result<Plan, R
     if matches!(plan.changes[..], [Change::GrantProxy { token: None, .. }]) {
         members.iter().try_for_each(|member| refuse_as_proxy(&after, member))?;
     }
+
     for member in members.iter().filter(|_| after.has_admin()) {
         if !rules.has_admin() {
             enrol(&mut plan, member)?;
@@ -42,6 +43,7 @@ pub fn plan(rules: &Rules, change: Change, members: &[Member]) -> Result<Plan, R
             keep_master(rules, &after, member)?;
         }
     }
+
     Ok(plan)
 }
 
@@ -64,12 +66,15 @@ fn enrol(plan: &mut Plan, member: &Member) -> Result<(), RuleError> {
         if role == Role::Master {
             return Err(RuleError::MemberUnreachable { member });
         }
+
         plan.notes.push(format!(
             "Worker {member} is unreachable. Its certificate needs: dmctl access grant NAME \
              --role worker"
         ));
+
         return Ok(());
     };
+
     match Rules::default().changed(&plan.changes, Digest::default())?.of_certificate(&certificate) {
         None => {
             plan.notes
@@ -83,6 +88,7 @@ fn enrol(plan: &mut Plan, member: &Member) -> Result<(), RuleError> {
         )),
         Some((name, _)) => return Err(RuleError::LocksOut { member, name: name.to_owned() }),
     }
+
     Ok(())
 }
 
@@ -92,6 +98,7 @@ fn keep_master(before: &Rules, after: &Rules, member: &Member) -> Result<(), Rul
     if member.certificate.is_empty() && n_masters(after) < n_masters(before) {
         return Err(RuleError::MemberUnreachable { member: member.name.clone() });
     }
+
     let as_master = |rules: &Rules| {
         rules.of_certificate(&member.certificate).filter(|(_, role)| *role == Role::Master)
     };

@@ -58,6 +58,7 @@ impl Policy<'_> {
         if digest == self.admin_token {
             return Some(Identity::AdminToken);
         }
+
         let (name, _) = self.rules.grants().iter().find(|(_, grant)| grant.token == digest)?;
         Some(Identity::Token(name.clone()))
     }
@@ -123,6 +124,7 @@ impl Policy<'_> {
         if self.allows(identity, needed) {
             return Ok(());
         }
+
         self.refuse_proxy(identity)?;
         match self.name(identity) {
             _ if needed == Role::Proxy => Err(Denial::NotProxy),

@@ -113,6 +113,7 @@ impl Rules {
                 Change::Clear => return Ok(Self::default()),
             }
         }
+
         if rules.has_admin() {
             Ok(rules)
         } else if !self.has_admin() && rules.grants.values().all(|grant| grant.role == Role::Proxy)
@@ -128,15 +129,18 @@ impl Rules {
         if name.is_empty() || name.len() > 255 || name.contains(char::is_control) {
             return invalid("a name must have 1 to 255 bytes and no control characters");
         }
+
         if grant.token.is_some() && grant.role.is_member() {
             return invalid(
                 "a token's role must be viewer, operator, admin or proxy; \
                  members use DM_CLUSTER_TOKEN",
             );
         }
+
         if grant.role == Role::Proxy && grant.task.is_none() {
             return invalid("the proxy role needs a task");
         }
+
         let token = grant.token;
         match self.grants.insert(name.to_owned(), grant) {
             Some(old) if old.token.or(token).is_some() => {

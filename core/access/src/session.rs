@@ -36,6 +36,7 @@ pub fn begin(policy: &Policy<'_>, token: &str, now: UnixMillis) -> Result<String
         }
         Some(_) | None => return Err(Denial::Unauthenticated),
     };
+
     let claim = format!("{}.{}", hex::encode(&name), now.0.saturating_add(LIFETIME_SECONDS * 1000));
     let (_, key) = holder(policy, name).ok_or(Denial::Unauthenticated)?;
     Ok(format!("{claim}.{}", key.sign("session", &claim)))

@@ -93,6 +93,7 @@ fn rules_keep_an_admin_and_tokens_are_not_overwritten() {
     );
     assert_eq!(rules(&[revoke("ada")]), Err(RuleError::NoAdmin));
     assert_eq!(rules(&[Change::Clear]), Ok(Rules::default()));
+
     for bad in [
         token("vi", Admin),
         grant("vi", Admin),
@@ -123,6 +124,7 @@ fn a_proxy_has_no_other_role_even_where_none_is_required() {
                 );
                 assert!(policy.refuse_proxy(&identity).is_err());
             }
+
             assert!(session::begin(&policy, "web-secret", UnixMillis(0)).is_err());
         }
     }
@@ -134,11 +136,13 @@ fn the_rules_of_proxies_neither_close_nor_open_a_cluster() {
     assert!(policy(&alone).is_open() && !policy(&alone).authenticates_members());
     assert_eq!(alone.changed(&[revoke("web")], Digest::of("key")), Ok(Rules::default()));
     assert_eq!(alone.changed(&[token("vi", Viewer)], Digest::of("key")), Err(RuleError::NoAdmin));
+
     let master = Member { name: "x".into(), role: Master, certificate: vec!["m".into()] };
     assert_eq!(
         members::plan(&alone, token("ada", Admin), &[master]).unwrap().changes[1..],
         [grant("m", Master)]
     );
+
     let closed = alone.changed(&[token("ada", Admin)], Digest::of("key")).unwrap();
     assert_eq!(closed.changed(&[revoke("ada")], Digest::of("key")), Err(RuleError::NoAdmin));
 }
@@ -151,9 +155,11 @@ fn a_proxy_is_bound_to_its_task_and_to_the_rule_that_admitted_it() {
     let decide = |rules: &Rules, tasks| policy(rules).require_proxy(&web, admitted_by, tasks);
     assert_eq!(decide(&before, ["shop-back", "shop"]), Ok(()));
     assert!(matches!(decide(&before, ["crm", "crm-back"]), Err(Denial::OnlyProxy { .. })));
+
     for after in [rules(&[]), rules(&[proxy("web", Some("new"))]), Ok(Rules::default())] {
         assert_eq!(decide(&after.unwrap(), ["shop", "shop-back"]), Err(Denial::NotProxy));
     }
+
     for stronger in [Identity::ClusterToken, Identity::AdminToken, certificate("w")] {
         assert_eq!(policy(&before).require(&stronger, Proxy), Err(Denial::NotProxy));
     }
@@ -168,6 +174,7 @@ fn a_session_ends_by_expiry_or_revocation_and_cannot_be_edited() {
         |rules, cookie: &str, now| session::verify(&policy(rules), cookie, UnixMillis(now));
     assert_eq!(verify(&before, &cookie, end - 1), Ok(Identity::Token("vi".into())));
     assert_eq!(verify(&before, &cookie, end), Err(Denial::Expired));
+
     let renamed = |name| cookie.replacen(&hex::encode("vi"), &hex::encode(name), 1);
     for forged in [
         &renamed("ada"),
@@ -180,6 +187,7 @@ fn a_session_ends_by_expiry_or_revocation_and_cannot_be_edited() {
     ] {
         assert_eq!(verify(&before, forged, 0), Err(Denial::Unauthenticated), "{forged}");
     }
+
     let recreated =
         Change::Grant { name: "vi".into(), role: Admin, token: Some(Digest::of("new")) };
     let after = rules(&[revoke("vi"), recreated]).unwrap();
@@ -202,6 +210,7 @@ fn only_a_master_with_the_key_forwards_callers() {
     let admin = client(Identity::AdminToken);
     let signed = admin.sign(&policy(&rules));
     let forged = admin.sign(&policy(&Rules::default()));
+
     let receive =
         |sender, header| client(certificate(sender)).on_behalf_of(&policy(&rules), header);
     assert_eq!(receive("m", &signed), Ok(admin));
@@ -216,6 +225,7 @@ fn no_change_locks_a_master_out() {
         role,
         certificate: names.split_whitespace().map(Into::into).collect(),
     };
+
     let all =
         [member(Master, "m host"), member(Master, "m"), member(Worker, "w"), member(Worker, "")];
     let none = Rules::default();
@@ -223,6 +233,7 @@ fn no_change_locks_a_master_out() {
     let down = [member(Master, "")];
     let first = members::plan(&none, token("ada", Admin), &all).unwrap();
     assert_eq!(first.changes[1..], [grant("m", Master), grant("w", Worker)]);
+
     for (rules, change, members, is_ok) in [
         (&none, grant("host", Admin), &all[..], false),
         (&none, grant("w", Admin), &all, false),
@@ -254,9 +265,11 @@ fn foreign_pages_and_names_are_recognised() {
     ] {
         assert_eq!(browser::is_cross_site(site, origin, "dm:1"), expected, "{site:?} {origin:?}");
     }
+
     for host in ["10.0.0.1:1", "[::1]:1", "[::1]", "localhost", "DM.example.:2"] {
         assert!(browser::is_known_host(host, ["dm.example:1"]), "{host}");
     }
+
     for host in ["evil", "127.0.0.1.evil.example:1", "localhost.evil.example", "x.dm.example"] {
         assert!(!browser::is_known_host(host, ["dm.example:1", ""]), "{host}");
     }
@@ -272,10 +285,12 @@ fn the_log_is_bounded_and_denials_do_not_flush_it() {
             ..Record::default()
         });
     }
+
     assert_eq!(
         (log.search("", "").len(), log.search("", "DENIED").len()),
         (MAX_RECORDS, MAX_UNPRIVILEGED)
     );
+
     (13_000..15_000).for_each(|id| {
         log.put(Record { id, role: Some(Proxy), outcome: Outcome::Done, ..Record::default() })
     });
@@ -283,6 +298,7 @@ fn the_log_is_bounded_and_denials_do_not_flush_it() {
         log.search("", "").iter().filter(|record| record.id < 10_500).count(),
         MAX_RECORDS - MAX_UNPRIVILEGED
     );
+
     let long = || "🦀\n".repeat(999);
     let it = Record {
         caller: long(),

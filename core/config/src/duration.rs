@@ -23,6 +23,7 @@ impl GoDuration {
         if rest.is_empty() {
             return None;
         }
+
         let mut total_ns: u128 = 0;
         while !rest.is_empty() {
             let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
@@ -32,6 +33,7 @@ impl GoDuration {
             total_ns = total_ns.checked_add(nanoseconds(number, unit_ns(unit)?)?)?;
             rest = tail;
         }
+
         // Go's durations end at 2^63 nanoseconds, about 292 years.
         let total_ns = u64::try_from(total_ns).ok().filter(|ns| i64::try_from(*ns).is_ok())?;
         Some(Self(Duration::from_nanos(total_ns)))
@@ -55,6 +57,7 @@ fn nanoseconds(number: &str, unit_ns: u128) -> Option<u128> {
     if whole.is_empty() && fraction.is_empty() || fraction.contains('.') {
         return None;
     }
+
     let whole: u128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
     let mut total = whole.checked_mul(unit_ns)?;
     let mut scale = unit_ns;
@@ -62,6 +65,7 @@ fn nanoseconds(number: &str, unit_ns: u128) -> Option<u128> {
         scale /= 10;
         total = total.checked_add(u128::from(digit - b'0') * scale)?;
     }
+
     Some(total)
 }
 
@@ -78,6 +82,7 @@ impl fmt::Display for GoDuration {
         if nanoseconds == 0 {
             return f.write_str("0s");
         }
+
         if seconds == 0 {
             let (unit, scale) = match nanoseconds {
                 1_000_000.. => ("ms", 1_000_000),
@@ -86,14 +91,17 @@ impl fmt::Display for GoDuration {
             };
             return write!(f, "{}{unit}", decimal(nanoseconds, scale));
         }
+
         let hours = seconds / 3600;
         let minutes = seconds / 60 % 60;
+
         if hours > 0 {
             write!(f, "{hours}h")?;
         }
         if seconds >= 60 {
             write!(f, "{minutes}m")?;
         }
+
         write!(f, "{}s", decimal(nanoseconds % 60_000_000_000, 1_000_000_000))
     }
 }
@@ -104,6 +112,7 @@ fn decimal(value: u128, scale: u128) -> String {
     if fraction == 0 {
         return whole.to_string();
     }
+
     let width = scale.ilog10() as usize;
     format!("{whole}.{}", format!("{fraction:0width$}").trim_end_matches('0'))
 }

@@ -28,6 +28,7 @@ pub fn secrets(text: &str) -> String {
     if let Some(byte_ranges) = byte_ranges {
         return splice(text, byte_ranges.into_values().map(|byte_range| (byte_range, HIDDEN)));
     }
+
     // a secret that spans several lines, or that is an alias of a value elsewhere
     let words = secrets.iter().filter(|secret| secret.len() == 1).flatten();
     let lines = words.flat_map(|word| word.value.lines()).filter(|line| !line.is_empty());
@@ -53,6 +54,7 @@ pub fn url_passwords(text: &str) -> String {
         .map(|(colon, at)| colon + 1..at)
         .filter(|it| !it.is_empty());
     let hidden = login.into_iter().chain(parameter).reduce(|a, b| a.start.min(b.start)..b.end);
+
     url_credentials(&format!(
         "{scheme}://{}",
         splice(rest, hidden.into_iter().map(|range| (range, "******")))
@@ -75,6 +77,7 @@ pub(crate) fn credential_ranges(text: &str) -> impl Iterator<Item = Range<usize>
             values.push(at + 1..at + 1 + value.trim_end_matches([',', '}', ']']).len());
         }
     }
+
     values.into_iter().filter(|value| !value.is_empty())
 }
 
@@ -109,6 +112,7 @@ pub(crate) fn splice(
         result.push_str(part.as_ref());
         at = byte_range.end;
     }
+
     result.push_str(&text[at..]);
     result
 }
@@ -154,6 +158,7 @@ fn parse_as<K: DeserializeOwned>(text: &str, bytes: impl Fn(K) -> Secret) -> Opt
             secrets.extend(security.ssl_key_bytes.map(&bytes));
         }
     }
+
     secrets.retain(|secret| secret.iter().any(|word| !word.value.is_empty()));
     Some(secrets)
 }
@@ -175,9 +180,11 @@ pub(crate) fn position_of_word(text: &str, word: &Spanned<String>) -> Option<Ran
     let enclosed = ['"', '\''].iter().any(|quote| {
         written.len() >= 2 && written.starts_with(*quote) && written.ends_with(*quote)
     });
+
     let certain = word.defined == word.referenced
         && !written.contains('\n')
         && (enclosed || written == word.value);
+
     certain.then_some(start..end)
 }
 
@@ -191,7 +198,9 @@ fn hide_lines(text: &str) -> String {
         if hidden_depth.is_some_and(|hidden| depth > hidden || !line.contains(':')) {
             continue;
         }
+
         hidden_depth = None;
+
         let key = KEYS
             .iter()
             .filter_map(|key| line.find(key))
@@ -205,6 +214,7 @@ fn hide_lines(text: &str) -> String {
             None => result.push_str(line),
         }
     }
+
     result
 }
 
@@ -264,18 +274,22 @@ mod tests {
         let base64 = "from: {host: h, security: {ssl-cert-base64: Q0VSVA==, \
                       ssl-key-base64: \"S0VZ\"}, port: 1} # c\n";
         assert_eq!(secrets(base64), base64.replace("\"S0VZ\"", HIDDEN));
+
         let list = "target-database:\n  password: x\n  security:\n    ssl-ca-bytes: [65]\n    \
                     ssl-key-bytes: [75, 69, 89]\n";
         assert_eq!(
             secrets(list),
             list.replace("75, 69, 89", HIDDEN).replace(" x\n", " '******'\n")
         );
+
         let block = "from:\n  security:\n    ssl-key-bytes:\n    - 75\n    - 69\n    \
                      ssl-ca-bytes: [65]\n  host: h\n";
         assert_eq!(secrets(block), block.replace("75\n    - 69", HIDDEN));
+
         let pem = "from:\n  security:\n    ssl-key-bytes: |\n      -----BEGIN KEY-----\n      \
                    S0VZ\n\n      S0VZ\n  host: h\n";
         assert_eq!(secrets(pem), "from:\n  security:\n    ssl-key-bytes: '******'\n  host: h\n");
+
         for text in [
             "x: &k |\n  BEGIN\n  S0VZ\nfrom: {security: {ssl-key-bytes: *k}}\n",
             "from: {security: {ssl-key-base64: S0VZ\n",

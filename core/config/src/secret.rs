@@ -30,6 +30,7 @@ impl SecretKey {
         let bytes: [u8; 32] = bytes.try_into().map_err(|bytes: Vec<u8>| Error::SecretKey {
             reason: format!("{} bytes instead of 32", bytes.len()),
         })?;
+
         Ok(Self(bytes))
     }
 
@@ -122,6 +123,7 @@ mod tests {
             assert_eq!(decrypt_or_plain(Some(&KEY), plain), plain);
             assert!(!is_encrypted(plain), "{plain}");
         }
+
         let sealed = encrypt(&KEY, [1; 16], "x");
         assert!(is_encrypted(&sealed));
         assert_eq!(decrypt_or_plain(None, &sealed), sealed);

@@ -25,12 +25,14 @@ fn parse_with_unit(text: &str, bare: u64) -> Option<u64> {
         "p" | "pb" | "pib" => 1 << 50,
         _ => return None,
     };
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let whole: u64 = whole.parse().ok()?;
     let digits = u32::try_from(fraction.len()).ok().filter(|digits| (1..=9).contains(digits))?;
     let fraction: u64 = fraction.parse().ok()?;
     let part = u128::from(fraction) * u128::from(scale) / 10_u128.pow(digits);
     let total = u128::from(whole) * u128::from(scale) + part;
+
     u64::try_from(total).ok().filter(|total| i64::try_from(*total).is_ok())
 }
 
@@ -45,6 +47,7 @@ mod tests {
         assert_eq!(parse("0"), Some(0));
         assert_eq!(parse_mebibytes("64"), Some(64 << 20));
         assert_eq!(parse_mebibytes("64KB"), Some(64 << 10));
+
         for text in ["", "m", "1x", "1.2.3", "-1", "99999999999p", "1."] {
             assert_eq!(parse(text), None, "{text}");
         }

@@ -88,12 +88,14 @@ impl SourceConfig {
         if source_id.is_empty() {
             return Err(Error::SourceIdEmpty {});
         }
+
         let flavor = match raw.flavor.as_deref() {
             None | Some("") => None,
             Some(text) => {
                 Some(Flavor::parse(text).ok_or_else(|| Error::Flavor { text: text.to_owned() })?)
             }
         };
+
         let mut source = Self {
             source_id: SourceId::parse(source_id).map_err(|source| Error::SourceId { source })?,
             enable: raw.enable.unwrap_or(true),
@@ -114,20 +116,24 @@ impl SourceConfig {
             case_sensitive: raw.case_sensitive.unwrap_or(false),
             filters: raw.filters.unwrap_or_default(),
         };
+
         let from = source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
         source.read_replica = ReadReplica::check(raw.read_replica.unwrap_or_default(), &from)?;
+
         if from.has_several_addresses() && !source.enable_gtid {
             let problem =
                 "several addresses need GTIDs: `enable-gtid: true`, and on MySQL gtid_mode=ON"
                     .to_owned();
             return Err(Error::Database { key: "from", problem });
         }
+
         check_relay_start(&source)?;
         parse_relay_dir(&source.relay_dir)?;
         event_filter::EventFilter::compile(
             &source.filters,
             CaseSensitivity::of_flag(source.case_sensitive),
         )?;
+
         Ok((source, warnings))
     }
 
@@ -179,6 +185,7 @@ fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {
     {
         return Err(Error::RelayBinlogName { text: name.clone() });
     }
+
     let flavors = match source.flavor {
         Some(flavor) => vec![flavor],
         None => vec![Flavor::MySql, Flavor::MariaDb],
@@ -187,6 +194,7 @@ fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {
     if flavors.into_iter().any(|flavor| GtidSet::parse(flavor, gtid).is_ok()) {
         return Ok(());
     }
+
     Err(Error::RelayGtid { text: gtid.clone() })
 }
 
@@ -207,6 +215,7 @@ impl Checker {
                 .filter(|given| *given != GoDuration::default())
                 .unwrap_or(GoDuration::from_secs(default_s))
         };
+
         let checker = Self {
             check_enable: raw.check_enable.unwrap_or(true),
             backoff_rollback: or(raw.backoff_rollback, 300),
@@ -222,6 +231,7 @@ impl Checker {
                 min: checker.backoff_min.to_string(),
             });
         }
+
         if !checker.backoff_factor.is_finite() || checker.backoff_factor < 1.0 {
             let text = checker.backoff_factor.to_string();
             return Err(Error::Value {
@@ -230,6 +240,7 @@ impl Checker {
                 expected: "a number of at least 1",
             });
         }
+
         Ok(checker)
     }
 }
@@ -245,10 +256,12 @@ fn deprecated(raw: &raw::Source) -> Vec<Warning> {
             raw.from.as_ref().is_some_and(|from| from.max_allowed_packet.is_some()),
         ),
     ];
+
     let deprecated = given
         .iter()
         .filter(|(_, given)| *given)
         .map(|(key, _)| Warning(format!("`{key}` is deprecated and ignored")));
+
     deprecated.chain(no_effect(raw)).collect()
 }
 
@@ -269,6 +282,7 @@ fn no_effect(raw: &raw::Source) -> Vec<Warning> {
         ("from.session.sql_mode", sets("sql_mode"), "the source is read with an empty `sql_mode`"),
         ("checker.check-interval", checks_at, "a worker knows at once when a task has paused"),
     ];
+
     Warning::no_effects(given)
 }
 

@@ -60,15 +60,18 @@ fn read(text: &str) -> Option<StartTime> {
     if !shape {
         return None;
     }
+
     let part = |range: std::ops::Range<usize>| wall.get(range)?.parse::<i8>().ok();
     let second = part(17..19).filter(|second| *second < 60)?;
     let year = wall.get(..4)?.parse().ok()?;
     let wall =
         DateTime::new(year, part(5..7)?, part(8..10)?, part(11..13)?, part(14..16)?, second, 0)
             .ok()?;
+
     if zone.is_empty() {
         return Some(StartTime::Wall(wall));
     }
+
     let offset = if zone == "Z" { Offset::UTC } else { read_offset(zone)? };
     Some(StartTime::At { wall, offset })
 }
@@ -78,6 +81,7 @@ fn read_offset(zone: &str) -> Option<Offset> {
         Some(digits) => (-1, digits),
         None => (1, zone.strip_prefix('+')?),
     };
+
     let digits = match digits.split_once(':') {
         Some((hours, minutes)) if hours.len() == 2 && minutes.len() == 2 => {
             format!("{hours}{minutes}")
@@ -88,12 +92,14 @@ fn read_offset(zone: &str) -> Option<Offset> {
     if digits.len() != 4 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let number: i32 = digits.parse().ok()?;
     let hours = number / 100;
     let minutes = number % 100;
     if hours > 23 || minutes > 59 {
         return None;
     }
+
     Offset::from_seconds(sign * (hours * 3600 + minutes * 60)).ok()
 }
 

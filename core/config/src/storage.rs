@@ -58,6 +58,7 @@ impl Address {
             "s3" => S3Address::parse(rest).map(|address| Self::S3(Box::new(address))),
             _ => Err("it is neither a folder nor an `s3://` URL".to_owned()),
         };
+
         address.map_err(|reason| Error::LoadDir { reason })
     }
 }
@@ -69,6 +70,7 @@ impl S3Address {
         if !is_word(bucket) {
             return Err("the bucket name is missing or invalid".to_owned());
         }
+
         let prefix = decode(prefix.trim_matches('/'));
         let is_invalid = |segment: &str| {
             matches!(segment, "" | "." | "..") || segment.contains(char::is_control)
@@ -78,18 +80,22 @@ impl S3Address {
                 "the prefix has an empty segment, `.`, `..` or a control character".to_owned()
             );
         }
+
         if prefix.contains('&') {
             return Err("the parameters must begin with `?`".to_owned());
         }
+
         let mut address =
             Self { bucket: bucket.to_owned(), prefix, timeout: DEFAULT_TIMEOUT, ..Self::default() };
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (key, value) = parameter.split_once('=').ok_or("a parameter has no value")?;
             address.set(&key.to_ascii_lowercase().replace('_', "-"), decode(value))?;
         }
+
         if address.access_key.is_some() != address.secret_access_key.is_some() {
             return Err("`access-key` and `secret-access-key` must be given together".to_owned());
         }
+
         Ok(address)
     }
 
@@ -122,6 +128,7 @@ impl S3Address {
             }
             _ => return Err(format!("the parameter `{key}` is not supported")),
         }
+
         Ok(())
     }
 }
@@ -167,6 +174,7 @@ mod tests {
                     force-path-style=false";
         let address = Address::parse(text).unwrap();
         assert_eq!(format!("{address} {address:?}"), "s3://b/x/y z S3(s3://b/x/y z)");
+
         let Address::S3(s3) = address else { panic!("not S3") };
         assert_eq!((s3.secret_access_key.as_deref(), s3.is_virtual_hosted), (Some("a+b/c"), true));
         assert_eq!(Address::parse("file:///data").unwrap(), Address::Folder("/data".to_owned()));

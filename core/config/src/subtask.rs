@@ -127,15 +127,18 @@ impl SubtaskConfig {
         let instance = task
             .instance(&source.source_id)
             .ok_or_else(|| Error::NoSource { source_id: source.source_id.to_string() })?;
+
         if source.is_offline() && task.mode.has_source() {
             return Err(Error::OfflineSource { source_id: source.source_id.to_string() });
         }
+
         let case = CaseSensitivity::of_flag(task.case_sensitive || source.case_sensitive);
         let id = SubtaskId::new(task.name.clone(), source.source_id.clone());
         let mut from = source.database(secret)?;
         if let Some(timezone) = &task.timezone {
             from.session.insert("time_zone".to_owned(), timezone.as_str().to_owned());
         }
+
         let subtask = Self {
             mode: task.mode,
             shard_mode: task.shard_mode,
@@ -178,6 +181,7 @@ impl SubtaskConfig {
             async_checkpoint_flush: task.async_checkpoint_flush,
             id,
         };
+
         subtask.rules()?;
         Ok(subtask)
     }
@@ -201,6 +205,7 @@ impl SubtaskConfig {
     pub fn rules(&self) -> Result<Rules, Error> {
         let selected = BlockAllowList::compile(&self.block_allow_list, self.case)?;
         let router = Router::compile(&self.routes, self.case)?;
+
         Ok(Rules {
             block_allow: if self.mode.has_target() {
                 selected.protecting(&self.meta_schema, &router)
@@ -238,6 +243,7 @@ impl SubtaskConfig {
     pub fn table_filter(&self) -> Result<impl Fn(&TableName) -> bool + Send + Sync + use<>, Error> {
         let rules = self.rules()?;
         let patterns = &self.online_ddl;
+
         // The patterns were checked when the task file was read.
         let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules)
             .ok()
@@ -245,6 +251,7 @@ impl SubtaskConfig {
         let is_real = move |name: &TableName| {
             tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real)
         };
+
         Ok(move |name: &TableName| rules.block_allow.allows_table(name) && is_real(name))
     }
 
@@ -268,6 +275,7 @@ fn merge_filters(
         |rule: &event_filter::Rule| (fold(&rule.schema_pattern), fold(&rule.table_pattern));
     let added =
         source.iter().filter(|rule| !task.iter().any(|own| patterns(own) == patterns(rule)));
+
     task.iter().chain(added).cloned().collect()
 }
 
@@ -287,6 +295,7 @@ fn with_own_dir(
         let folder = id.source.as_str().replace(|c: char| !c.is_alphanumeric() && c != '-', "_");
         load.dir = format!("{}/{folder}{query}", path.trim_end_matches('/'));
     }
+
     Ok(load)
 }
 

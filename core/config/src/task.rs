@@ -176,9 +176,11 @@ impl TaskConfig {
     fn check(mut raw: raw::Task) -> Result<(Self, Vec<Warning>), Error> {
         let mut warnings = check::deprecated(&raw);
         warnings.extend(no_effect::of(&raw));
+
         let name = TaskName::parse(raw.name.take().unwrap_or_default())
             .map_err(|source| Error::TaskName { source })?;
         let mode = check::mode(raw.task_mode.take())?;
+
         let shard_mode = check::shard_mode(raw.shard_mode.take(), raw.is_sharding, &mut warnings)?;
         let strict = raw.strict_optimistic_shard_mode.unwrap_or(false);
         if strict && shard_mode != Some(ShardMode::Optimistic) {
@@ -187,6 +189,7 @@ impl TaskConfig {
         if raw.column_mappings.as_ref().is_some_and(|mappings| !mappings.is_empty()) {
             return Err(Error::ColumnMapping {});
         }
+
         let ignore_checking_items = check::checking_items(raw.ignore_checking_items.take())?;
         let mut regexes = dm_rules::Regexes::default();
         let online_ddl = check::online_ddl(&mut raw, &mut regexes)?;
@@ -194,22 +197,26 @@ impl TaskConfig {
             None | Some("") => None,
             Some(text) => Some(TimeZone::parse(text)?),
         };
+
         let collation = match raw.collation_compatible.as_deref() {
             None | Some("") => Collation::Loose,
             Some(text) => {
                 Collation::parse(text).ok_or_else(|| Error::Collation { text: text.to_owned() })?
             }
         };
+
         let target =
             raw.target_database.take().or_else(|| (!mode.has_target()).then(Default::default));
         let target = target.ok_or(Error::NoTarget {})?;
         let resolve =
             || target.resolve("target-database", Self::DEFAULT_PORT, timezone.as_ref(), None);
         let target_db = if mode.has_target() { resolve()? } else { DbConfig::default() };
+
         let instances = instance::check(&mut raw, mode, &mut warnings)?;
         check::import_modes(&instances, mode, shard_mode)?;
         check::shard_columns(&instances)?;
         check::foreign_keys(&instances, &target_db)?;
+
         let task = Self {
             name,
             mode,
@@ -237,9 +244,11 @@ impl TaskConfig {
                 .and_then(|raw| raw.async_checkpoint_flush)
                 .unwrap_or(false),
         };
+
         check::target_schemas(&task)?;
         check::ignore_columns(&task, &mut regexes)?;
         check::rules(&task, &mut regexes, &mut warnings)?;
+
         Ok((task, warnings))
     }
 
@@ -249,6 +258,7 @@ impl TaskConfig {
         if !self.mode.has_target() {
             return Ok(DbConfig::default());
         }
+
         let mut db = self.target.resolve(
             "target-database",
             Self::DEFAULT_PORT,

@@ -28,6 +28,7 @@ impl TimeZone {
             }
             None => false,
         };
+
         if valid {
             Ok(Self(text.to_owned()))
         } else {
@@ -72,6 +73,7 @@ fn offset_seconds(text: &str) -> Option<i32> {
         let digits_only = widths.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit());
         digits_only.then(|| text.parse().ok())?
     };
+
     let hours = number(hours, 1..=2)?;
     let minutes = number(minutes, 2..=2)?;
     let total = sign * (hours * 60 + minutes);
@@ -97,6 +99,7 @@ mod tests {
         ] {
             assert!(TimeZone::parse(text).is_ok(), "{text}");
         }
+
         for text in [
             "",
             "SYSTEM",
@@ -111,6 +114,7 @@ mod tests {
         ] {
             assert_eq!(TimeZone::parse(text).unwrap_err().code().number, 20008, "{text}");
         }
+
         assert_eq!(TimeZone::parse("-01:30").unwrap().fixed_offset_seconds(), Some(-5400));
     }
 }

@@ -19,6 +19,7 @@ fn check(page: &str, minimal: &Value, resolve: impl Fn(&Value) -> String) {
             let (Some(key), Some(default)) = (literal(&key[2..]), literal(default)) else {
                 continue;
             };
+
             let mut file = minimal.clone();
             let parent = path.split_terminator('.').fold(&mut file, |value, key| {
                 match key.strip_suffix("[]") {
@@ -26,18 +27,22 @@ fn check(page: &str, minimal: &Value, resolve: impl Fn(&Value) -> String) {
                     None => &mut value[key],
                 }
             });
+
             parent[key] = match kind {
                 "string" | "duration" => json!(default),
                 _ => serde_json::from_str(&default.replace(r"\|", "|")).unwrap(),
             };
+
             assert_eq!(
                 resolve(&file),
                 resolve(minimal),
                 "the default of {path} {key} is not {default}"
             );
+
             n_checked += 1;
         }
     }
+
     assert!(n_checked > 0, "the page has no defaults");
 }
 
@@ -60,6 +65,7 @@ fn of_the_task_file() {
         "syncers": {"NAME": {}},
         "validators": {"NAME": {}},
     });
+
     check(TASK_FILE, &minimal, |file| {
         let task = TaskConfig::parse(&file.to_string()).unwrap().0;
         let target = task.target_database(None).unwrap();
@@ -82,10 +88,12 @@ fn of_the_programs() {
     fn read<T: serde::de::DeserializeOwned>(file: &Value) -> T {
         serde_saphyr::from_str(&file.to_string()).unwrap()
     }
+
     let pages = Vec::from_iter(SETTINGS.split("\n## dm"));
     check(pages[1], &json!({}), |file| {
         format!("{:?}", read::<master::Config>(file).finish("host").unwrap())
     });
+
     // `join` needs an explicit `worker-addr`.
     let local = json!({"worker-addr": worker::Config::default().finish().unwrap().worker_addr});
     check(pages[2], &local, |file| format!("{:?}", read::<worker::Config>(file).finish().unwrap()));
@@ -99,9 +107,11 @@ fn the_examples_are_valid() {
     let example = |page: &'static str, idx: usize| {
         page.split("```").nth(2 * idx + 1).unwrap().split_once('\n').unwrap().1
     };
+
     for page in [TASK_FILE, include_str!("../../../docs/special/shard-merge.md")] {
         assert_eq!(TaskConfig::parse(example(page, 0)).unwrap().1, []);
     }
+
     assert_eq!(SourceConfig::parse(example(SOURCE_FILE, 0)).unwrap().1, []);
     master::Config::from_toml(example(SETTINGS, 0)).unwrap().0.finish("host").unwrap();
     worker::Config::from_toml(example(SETTINGS, 1)).unwrap().0.finish().unwrap();

@@ -100,6 +100,7 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
                 error.code,
                 without_locations(&error.message).trim_end_matches('.')
             );
+
             Bottleneck::new(Cause::Error, summary)
                 .advise(&error.workaround)
                 .suggest(NextCommand::QueryStatus)

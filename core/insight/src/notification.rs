@@ -46,16 +46,19 @@ impl Template {
             EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::InSync
         );
         let action = if is_good_news { "resolve" } else { "trigger" };
+
         let text = chat_text(task, event);
         let id = timeline.id_of(event);
         let values: [&str; PLACEHOLDERS.len()] =
             [&text, &id, event.kind.as_str(), task, time, action];
+
         let mut parts = self.0.split("{{");
         let mut body = parts.next().unwrap_or_default().to_owned();
         for (value_idx, rest) in parts.filter_map(split_placeholder) {
             let quoted = Value::from(values[value_idx]).to_string();
             body.extend([&quoted[1..quoted.len() - 1], rest]);
         }
+
         body
     }
 }
@@ -77,6 +80,7 @@ fn chat_text(task: &str, event: &Event) -> String {
     let next = command
         .map(|(_, command)| format!(" Run: dmctl {command} {}", shell_word(task)))
         .unwrap_or_default();
+
     // Names come from the source, and chats read `<!channel>`, `<url|label>` and `@all` as markup.
     event.text.replace('<', "‹").replace('@', "@\u{200b}") + &next
 }
@@ -99,6 +103,7 @@ mod tests {
             text,
             is_unsent: true,
         };
+
         let template = Template::parse(r#"{"a": {"b": "{{ action }}: {{text}}"}}"#).unwrap();
         let body: Value = serde_json::from_str(&template.render(&timeline, &event, "")).unwrap();
         assert_eq!(body["a"]["b"], "resolve: \"}\\\n{{id}} ‹!channel>");

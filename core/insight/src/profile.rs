@@ -155,6 +155,7 @@ impl Profiler {
             ReaderState::Decoding => Some(Wait::Decoder),
             ReaderState::Starved => (binlog == Binlog::HasMore).then_some(Wait::Source),
         };
+
         let weight_ms = self.window.back().map_or(0, |last| now_ms.saturating_sub(last.at_ms));
         self.window.retain(|slot| slot.at_ms + WINDOW_MS > now_ms);
         self.window.push_back(Slot { at_ms: now_ms, weight_ms, wait, lag, probe });
@@ -163,6 +164,7 @@ impl Profiler {
     /// Summarizes the ten seconds up to the last probe.
     pub fn profile(&self) -> Profile {
         let Some(last) = self.window.back() else { return Profile::default() };
+
         let at_target: Vec<&Probe> = self
             .window
             .iter()
@@ -173,6 +175,7 @@ impl Profiler {
             .iter()
             .filter(|it| it.n_dependent > it.n_ready && it.n_appliers_busy * 2 <= it.n_appliers);
         let n_busy: usize = at_target.iter().map(|it| it.n_appliers_busy).sum();
+
         Profile {
             wait: self.dominant_wait(),
             is_serialized: serialized.count() * 2 > at_target.len(),
@@ -197,6 +200,7 @@ impl Profiler {
         for (table, n_rows) in self.window.iter().flat_map(|slot| &slot.probe.rising_inserts) {
             *inserts.entry(table).or_default() += n_rows;
         }
+
         let span_ms = self.window.iter().map(|slot| slot.weight_ms).sum::<u64>().max(WINDOW_MS);
         let mut rates = Vec::from_iter(
             inserts.into_iter().map(|(table, n_rows)| (table, n_rows * 1_000 / span_ms)),
@@ -213,6 +217,7 @@ impl Profiler {
         {
             *waits.entry(wait).or_default() += weight_ms;
         }
+
         let total_ms: u64 = waits.values().sum();
         let (wait, ms) =
             waits.into_iter().find(|(_, ms)| *ms >= MIN_WAIT_MS && ms * 2 > total_ms)?;
@@ -227,6 +232,7 @@ impl Profiler {
             let left_ms = to_ms.saturating_sub(from_ms) as f64 * lag.div_duration_f64(before - lag);
             return Some(Trend::Shrinking { time_left: Duration::from_millis(left_ms as u64) });
         }
+
         (lag > before + LAG_NOISE).then_some(Trend::Growing)
     }
 }
@@ -247,6 +253,7 @@ fn busiest_tables(probes: &[&Probe]) -> Vec<TableName> {
     for (table, n_rows) in probes.iter().flat_map(|probe| &probe.oldest_batch_rows) {
         *rows.entry(table).or_default() += n_rows;
     }
+
     let mut tables = Vec::from_iter(rows);
     tables.sort_by_key(|(_, n_rows)| Reverse(*n_rows));
     tables.into_iter().take(MAX_TABLES).map(|(table, _)| table.clone()).collect()

@@ -74,6 +74,7 @@ pub fn next_merge<'a, 'b>(frames: &'a [Frame<'b>]) -> Option<[&'a Frame<'b>; 2]>
     let n_bytes: usize = frames.iter().flat_map(|it| &it.parts).map(|it| it.len()).sum();
     let now_ms =
         frames.last().filter(|_| frames.len() > MAX_FRAMES || n_bytes > MAX_TOTAL_BYTES)?.end_ms;
+
     frames.windows(2).map(|pair| [&pair[0], &pair[1]]).min_by_key(|[older, newer]| {
         let until = |end_ms: i64| u128::from(end_ms.abs_diff(older.start_ms()));
         (until(newer.end_ms) << 32) / until(now_ms).max(1)
@@ -89,6 +90,7 @@ pub fn merge([older, newer]: [&Frame<'_>; 2], exists: impl Fn(SeriesId) -> bool)
         ((f64::from(old) * old_ms + f64::from(new) * new_ms) / (old_ms + new_ms)).round() as u32
     };
     let mut merged: BTreeMap<SeriesId, Sample> = older.samples().collect();
+
     for (id, new) in newer.samples() {
         let old = merged.entry(id).or_insert(new);
         *old = Sample {
@@ -97,6 +99,7 @@ pub fn merge([older, newer]: [&Frame<'_>; 2], exists: impl Fn(SeriesId) -> bool)
             bytes_per_second: mean(old.bytes_per_second, new.bytes_per_second),
         };
     }
+
     encode(
         newer.end_ms.abs_diff(older.start_ms()),
         merged.into_iter().filter(|(id, _)| exists(*id)),
@@ -113,6 +116,7 @@ fn encode(span_ms: u64, samples: impl Iterator<Item = (SeriesId, Sample)>) -> Ve
             bytes.extend(value.to_le_bytes());
         }
     }
+
     bytes
         .chunks(SAMPLE_BYTES * MAX_FRAME_SAMPLES)
         .map(|part| [span_ms.to_le_bytes().as_slice(), part].concat())
@@ -130,6 +134,7 @@ fn decode(part: &[u8]) -> impl Iterator<Item = (SeriesId, Sample)> {
                 rows_per_second: u32::from_le_bytes(rows),
                 bytes_per_second: u32::from_le_bytes(bytes),
             };
+
             Some((SeriesId(u64::from_le_bytes(*id)), sample))
         },
     )
@@ -172,6 +177,7 @@ impl Sampler {
         let sums = self.sums.entry(id).or_default();
         sums.max_lag_seconds = sums.max_lag_seconds.max(lag_seconds);
         let Some(now) = throughput else { return };
+
         if let Some(before) = self.counters.insert(id, now).filter(|before| before.run == now.run) {
             sums.n_rows += now.n_rows.saturating_sub(before.n_rows);
             sums.n_bytes += now.n_bytes.saturating_sub(before.n_bytes);
@@ -185,8 +191,10 @@ impl Sampler {
         if now_ms / interval_ms <= started_ms / interval_ms {
             return Vec::new();
         }
+
         self.started_ms = Some(now_ms);
         self.counters.retain(|id, _| self.sums.contains_key(id));
+
         let narrow = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
         let rate = |n: u64| narrow(n.saturating_mul(1_000).div_ceil(now_ms - started_ms));
         let samples = std::mem::take(&mut self.sums).into_iter().map(|(id, sums)| {
@@ -200,6 +208,7 @@ impl Sampler {
                 },
             )
         });
+
         encode(now_ms - started_ms, samples)
     }
 }
@@ -220,6 +229,7 @@ mod tests {
             sampler.record(SeriesId(2), None, None);
             assert!(sampler.take_frames(now_ms, 5_000).is_empty());
         }
+
         let frames = sampler.take_frames(5_000, 5_000);
         let samples = decode(&frames[0])
             .map(|(id, it)| (id.0, it.lag_seconds, it.rows_per_second, it.bytes_per_second));
@@ -233,6 +243,7 @@ mod tests {
             Stored::from([(3_000, parts(3_000, 3_002, 10)), (4_000, parts(1_000, 3_002, 50))]);
         let both = frames(&stored);
         assert!(next_merge(&both).is_none());
+
         let stored = Stored::from([(4_000, merge([&both[0], &both[1]], |id| id.0 != 7))]);
         let merged = frames(&stored).remove(0);
         assert_eq!(
@@ -258,6 +269,7 @@ mod tests {
                     stored.insert(newer_ms, merged);
                 }
             }
+
             let kept = frames(&stored);
             assert!(
                 kept.len() <= MAX_FRAMES
@@ -267,6 +279,7 @@ mod tests {
                 (kept[0].start_ms(), kept.iter().map(Frame::span_ms).sum::<i64>()),
                 (0, n_frames * step_ms)
             );
+
             assert!(
                 kept.iter().all(
                     |it| it.span_ms() <= step_ms.max((n_frames * step_ms - it.start_ms()) / 10)

@@ -87,6 +87,7 @@ impl fmt::Display for Gauge {
             Measure::ThreadsRunning => f.write_str("The source's Threads_running"),
             Measure::ReplicaLag(address) => write!(f, "The lag of replica {address}"),
         }?;
+
         let value = value
             .as_ref()
             .map_or_else(|reason| format!("unknown ({reason})"), |it| measure.format(*it));

@@ -105,12 +105,14 @@ impl Timeline {
             }
             self.sources.insert(seen.source.clone(), mark);
         }
+
         if let Some((kind, text)) =
             self.condition(subtasks, debounce, now).filter(|(kind, _)| *kind != self.condition)
         {
             self.condition = kind;
             self.push(now, kind, None, &text);
         }
+
         if !subtasks.is_empty() {
             self.observe_findings(subtasks, debounce, now);
         }
@@ -145,12 +147,14 @@ impl Timeline {
             subtasks.iter().any(|it| it.health == Health::Paused),
             now,
         );
+
         let is_running = debounce.has_lasted(
             Signal::Running,
             subtasks.iter().all(Observation::makes_progress),
             now,
         );
         let task = &self.task;
+
         if subtasks.is_empty() {
             Some((EventKind::Removed, format!("Task {task} was stopped and removed.")))
         } else if let Some((source, _)) = self.sources.iter().find(|(_, mark)| mark.is_stopped()) {
@@ -159,6 +163,7 @@ impl Timeline {
                 .iter()
                 .rfind(|it| it.kind == EventKind::Error && it.source.as_ref() == Some(source));
             let error = error.map_or("", |event| &event.text);
+
             Some((
                 EventKind::Stopped,
                 format!("Task {task} has stopped on source {source}. {error}"),
@@ -190,6 +195,7 @@ impl Timeline {
         let text = suspended.map(|(table, source)| {
             format!("Task {task} has stopped replicating {table} of source {source}.")
         });
+
         let is_over =
             all(Signal::NoSuspendedTable, |it| it.makes_progress() && it.suspended_table.is_none());
         self.latch(EventKind::TableSuspended, text, is_over, now);
@@ -201,6 +207,7 @@ impl Timeline {
                 it.source
             )
         });
+
         let is_over = all(Signal::NoDifferences, |it| {
             it.makes_progress()
                 && !matches!(it.validation, ValidationState::Pending | ValidationState::Different)
@@ -210,6 +217,7 @@ impl Timeline {
         let is_ready = all(Signal::Ready, |it| {
             it.health == Health::Running && it.missing_for_cutover().is_none()
         });
+
         let is_validated = subtasks.iter().all(|it| it.validation == ValidationState::Valid);
         let proof = if is_validated {
             "validation has found no difference"
@@ -218,6 +226,7 @@ impl Timeline {
         };
         let text =
             is_ready.then(|| format!("Task {task} is in sync: it has caught up, and {proof}."));
+
         // This is announced again only after bad news, not after every peak of the lag.
         let is_over = self.condition == EventKind::Stopped
             || self.raised.iter().any(|it| *it != EventKind::InSync);

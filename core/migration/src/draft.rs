@@ -95,10 +95,12 @@ impl Draft {
             "" => None,
             name => Some(name.to_owned()),
         };
+
         let sources = self.sources.iter().enumerate().map(|(idx, login)| login.url(idx, ""));
         let urls =
             sources.chain([self.target.url(self.sources.len(), &self.target_database)]).collect();
         let (tables, exclude) = self.patterns(&accepted);
+
         Request {
             urls,
             name,
@@ -118,13 +120,16 @@ impl Draft {
         if self.selected().next().is_none() {
             return Err(refusal(NO_TABLES, "no table is selected"));
         }
+
         let safe = safe_name(&self.name);
         if !self.name.is_empty() && self.name != safe {
             let text = "the task name is too long, or has other characters than letters, \
                         digits, `_` and `-`";
             return Err(refusal(BAD_OPTION, text).with_workaround(format!("Use `{safe}`.")));
         }
+
         let mut migration = Migration::new(&self.request())?;
+
         // All sources have the same block and allow list.
         if let Some((name, _)) =
             self.tables().find(|(it, _)| migration.sources[0].selects(it) != self.selects(it))
@@ -134,6 +139,7 @@ impl Draft {
                 format!("no pattern distinguishes {name} from a similar name"),
             ));
         }
+
         let urls = migration
             .sources
             .iter_mut()
@@ -142,6 +148,7 @@ impl Draft {
         for (url, login) in urls.zip(self.logins()) {
             url.password = Some(login.password.clone());
         }
+
         Ok(migration)
     }
 
@@ -155,6 +162,7 @@ impl Draft {
                 files.map(|file| (file.clone(), login.pem(file.key).into())).collect(),
             )
         };
+
         let Files { sources, task } = migration.files(Passwords::Include);
         Files {
             task: inline((&task, &self.target)),
@@ -178,6 +186,7 @@ impl Draft {
         let mut whole = BTreeSet::new();
         let pattern =
             |name: &TableName| format!("{}.{}", pattern_of(&name.schema), pattern_of(&name.table));
+
         for (database, its) in self.catalog.iter() {
             let names = its.keys().map(|name| TableName::new(database.as_str(), name.as_str()));
             let (selected, others): (Vec<_>, Vec<_>) = names.partition(|name| self.selects(name));
@@ -188,6 +197,7 @@ impl Draft {
                 exclude.extend(others.iter().map(pattern));
             }
         }
+
         for proposal in accepted {
             let Some(Ok(shards)) = proposal.pattern.strip_suffix(".*").map(wildcard) else {
                 continue;
@@ -197,6 +207,7 @@ impl Draft {
                 tables.push(proposal.pattern.clone());
             }
         }
+
         tables.extend(whole.into_iter().map(|database| format!("{}.*", pattern_of(database))));
         (tables, exclude)
     }
@@ -207,6 +218,7 @@ impl Draft {
 pub fn reworded(report: Report) -> Report {
     const EARLIER: &str =
         "Choose another task name. To continue the earlier run, use `dmctl migrate --take-over`.";
+
     let workarounds = [
         (
             code::BAD_URL,
@@ -232,6 +244,7 @@ pub fn reworded(report: Report) -> Report {
         (code::EARLIER_RUN, EARLIER),
         (code::STALE_CHECKPOINT, "Choose another task name."),
     ];
+
     match workarounds.into_iter().find(|(code, _)| code.number == report.code) {
         Some((_, workaround)) => report.with_workaround(workaround),
         None => report,

@@ -124,10 +124,12 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
                  no longer fit.\n\
                  shard-mode: optimistic\n\n";
     }
+
     if !migration.table_ids.is_empty() {
         text += "# How tables are created in TiDB. The first entry that matches applies.\n";
         text += &format!("table-ids: {}\n\n", json!(migration.table_ids));
     }
+
     let throttle = migration.throttle.to_yaml();
     if !throttle.is_empty() {
         text += &format!(
@@ -135,27 +137,33 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
              {throttle}\n"
         );
     }
+
     let mut lists = Section::new("tables");
     let mut routes = Section::new("route");
     text += &format!("target-database:\n{}\n", connection(&migration.target, passwords));
     text += "# The sources, each with the names of its rules below.\nmysql-instances:\n";
+
     for source in &migration.sources {
         let list = lists.add(json!(source.block_allow_list));
         text += &format!("  - source-id: {}\n    block-allow-list: {list}\n", json!(source.id));
         text += "    validator-config-name: validator\n";
+
         let names: Vec<String> =
             source.routes.iter().map(|route| routes.add(json!(route))).collect();
         if !names.is_empty() {
             text += &format!("    route-rules: [{}]\n", names.join(", "));
         }
     }
+
     text += "\n# `full` compares all rows and every later change, `once` only the copy, \
              `none` nothing.\n";
     text += "validators:\n  validator:\n";
+
     // The user waits for the comparison of a copy, and there is no replication that it could slow
     // down.
     text +=
         if migration.copy_only { "    mode: once\n    budget: 100%\n" } else { "    mode: full\n" };
+
     text + &lists
         .render("block-allow-list", "The tables to migrate. System databases are never migrated.")
         + &routes
@@ -174,15 +182,18 @@ fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
                 .to_owned()
         }
     };
+
     if url.enable_cleartext_plugin {
         text += "  enable-cleartext-plugin: true\n";
     }
+
     if url.accept_invoker_functions {
         text += "  accept-invoker-functions: true\n";
     }
     if !url.security.is_empty() {
         text += &mapping(&json!({"security": url.security.iter().cloned().collect::<Value>()}), 1);
     }
+
     text
 }
 
@@ -199,6 +210,7 @@ fn mapping(object: &Value, depth: usize) -> String {
         }
         _ => format!("{indent}{key}: {value}\n"),
     };
+
     object.as_object().into_iter().flatten().map(entry).collect()
 }
 

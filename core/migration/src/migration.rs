@@ -88,9 +88,11 @@ impl Migration {
         if !target.database.as_deref().is_none_or(is_name) {
             return Err(refusal(BAD_URL, "the target URL has a wildcard in its database"));
         }
+
         let globs = |texts: &[String]| {
             texts.iter().map(|text| TableGlob::parse(text)).collect::<Result<_, _>>()
         };
+
         let merges =
             request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
         let shard_column = shard_column(request)?;
@@ -100,12 +102,14 @@ impl Migration {
             merges,
             shard_column,
         };
+
         let merged = selection.merges.first().map(|merge| &merge.database);
         let database = target
             .database
             .as_ref()
             .or(merged)
             .or(urls.iter().find_map(|url| url.database.as_ref()));
+
         let name = safe_name(request.name.as_ref().or(database).map_or("", String::as_str));
         if request.name.as_ref().is_some_and(|given| *given != name) {
             let rule = format!(
@@ -114,9 +118,11 @@ impl Migration {
             );
             return Err(refusal(BAD_OPTION, rule).with_workaround(format!("Use --name {name}.")));
         }
+
         let source =
             |(number, url)| Source::new(format!("{name}-{number}"), url, &selection, &target);
         let sources = (1_usize..).zip(urls).map(source).collect::<Result<_, _>>()?;
+
         Ok(Self {
             name,
             sources,
@@ -144,15 +150,18 @@ impl Migration {
                 "Write it as --read-replica db2:3306. The login is that of the source URL.",
             )
         };
+
         if !values.is_empty() && values.len() != self.sources.len() {
             return Err(invalid());
         }
+
         for (source, value) in self.sources.iter_mut().zip(values) {
             let address = value.strip_suffix(",validate");
             let Replica { host, port } =
                 Replica::parse(address.unwrap_or(value)).map_err(|_| invalid())?;
             source.read_replica = Some(ReadReplica { host, port, validate: address.is_some() });
         }
+
         Ok(())
     }
 
@@ -196,6 +205,7 @@ impl Migration {
         if let Some(glob) = self.selection.tables.iter().chain(shards()).find(is_unused) {
             return Err(refusal(NO_TABLES, format!("no table to migrate matches `{}`", glob.text)));
         }
+
         if let Some((source, _)) =
             self.sources.iter().zip(selected).find(|(_, tables)| tables.is_empty())
         {
@@ -204,6 +214,7 @@ impl Migration {
                 format!("{} has no table to migrate", location(&source.url)),
             ));
         }
+
         for (target, tables) in self.by_target(selected)? {
             if tables.len() > 1
                 && !tables.iter().all(|table| shards().any(|glob| glob.matches(table)))
@@ -216,6 +227,7 @@ impl Migration {
                 return Err(refusal(NOT_MERGED, text).with_workaround(fix));
             }
         }
+
         Ok(())
     }
 
@@ -234,6 +246,7 @@ impl Migration {
                 by_target.entry(routed.table).or_default().push(table);
             }
         }
+
         Ok(by_target)
     }
 }
@@ -247,6 +260,7 @@ impl Source {
     ) -> Result<Self, Report> {
         let database = url.database.as_deref();
         database.map(wildcard).transpose()?;
+
         // A source file with several addresses is invalid without it.
         let enable_gtid = url.host.contains(',');
         let block_allow_list = selection.block_allow_list(database);
@@ -254,6 +268,7 @@ impl Source {
         let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive)
             .map_err(bad_rule)?;
         let router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+
         Ok(Self {
             id,
             url,
@@ -290,6 +305,7 @@ impl Source {
             Some(route) => route.target_schema.clone(),
             None => self.router.route_schema(pattern).unwrap_or_else(|_| pattern.to_owned()),
         };
+
         let of_routes = self.routes.iter().map(|route| route.target_schema.clone());
         self.database_patterns().into_iter().map(routed).chain(of_routes).collect()
     }
@@ -301,12 +317,14 @@ impl Source {
         databases: &'a [String],
     ) -> Option<(&str, Option<&'a str>)> {
         const MIN_SIMILARITY: f64 = 0.6;
+
         let names = || {
             databases.iter().map(String::as_str).filter(|name| !block_allow::is_system_schema(name))
         };
         let is_unmatched = |pattern: &&str| {
             wildcard(pattern).is_ok_and(|it| !names().any(|name| it.matches(name)))
         };
+
         let pattern = self.database_patterns().into_iter().find(is_unmatched)?;
         let typed = pattern.trim_end_matches('*').to_lowercase();
         let similarity = |name: &str| {
@@ -316,6 +334,7 @@ impl Source {
                 &name.to_lowercase().chars().take(length).collect::<String>(),
             )
         };
+
         let similar =
             names().map(|name| (similarity(name), name)).filter(|it| it.0 >= MIN_SIMILARITY);
         Some((pattern, similar.min_by(|one, other| other.0.total_cmp(&one.0)).map(|it| it.1)))
@@ -348,10 +367,12 @@ fn parse_urls(texts: &[String]) -> Result<Vec<DatabaseUrl>, Report> {
         2 => "the source URL".to_owned(),
         _ => format!("source URL {number}"),
     };
+
     let parse = |(number, text): (usize, &String)| {
         DatabaseUrl::parse(text)
             .map_err(|problem| refusal(BAD_URL, format!("{} {problem}", which(number))))
     };
+
     (1..).zip(texts).map(parse).collect()
 }
 
@@ -381,8 +402,10 @@ fn arguments(urls: &[DatabaseUrl], request: &Request) -> String {
                 .collect::<BTreeSet<_>>(),
         );
     }
+
     words.extend(request.shard_column.iter().map(|name| format!("--shard-column {name}")));
     words.extend(request.copy_only.then(|| "--copy-only".to_owned()));
+
     // It becomes a YAML comment, which a line break would end.
     words.join(" ").escape_debug().to_string()
 }

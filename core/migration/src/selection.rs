@@ -43,6 +43,7 @@ impl TableGlob {
     pub(crate) fn parse(text: &str) -> Result<Self, Report> {
         let text = text.trim();
         let (database, table) = text.split_once('.').unwrap_or((ANY, text));
+
         Ok(Self {
             text: text.to_owned(),
             pattern: TablePattern { db_name: database.to_owned(), tbl_name: table.to_owned() },
@@ -65,6 +66,7 @@ impl Merge {
         if !is_name(database) || !(is_name(table) || table == ANY) {
             return Err(invalid());
         }
+
         Ok(Self {
             shards: TableGlob::parse(shards)?,
             database: database.to_owned(),
@@ -92,11 +94,13 @@ impl Selection {
         } else {
             patterns(&self.tables)
         };
+
         let mut do_dbs: Vec<String> = match database {
             Some(database) => vec![database.to_owned()],
             None => do_tables.iter().map(|pattern| pattern.db_name.clone()).collect(),
         };
         do_dbs.dedup();
+
         block_allow::Rule {
             do_dbs,
             do_tables,
@@ -116,6 +120,7 @@ impl Selection {
             Some(target) => Some(database_route(database.unwrap_or(ANY), target)),
             None => self.common_route().filter(|_| self.selects_only_shards(database)),
         };
+
         if let Some(whole) = whole {
             // Two matching database routes are an error, even if they agree.
             let is_replaced = |it: &route::Rule| {
@@ -125,6 +130,7 @@ impl Selection {
             routes.retain(|route| !is_replaced(route));
             routes.push(route::Rule { shard_column, ..whole });
         }
+
         routes
     }
 

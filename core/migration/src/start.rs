@@ -55,6 +55,7 @@ pub fn decide(
     history: History<'_>,
 ) -> Result<Start, Report> {
     let History { task, has_checkpoint, is_own_cluster } = history;
+
     // A generated task file records the command's arguments in its header; a hand-written one has
     // none.
     let is_same = |task| {
@@ -72,6 +73,7 @@ pub fn decide(
                    or --start-over to discard it.";
         return Err(if is_own_cluster { error.with_workaround(fix) } else { error });
     }
+
     Ok(match intent {
         Intent::StartOver => Start::CopyAgain,
         // In a running cluster, a worker may be about to write the first checkpoint.

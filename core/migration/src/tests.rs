@@ -21,6 +21,7 @@ fn parse(line: &str) -> Result<Migration, Report> {
             _ => request.urls.push(format!("mysql://{word}")),
         }
     }
+
     Migration::new(&request)
 }
 
@@ -110,6 +111,7 @@ fn errors_never_quote_a_url() {
         let error = parse(&format!("{url} u@b")).unwrap_err();
         assert!(error.code == 60850 && !error.to_string().contains("secret"), "{error}");
     }
+
     for option in [
         "--merge=a.b",
         "--merge=a.b=c",
@@ -132,6 +134,7 @@ fn tables_are_merged_only_on_request() {
             .check_selection(&selected)
             .map_err(|it| it.code)
     };
+
     assert_eq!(
         ["", " --merge=*.*=s.*", " --merge=s.typo=s.t"].map(check),
         [Err(60861), Ok(()), Err(60860)]
@@ -145,6 +148,7 @@ fn a_new_password_keeps_other_edits() {
     let edit =
         |text: String| text.replace("  user:", "  session: {a: b}\n  user:") + "online-ddl: true\n";
     assert_eq!(with_login_of(&edit(task("old")), &task("old")), None);
+
     let updated = with_login_of(&edit(task("old")), &task("new")).unwrap();
     assert_eq!(
         TaskConfig::parse(&updated).unwrap().0,
@@ -155,6 +159,7 @@ fn a_new_password_keeps_other_edits() {
 #[test]
 fn earlier_runs_are_adopted_or_discarded_only_on_request() {
     use Start::{Copy, CopyAgain, Resume, TakeOver};
+
     let migration = parse("u@a/s u@b").unwrap();
     let [same, other] =
         ["v:p@a/s u@b", "u@c/s u@b"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
@@ -187,5 +192,6 @@ fn table_ids_reach_the_task_file_and_a_later_run_changes_them() {
         assert_eq!(TaskConfig::parse(&stored).unwrap().0, TaskConfig::parse(&fresh).unwrap().0);
         assert_eq!(crate::files::with_table_ids_of(&stored, &migration), None);
     }
+
     assert!(migration.set_table_ids(&["orders".to_owned()]).is_err());
 }

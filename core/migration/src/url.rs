@@ -44,11 +44,13 @@ impl DatabaseUrl {
             .ok_or("does not begin with mysql://")?
             .rsplit_once('@')
             .ok_or("has no user@host")?;
+
         // Otherwise the part of such a password after an `@` would be taken for the host, and
         // printed.
         if ["?password=", "&password="].iter().any(|parameter| login.contains(parameter)) {
             return Err("has the password as a parameter, not as user:password@host");
         }
+
         let (user, password) =
             login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -57,9 +59,11 @@ impl DatabaseUrl {
             [only] => only,
             _ => (address, SourceConfig::DEFAULT_PORT),
         };
+
         if user.is_empty() {
             return Err("has no user");
         }
+
         let mut url = Self {
             user: decode(user)?,
             password: password.map(decode).transpose()?.map(Password),
@@ -72,6 +76,7 @@ impl DatabaseUrl {
             security: Security::new(),
         };
         url.set_parameters(query)?;
+
         Ok(url)
     }
 
@@ -104,7 +109,9 @@ impl DatabaseUrl {
                 other => tls.push(other),
             }
         }
+
         self.security = security(&tls)?;
+
         Ok(())
     }
 
@@ -138,11 +145,13 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
             }
         }
     }
+
     let [has_ca, has_cert, has_key] =
         TLS_FILES.map(|file| security.iter().any(|(key, _)| *key == file));
     if has_cert != has_key {
         return Err("needs ssl-cert and ssl-key together");
     }
+
     match mode.as_deref() {
         Some("DISABLED") if !security.is_empty() => {
             return Err("has TLS files and ssl-mode=DISABLED");
@@ -157,5 +166,6 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
             );
         }
     }
+
     Ok(security)
 }

@@ -149,6 +149,7 @@ impl Report {
             report = report.with_cause(cause.to_string());
             source = cause.source();
         }
+
         report
     }
 
@@ -176,6 +177,7 @@ impl fmt::Display for Report {
             "[code={}:class={}:scope={}:level={}]",
             self.code, self.class, self.scope, self.level
         )?;
+
         for (title, text) in [
             ("Message", &self.message),
             ("RawCause", &self.raw_cause),
@@ -185,6 +187,7 @@ impl fmt::Display for Report {
                 write!(f, ", {title}: {text}")?;
             }
         }
+
         Ok(())
     }
 }
@@ -203,6 +206,7 @@ impl fmt::Display for Chain<'_> {
             write!(f, ": {cause}")?;
             source = cause.source();
         }
+
         Ok(())
     }
 }
@@ -234,6 +238,7 @@ mod tests {
                 CODE
             }
         }
+
         let outer = Outer("x".parse::<u8>().unwrap_err());
         let report = Report::of(&outer, Retry::Never);
         assert_eq!(report.message, "cannot open file");

@@ -168,6 +168,7 @@ mod tests {
             [119, 120, 125, 3_599].map(seconds),
             ["119 s", "2 min", "2 min 5 s", "59 min 59 s"]
         );
+
         assert_eq!(
             [3_600, 3_659, 3_720, 259_199].map(seconds),
             ["1 h", "1 h", "1 h 2 min", "71 h 59 min"]

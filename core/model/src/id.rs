@@ -38,15 +38,18 @@ number!(
     /// Index of the Raft entry that caused a state; revision of everything that is watched.
     Revision
 );
+
 number!(
     /// Identifies one session of a worker with the cluster: the Raft index of its `OpenSession`.
     SessionId
 );
+
 number!(
     /// A dm-master in the Raft group. Never reused: 1..n at bootstrap, `1000 + log index` for
     /// joiners.
     NodeId
 );
+
 number!(
     /// How often the cluster was restored by disaster recovery. The upper part of every [`Epoch`].
     Incarnation

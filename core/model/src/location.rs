@@ -84,6 +84,7 @@ mod tests {
                 GtidSet::parse(Flavor::MariaDb, gtids).ok(),
             )
         };
+
         let end = at(500, "0-78-502");
         assert!(!at(400, "0-77-900000").has_reached(&end));
         assert!(!at(900, "0-78-501").has_reached(&end), "this may be a position of another server");

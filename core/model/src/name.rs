@@ -76,15 +76,18 @@ name_type!(
     /// An upstream MySQL or MariaDB instance (`source-id`, at most 32 bytes as in DM).
     SourceId, "source-id", 32
 );
+
 name_type!(
     /// A migration task. It becomes part of meta table names, so 128 bytes as the column that holds
     /// it.
     TaskName, "task name", 128
 );
+
 name_type!(
     /// A dm-worker process.
     WorkerName, "worker name", 255
 );
+
 name_type!(
     /// A dm-master process.
     MasterName, "master name", 255
@@ -94,6 +97,7 @@ fn check(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameErr
     if text.is_empty() {
         return Err(NameError::Empty { kind });
     }
+
     if text.len() > max_bytes {
         return Err(NameError::TooLong {
             kind,
@@ -102,9 +106,11 @@ fn check(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameErr
             max_bytes,
         });
     }
+
     if text.chars().any(char::is_control) {
         return Err(NameError::ControlCharacter { kind, text: text.escape_debug().to_string() });
     }
+
     Ok(())
 }
 
@@ -151,6 +157,7 @@ impl fmt::Display for TableName {
 pub fn matches_pattern(pattern: &str, database: &str) -> bool {
     let text = database.chars().collect::<Vec<_>>();
     let mut pattern = pattern.chars().peekable();
+
     // The lengths of the prefixes that match so far, in ascending order.
     let mut ends = vec![0_usize];
     while let (Some(next), Some(&shortest)) = (pattern.next(), ends.first()) {
@@ -161,6 +168,7 @@ pub fn matches_pattern(pattern: &str, database: &str) -> bool {
             _ => ends.into_iter().filter(fits).map(|end| end + 1).collect(),
         };
     }
+
     ends.contains(&text.len())
 }
 

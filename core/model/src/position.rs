@@ -76,6 +76,7 @@ impl BinlogPosition {
             None => text.rsplit_once(':')?,
         };
         let position = Self::new(file.trim(), offset.trim().parse().ok()?);
+
         position.split_file().is_some().then_some(position)
     }
 }
@@ -104,6 +105,7 @@ impl Ord for BinlogPosition {
         if self.file == other.file {
             return self.offset.cmp(&other.offset);
         }
+
         match (self.split_file(), other.split_file()) {
             (Some((_, a)), Some((_, b))) => a
                 .cmp(&b)

@@ -130,6 +130,7 @@ impl Connector {
         if !self.config().has_several_addresses() {
             return Ok(self.clone());
         }
+
         let server = Box::pin(addresses::locate(self.config())).await?;
         let opts = OptsBuilder::from_opts(self.inner.opts.clone())
             .ip_or_hostname(&server.host)
@@ -144,12 +145,15 @@ impl Connector {
             port: self.inner.config.port,
             source,
         };
+
         if let Some(given) = &self.inner.config.tls {
             // If a file is not a certificate, the library only reports that it cannot connect.
             tls::client_config(given)
                 .map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
+
         let login = password::current(&self.inner.config).await?;
+
         // The library panics on some answers to a login. In a separate task, that becomes an error
         // like others.
         let connected = tokio::spawn(log_in(Arc::clone(&self.inner), login.clone())).await;
@@ -162,20 +166,24 @@ impl Connector {
             .map_err(unreadable)
             .and_then(|conn| conn)
             .map_err(|it| password::login_failed(&login, it))?;
+
         let found: Option<(String, Option<String>)> =
             typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
         let (version, comment) = found.unwrap_or_default();
         let product = Product::of(&version, &comment.unwrap_or_default());
         self.set_up(&mut conn, product).await?;
+
         if product == Product::MariaDb && !self.inner.config.accept_invoker_functions {
             Box::pin(invoker_functions::check(&mut conn, &self.inner.config)).await?;
         }
+
         Ok(conn)
     }
 
     /// Gives a session the settings of its purpose.
     pub async fn set_up(&self, conn: &mut Conn, product: Product) -> Result<()> {
         const PRIVILEGE_NEEDED: u16 = 1227;
+
         let Inner { purpose, config, .. } = &*self.inner;
         let settings: [(Vec<String>, &[u16]); 3] = [
             (self.session_setup(product), &[]),
@@ -187,12 +195,14 @@ impl Connector {
                 &[UNKNOWN_VARIABLE, PRIVILEGE_NEEDED],
             ),
         ];
+
         let mut requests = Vec::new();
         let mut tolerated = Vec::new();
         for (statements, errors) in settings {
             requests.extend(statements.into_iter().map(|sql| vec![sql]));
             tolerated.resize(requests.len(), errors);
         }
+
         // Only a target has to accept several statements in a packet; a proxy in front of a source
         // may not.
         let n_at_once = if matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
@@ -200,6 +210,7 @@ impl Connector {
         } else {
             1
         };
+
         for (requests, tolerated) in requests.chunks(n_at_once).zip(tolerated.chunks(n_at_once)) {
             let replies =
                 pipeline::run(conn, requests).await.map_err(Error::execute(&requests[0][0]))?;
@@ -210,6 +221,7 @@ impl Connector {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -279,6 +291,7 @@ async fn log_in(inner: Arc<Inner>, config: DbConfig) -> mysql_async::Result<Conn
             connected,
             Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. }))
         );
+
         // The account may have got another method.
         if is_unknown
             || connected.as_ref().is_err_and(|error| {
@@ -287,16 +300,19 @@ async fn log_in(inner: Arc<Inner>, config: DbConfig) -> mysql_async::Result<Conn
         {
             library_accounts().remove(&account);
         }
+
         if !is_unknown {
             return connected;
         }
     }
+
     // The caller's limit comes first.
     let silence = connect_timeout.saturating_mul(2);
     let login = handshake::connect_with(&config, silence, wire::proxy::CAPABILITIES).await?;
     if checks_names || !login.suits_library {
         return wire::proxy::connect(login, opts, silence).await;
     }
+
     library_accounts().insert(account);
     login.quit().await;
     Conn::new(opts).await
@@ -307,21 +323,25 @@ fn ssl_opts(tls: &TlsConfig) -> SslOpts {
     /// The library leaves the name unchecked where the error's text has the name of an older error,
     /// `NotValidForName`. The newer one shows the name that was expected instead.
     const ANY_NAME: &str = "NotValidForName.invalid";
+
     let mut ssl = SslOpts::default().with_danger_accept_invalid_certs(tls.skip_verify);
     if tls.ca_pem.is_some() && !tls.verify_identity {
         ssl = ssl
             .with_danger_skip_domain_validation(true)
             .with_danger_tls_hostname_override(Some(ANY_NAME));
     }
+
     if let Some(ca) = &tls.ca_pem {
         ssl = ssl.with_root_certs(vec![ca.clone().into()]).with_disable_built_in_roots(true);
     }
+
     if let (Some(cert), Some(key)) = (&tls.cert_pem, &tls.key_pem) {
         ssl = ssl.with_client_identity(Some(ClientIdentity::new(
             cert.clone().into(),
             key.0.clone().into(),
         )));
     }
+
     ssl
 }
 

@@ -18,6 +18,7 @@ const CHECK: &str =
 /// A database that cannot be reached or does not answer.
 pub const BAD_CONNECTION: Code =
     Code::new(10002, Class::Database, Scope::NotSet, Level::High, CHECK);
+
 /// A database that speaks no safe version of TLS.
 pub const OLD_TLS: Code = Code::new(
     10002,
@@ -28,6 +29,7 @@ pub const OLD_TLS: Code = Code::new(
      Allow TLS 1.2 in its `tls_version`, or update it; inside a network of your own you can also \
      leave `security` out and connect without TLS.",
 );
+
 /// A statement that failed.
 pub const EXECUTE_FAILED: Code = Code::new(10006, Class::Database, Scope::NotSet, Level::High, "");
 /// A query that failed.

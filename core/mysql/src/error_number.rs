@@ -41,6 +41,7 @@ pub(crate) fn real_number(error: &mysql_async::ServerError) -> u16 {
         ("[try again later]", 9007),
         ("lock wait timeout", 1205),
     ];
+
     let by_text = TEXTS.iter().find(|(text, _)| error.code == 1105 && error.message.contains(text));
     by_text.map_or(error.code, |(_, number)| *number)
 }

@@ -11,6 +11,7 @@ use crate::{Error, Result, query::typed};
 /// Asks the server. Three short queries.
 pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
     const DOING: &str = "read the server's variables";
+
     let (version, connection_id, now): (String, u64, i64) =
         typed::first(conn, "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
             .await
@@ -20,6 +21,7 @@ pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(","));
     let variables: Vec<(String, Option<String>)> =
         typed::rows(conn, &sql).await.map_err(Error::query(DOING))?;
+
     // TiDB has no row for it in some versions.
     let uptime: Option<(String, String)> = typed::first(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'")
         .await
@@ -29,6 +31,7 @@ pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_ascii_lowercase(), value?)))
         .collect();
+
     Ok(ServerFacts::parse(
         version,
         connection_id,

@@ -49,6 +49,7 @@ impl Inspector {
         for sql in session_setup(&inspector.facts) {
             inspector.execute(&sql).await?;
         }
+
         Ok(inspector)
     }
 
@@ -119,6 +120,7 @@ impl Inspector {
                 return Err(too_large());
             }
         }
+
         Ok(n_rows)
     }
 
@@ -140,6 +142,7 @@ impl Inspector {
                 .await?;
         let mut are_exact = Vec::new();
         let mut n_rows = 0_u64;
+
         for query_idx in 0..n_queries {
             // An error at the start of a result is only reported by `next`.
             let has_result = result.columns().is_some();
@@ -154,14 +157,17 @@ impl Inspector {
                         None
                     }
                 };
+
                 take(query_idx, &(0..row.len()).map(text).collect::<Vec<_>>());
                 n_rows += 1;
                 if n_rows.is_multiple_of(ROWS_PER_TURN) {
                     tokio::task::yield_now().await;
                 }
             }
+
             are_exact.push(has_result && result.warnings() == 0);
         }
+
         Ok(are_exact)
     }
 
@@ -251,6 +257,7 @@ impl Inspector {
                 "the answer has unexpected columns".into(),
             ))
         };
+
         rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
     }
 }
@@ -260,6 +267,7 @@ fn session_setup(facts: &ServerFacts) -> Vec<String> {
         dm_model::Flavor::MariaDb => "max_statement_time",
         dm_model::Flavor::MySql => "max_execution_time",
     };
+
     let mut statements = vec![
         "SET NAMES utf8mb4".to_owned(),
         format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX),

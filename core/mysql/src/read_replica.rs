@@ -39,15 +39,18 @@ impl Pair<'_> {
         self.refuse(
             (primary.identity() == replica.identity()).then_some(ReplicaProblem::IsPrimary),
         )?;
+
         let have_gtids =
             [primary, replica].iter().all(|it| it.flavor == flavor && it.log_bin && it.has_gtid());
         self.refuse((!have_gtids).then_some(ReplicaProblem::NoGtids))?;
+
         self.check_channels().await?;
         let variables: Vec<(String, Option<String>)> =
             self.replica.query(rules::SETTINGS_QUERY).await?;
         let variables =
             variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         self.refuse(rules::of_settings(flavor, &variables))?;
+
         self.check_binlog_filters().await?;
         let of_replica = match flavor {
             Flavor::MySql => gtids(self.replica, &["gtid_executed"], self.config).await?,
@@ -69,6 +72,7 @@ impl Pair<'_> {
         let gtids = wanted.to_string();
         let seconds = limit.as_secs();
         let sql = format!("SELECT {function}({}, 1)", literal(&gtids));
+
         for second in 0..seconds {
             if self.replica.query::<Option<i64>>(&sql).await? == [Some(0)] {
                 return Ok(());
@@ -78,6 +82,7 @@ impl Pair<'_> {
                 on_wait();
             }
         }
+
         Err(self.refusal(ReplicaProblem::Behind { gtids, seconds }))
     }
 
@@ -93,6 +98,7 @@ impl Pair<'_> {
                 return Err(self.refusal(ReplicaProblem::MissingTable(table.clone())));
             }
         }
+
         Ok(())
     }
 
@@ -116,6 +122,7 @@ impl Pair<'_> {
         let mut problem = None;
         let has_new_syntax = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
         let sql = if has_new_syntax { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
+
         let judge = |row: &[Option<&[u8]>]| {
             let mut filters =
                 ["Binlog_Do_DB", "Binlog_Ignore_DB"].into_iter().zip(row.iter().skip(2));
@@ -124,6 +131,7 @@ impl Pair<'_> {
             });
         };
         self.replica.read_rows(sql, judge).await?;
+
         self.refuse(problem)
     }
 
@@ -147,6 +155,7 @@ async fn gtids(server: &mut Inspector, variables: &[&str], replica: &DbConfig) -
         let rows: Vec<Option<String>> = server.query(&format!("SELECT @@GLOBAL.{name}")).await?;
         texts.extend(rows.into_iter().flatten().filter(|text| !text.is_empty()));
     }
+
     let text = texts.join(",");
     rules::parse_gtids(server.facts().flavor, &text)
         .ok_or_else(|| refusal(replica, ReplicaProblem::UnreadableGtids(text)))

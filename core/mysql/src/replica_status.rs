@@ -79,6 +79,7 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
             || has_running_applier(conn).await?;
         return Ok(may_be_replica.then_some(ReplicaLag::Hidden));
     };
+
     let evaluate = |now: &[Channel]| {
         now.iter().zip(&first).find_map(|(now, first)| now.lag_behind(&first.received))
     };
@@ -90,6 +91,7 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
         tokio::time::sleep(POLL).await;
         lag = channels(conn, facts).await?.map_or(Some(ReplicaLag::Hidden), |now| evaluate(&now));
     }
+
     Ok(lag)
 }
 
@@ -98,6 +100,7 @@ pub(crate) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Opt
     if facts.is_tidb {
         return Ok(Some(Vec::new()));
     }
+
     match conn.query::<Row, _>(statement(facts)).await {
         Ok(rows) => Ok(Some(rows.iter().filter_map(Channel::parse).collect())),
         Err(error)
@@ -137,12 +140,14 @@ impl Channel {
                 .find_map(|name| row.get_opt(name)?.ok())
                 .unwrap_or_default()
         };
+
         let number = |name| text(name).parse::<u64>().unwrap_or(0);
         let filters = row
             .columns_ref()
             .iter()
             .map(|it| it.name_str())
             .filter(|name| name.starts_with("Replicate_"));
+
         (!text("Channel_Name").starts_with("group_replication_")).then(|| Self {
             primary: format!("{}:{}", text("Master_Host"), text("Master_Port")),
             is_running: text("Slave_IO_Running") == "Yes" && text("Slave_SQL_Running") == "Yes",

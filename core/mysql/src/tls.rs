@@ -53,12 +53,14 @@ pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsEr
         }
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
     }
+
     let names = tls.cert_allowed_cn.clone();
     let host = tls.verify_identity || tls.ca_pem.is_none() && names.is_empty();
     let authority = WebPkiServerVerifier::builder(Arc::new(roots))
         .build()
         .map_err(DatabaseTlsError::Authority)?;
     let verifier = Arc::new(Verifier { authority, names, host, accepts_any: tls.skip_verify });
+
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&tls.cert_pem, &tls.key_pem) {
         (Some(certificate), Some(key)) => {
@@ -69,6 +71,7 @@ pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsEr
         }
         _ => builder.with_no_client_auth(),
     };
+
     Ok(Arc::new(config))
 }
 
@@ -106,6 +109,7 @@ impl ServerCertVerifier for Verifier {
         if self.accepts_any {
             return Ok(ServerCertVerified::assertion());
         }
+
         // The name is checked last: if only the name is wrong, the certificate is otherwise valid.
         let is_for = |name: &ServerName<'_>| match self.authority.verify_server_cert(
             end_entity,
@@ -123,10 +127,12 @@ impl ServerCertVerifier for Verifier {
             ) => Ok(Err(error)),
             Err(error) => Err(error),
         };
+
         let for_host = is_for(host)?;
         if self.host {
             for_host?;
         }
+
         let common_name = dm_runtime::tls::common_name(end_entity);
         let is_allowed = |name: &String| {
             common_name.as_ref() == Some(name)
@@ -139,6 +145,7 @@ impl ServerCertVerifier for Verifier {
                 self.names.join(", ")
             )));
         }
+
         Ok(ServerCertVerified::assertion())
     }
 
@@ -184,7 +191,9 @@ pub(crate) fn is_too_old(error: &(dyn std::error::Error + 'static)) -> bool {
                     )
             );
         }
+
         cause = error.source();
     }
+
     false
 }

@@ -32,6 +32,7 @@ pub(crate) fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
         state: text(state),
         message: text(message),
     };
+
     Some(mysql_async::Error::Server(error))
 }
 

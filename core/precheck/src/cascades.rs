@@ -23,26 +23,32 @@ const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a 
                       source does not log them, and parent keys may repeat across shards. Identify \
                       each shard's rows with `--shard-column shard` (task file: `shard-column` in \
                       the route), or change the child rows in the application";
+
 const NO_PARENT: &str = "a CASCADE or \
                          SET NULL foreign key references a table that is not replicated, so its \
                          cascaded changes are LOST. Add the parent table to `block-allow-list`";
+
 const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or \
                         SET NULL foreign key, so each change of a parent row scans the whole \
                         table. Add the index in the target";
+
 const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stricter collation \
                         in the target. Cascaded changes are LOST for child rows that spell the \
                         parent's key differently ('a' for 'A'). Correct such rows in the source, \
                         or create the target table with an equivalent collation";
+
 const NO_COLLATED_INDEX: &str = "a column of a CASCADE or \
                                  SET NULL foreign key has a binary collation in the target. DM \
                                  looks up child rows with the collation closest to the source's, \
                                  so each change of a parent row scans the whole table. Cascaded \
                                  changes may be LOST for child rows that spell a non-ASCII key \
                                  differently ('É' for 'é'). Correct such rows in the source";
+
 const PADDED: &str = "a CHAR column of a CASCADE or SET NULL foreign key references a \
                       VARCHAR column with a NO PAD collation. The source skips child \
                       rows whose value is shorter than the column and DM does not, \
                       so the tables will DIFFER. Change the child column to VARCHAR in the source";
+
 const REPLAY: &str = "CASCADE and SET NULL foreign keys are not safe to replay. If the target is \
                       ahead of the task's start position and a parent key was reused in between, \
                       the WRONG rows change. Start at the exact binlog position of the target's \
@@ -75,6 +81,7 @@ pub(super) fn problems(
     else {
         return Vec::new();
     };
+
     let other_sources =
         seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
     let targets_of_others =
@@ -82,6 +89,7 @@ pub(super) fn problems(
     let id = subtask.id.source.as_str();
     let router = &rules.router;
     let existing = &target.tables;
+
     let translator = &Translator::new(
         source.capabilities.clone(),
         target.capabilities.clone(),
@@ -89,6 +97,7 @@ pub(super) fn problems(
     )
     .with_binary_columns(&subtask.binary_columns);
     let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
+
     CascadeSource {
         id,
         router,
@@ -113,16 +122,19 @@ impl CascadeSource<'_> {
         {
             marks.add(&table.name, &target, &extracted);
         }
+
         let parents = self.parents();
         let replicated: BTreeMap<String, &SourceTable> =
             self.tables.iter().map(|it| (it.name.to_string().to_lowercase(), it)).collect();
         let mut problems = Vec::new();
+
         for table in self.tables {
             let name = &table.name;
             let (Ok(table_def), Some(route)) = (&table.table_def, route(table)) else { continue };
             if !table_def.has_cascades() {
                 continue;
             }
+
             let keys = || table_def.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
             let in_other_sources =
@@ -136,17 +148,20 @@ impl CascadeSource<'_> {
             ) {
                 problems.push((name.clone(), MERGED));
             }
+
             let parent = |key: &ForeignKey| {
                 replicated.get(&key.parent(name).to_string().to_lowercase()).copied()
             };
             if keys().any(|key| parent(key).is_none()) {
                 problems.push((name.clone(), NO_PARENT));
             }
+
             if let Some(Ok(existing)) = self.existing.get(target)
                 && keys().any(|key| !has_index(existing, key, extracted))
             {
                 problems.push((name.clone(), NO_INDEX));
             }
+
             let there = self
                 .existing
                 .get(target)
@@ -156,6 +171,7 @@ impl CascadeSource<'_> {
                     .as_ref()
                     .is_some_and(|it| self.translator.compares_stricter(table_def, it, column))
             };
+
             let text = |column: &String| {
                 if self.translator.comparison_of_key(name, table_def, column).is_some() {
                     NO_COLLATED_INDEX
@@ -166,9 +182,11 @@ impl CascadeSource<'_> {
             let texts: BTreeSet<_> =
                 keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
             problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
+
             if keys().any(|key| Self::overlooks_children(parent(key), table_def, key)) {
                 problems.push((name.clone(), PADDED));
             }
+
             // A row that is deleted by mistake is written again by the replay, but its children are
             // not.
             let only_deletes = |key: &ForeignKey| {
@@ -179,6 +197,7 @@ impl CascadeSource<'_> {
                 problems.push((name.clone(), REPLAY));
             }
         }
+
         problems
     }
 
@@ -190,6 +209,7 @@ impl CascadeSource<'_> {
         key: &ForeignKey,
     ) -> bool {
         let Some(Ok(parent)) = parent.map(|table| &table.table_def) else { return false };
+
         key.columns.iter().zip(&key.parent_columns).any(|(own, referred)| {
             let (Some((idx, own)), Some((_, referred))) =
                 (table_def.column(own), parent.column(referred))
@@ -225,6 +245,7 @@ fn has_index(table: &Table, key: &ForeignKey, extracted: &[(String, String)]) ->
             IndexOn::Column(column) if column.eq_ignore_ascii_case(name)
         )
     };
+
     table.indexes.iter().any(|index| {
         let first = index
             .parts
@@ -263,6 +284,7 @@ mod tests {
                 extract_schema: extracts.then_some(extract),
                 ..Rule::default()
             };
+
             let table = |name: &str| SourceTable {
                 name: TableName::new(&name[..1], &name[2..]),
                 create_sql: String::new(),
@@ -279,6 +301,7 @@ mod tests {
                     "id INT, v VARCHAR(3)"
                 }),
             };
+
             let view = CascadeSource {
                 id: "one",
                 router: &Router::compile(&[rule], CaseSensitivity::Sensitive).unwrap(),
@@ -293,8 +316,10 @@ mod tests {
                 ),
                 may_replay: true,
             };
+
             view.problems().into_iter().map(|(_, text)| text).collect::<Vec<_>>()
         };
+
         assert!(check("a.p a.c", false, false, "p INT, KEY (p)").is_empty());
         assert!(
             check("a.p a.c b.p b.c", true, false, "p INT, shard INT, KEY (shard, p)").is_empty()
@@ -302,6 +327,7 @@ mod tests {
         assert_eq!(check("a.p a.c b.p b.c", false, false, "p INT, KEY (p)"), [MERGED, MERGED]);
         assert_eq!(check("a.p a.c", true, true, "p INT, KEY (p)"), [MERGED]);
         assert_eq!(check("a.c", false, false, "p INT"), [NO_PARENT, NO_INDEX]);
+
         assert!(
             check("a.p a.c", false, false, "p CHAR(3) COLLATE latin1_swedish_ci, KEY (p)")
                 .is_empty()

@@ -28,6 +28,7 @@ pub(super) async fn find(
             *n_shards.entry(at).or_default() += 1;
         }
     }
+
     let mut holders = BTreeMap::new();
     let mut collisions = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
@@ -39,11 +40,13 @@ pub(super) async fn find(
             else {
                 continue;
             };
+
             let sql = format!("SELECT {column} FROM {} ORDER BY 1 LIMIT {N_KEYS}", table.name);
             let mut keys = Vec::new();
             server
                 .read_rows(&sql, |row| keys.extend(row.iter().flatten().map(|key| key.to_vec())))
                 .await?;
+
             let shard = (&table.name, &subtask.id.source);
             if let Some(other) = keys.into_iter().find_map(|key| holders.insert((at, key), shard)) {
                 let text = format!(
@@ -56,10 +59,12 @@ pub(super) async fn find(
             }
         }
     }
+
     let mut by_advice: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (advice, text) in collisions.into_values() {
         by_advice.entry(advice).or_default().push(text);
     }
+
     let finding = |(advice, keys): (String, Vec<String>)| {
         let keys = human::short_list_of_clauses(keys);
         Finding::fail(format!(
@@ -67,6 +72,7 @@ pub(super) async fn find(
              To keep both, {advice}"
         ))
     };
+
     Ok(by_advice.into_iter().map(finding).collect())
 }
 
@@ -104,5 +110,6 @@ fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a T
     let is_counter =
         |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));
     let is_key = merged.unique_keys().any(|key| key.parts.iter().all(|part| is_counter(&part.on)));
+
     is_key.then(|| (at, quote_identifier(column)))
 }

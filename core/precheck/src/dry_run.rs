@@ -41,6 +41,7 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     else {
         return Trials::default();
     };
+
     let translator = Translator::new(
         source.capabilities.clone(),
         target.capabilities.clone(),
@@ -53,6 +54,7 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
         name,
         answer: None,
     };
+
     let new = source
         .tables
         .iter()
@@ -67,11 +69,14 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
         if let (Ok((_, warnings)), Ok(table_def)) = (&mut run.translation, &table.table_def) {
             warnings.extend(table_def.foreign_keys.iter().filter_map(|key| keys.warning(key)));
         }
+
         run
     };
+
     let mut objects: Vec<DryRun> = new.map(translate_table).collect();
     let failure =
         if objects.is_empty() { None } else { try_all(subtask, &mut objects, steps).await.err() };
+
     let existing: BTreeSet<String> =
         target.schemas.iter().map(|name| name.to_ascii_lowercase()).collect();
     let new =
@@ -79,6 +84,7 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     objects.extend(
         new.map(|schema| translate(TableName::new(schema.name.as_str(), "*"), &schema.create_sql)),
     );
+
     Trials { objects, failure }
 }
 
@@ -101,6 +107,7 @@ async fn try_each(
     let place = scratch.table();
     // No foreign key may refer to a real table.
     let parent = TableName::new(place.schema.as_str(), "parent");
+
     // Each distinct definition, with one statement for it and the tables that have it.
     let mut alike: BTreeMap<String, (String, Vec<&mut DryRun>)> = BTreeMap::new();
     for table in tables {
@@ -111,6 +118,7 @@ async fn try_each(
         });
         alike.entry(without_counter(&sql)).or_insert((sql, Vec::new())).1.push(table);
     }
+
     steps.expect_more(alike.len());
     let (statements, mut tables): (Vec<_>, Vec<_>) = alike.into_values().unzip();
     for (statements, tables) in
@@ -121,6 +129,7 @@ async fn try_each(
             tables.iter_mut().for_each(|table| table.answer = Some(answer.clone()));
         }
     }
+
     Ok(())
 }
 

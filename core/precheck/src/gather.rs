@@ -119,10 +119,12 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
     if subtask.mode.has_source() {
         return limited(look_at_source(subtask, steps)).await;
     }
+
     let facts = ServerFacts::offline(subtask.flavor);
     let capabilities = capabilities::of_offline_source(&facts);
     let grants = Grants::none(facts.platform());
     let (tables, ghosts, binlogs, schemas) = Default::default();
+
     Ok(GatheredSource {
         facts,
         grants,
@@ -145,11 +147,13 @@ pub(super) async fn with_target(
     if !subtask.mode.has_target() {
         return Both { source, target: Err(Unseen::NoTarget) };
     }
+
     let wanted: Vec<TableName> = source
         .as_ref()
         .map(|source| source.tables.iter().filter_map(|table| table.target.clone().ok()).collect())
         .unwrap_or_default();
     let target = limited(look_at_target(subtask, wanted, steps)).await;
+
     Both { source, target }
 }
 
@@ -162,8 +166,10 @@ pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> 
             facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor
         }
     };
+
     let connector = Connector::new(&subtask.target, Purpose::Check);
     let nobody = ClusterId(String::new());
+
     Ok(FenceTarget::new(
         &connector,
         subtask.meta_schema.clone(),
@@ -191,6 +197,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let mut tables = Vec::new();
     let mut ghosts = Vec::new();
     let mut schemas = Vec::new();
+
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let all_schemas = schema::schemas(&mut conn).await?;
@@ -201,31 +208,37 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
         let names: Vec<&TableName> =
             entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
         ghosts = ghost_tables(subtask, &names, |name| rules.block_allow.allows_table(name));
+
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {
             name.schema != DEFAULT_META_SCHEMA
                 && !rules.block_allow.allows_table(name)
                 && rules.block_allow.selects_table(name)
         };
+
         entries.retain(|entry| {
             entry.is_table()
                 && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
         });
         steps.expect_more(entries.len());
+
         for entry in entries {
             steps.advance();
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
             let extracted =
                 target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
+
             let target = match is_hidden(&entry.name) {
                 true => {
                     Err("its target is in the meta schema; choose another `meta-schema`".to_owned())
                 }
                 false => target.map(|target| target.table).map_err(|error| error.to_string()),
             };
+
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else {
                 continue;
             };
+
             let table_def = table_def(&create, &facts);
             let shard_column = rules.router.shard_column(&entry.name).map(|it| it.name.clone());
             tables.push(SourceTable {
@@ -236,6 +249,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 create_sql: create,
                 table_def,
             });
+
             if tables.len() % 500 == 0 {
                 tracing::info!(
                     subtask = %subtask.id,
@@ -244,6 +258,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 );
             }
         }
+
         for name in all_schemas {
             // Other checks report a wrong route and missing privileges.
             if rules.block_allow.allows_schema(&name)
@@ -254,18 +269,22 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
             }
         }
     }
+
     let binlogs = match &subtask.meta {
         Some(_) => {
             schema::binary_logs(&mut conn).await?.into_iter().map(|file| file.name).collect()
         }
         None => Vec::new(),
     };
+
     let prepared = match xa::prepared(&mut conn).await? {
         None if xa::n_commits(&mut conn).await? == 0 => Some(Vec::new()),
         reported => reported,
     };
+
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
+
     Ok(GatheredSource {
         facts,
         grants,
@@ -286,6 +305,7 @@ fn ghost_tables(
     is_included: impl Fn(&TableName) -> bool,
 ) -> Vec<TableName> {
     let patterns = &subtask.online_ddl;
+
     // The patterns were checked when the task file was read.
     let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules);
     let Some(tools) = tools.ok().filter(|_| patterns.enabled) else { return Vec::new() };
@@ -293,6 +313,7 @@ fn ghost_tables(
         let mut neighbours = names.iter().copied().filter(|name| name.schema == ghost.schema);
         neighbours.any(|name| tools.is_ghost_of(&ghost.table, &name.table) && is_included(name))
     };
+
     names
         .iter()
         .copied()
@@ -310,20 +331,24 @@ async fn look_at_target(
     let mut conn = Connector::new(&server, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants::read(&mut conn, &facts).await?;
+
     let denied = if facts.is_tidb {
         ddl_jobs::denied(&mut conn).await?
     } else {
         ddl_jobs::Denied::default()
     };
+
     let fold = |name: &TableName| match facts.lower_case_table_names {
         0 => name.clone(),
         _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
     };
+
     let schemas = schema::schemas(&mut conn).await?;
     let wanted_schemas = BTreeSet::from_iter(wanted.iter().map(|name| name.schema.to_lowercase()));
     let selected = SelectedSchemas::from_iter(
         schemas.iter().filter(|name| wanted_schemas.contains(&name.to_lowercase())),
     );
+
     // Asked first, because each missing table would cost a round trip.
     let existing: BTreeSet<TableName> =
         selected.table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
@@ -331,6 +356,7 @@ async fn look_at_target(
     let wanted: BTreeSet<&TableName> =
         wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
     steps.expect_more(wanted.len());
+
     for names in Vec::from_iter(wanted).chunks(TABLES_PER_STEP) {
         for (create, name) in schema::create_tables(&mut conn, names).await?.into_iter().zip(names)
         {
@@ -339,6 +365,7 @@ async fn look_at_target(
                 .extend(create.map(|create| (TableName::clone(name), table_def(&create, &facts))));
         }
     }
+
     let spellings: BTreeMap<TableName, TableName> =
         tables.keys().map(|name| (fold(name), name.clone())).collect();
     let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
@@ -347,8 +374,10 @@ async fn look_at_target(
             triggers.entry(name.clone()).or_default().push(trigger);
         }
     }
+
     let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
+
     Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })
 }
 

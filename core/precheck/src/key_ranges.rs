@@ -38,6 +38,7 @@ pub(super) async fn find(
     if merged.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut ranges: BTreeMap<(&TableName, String), Vec<ShardRange>> = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
@@ -47,6 +48,7 @@ pub(super) async fn find(
             if !merged.contains(at) {
                 continue;
             }
+
             let existing = target.tables.get(at).and_then(|table| table.as_ref().ok());
             let Some(shared) = shared_keys(table, existing) else { continue };
             for column in integer_keys(table_def, shared) {
@@ -57,6 +59,7 @@ pub(super) async fn find(
                         ends.extend(row.iter().filter_map(|text| integer((*text)?)))
                     })
                     .await?;
+
                 if let [min, max] = ends[..] {
                     let shard = format!("{} of {}", table.name, subtask.id.source);
                     ranges.entry((at, column)).or_default().push(ShardRange {
@@ -69,18 +72,21 @@ pub(super) async fn find(
             }
         }
     }
+
     let findings = ranges.into_iter().filter_map(|((at, column), mut ranges)| {
         ranges.sort();
         let (lower, upper) = ranges
             .iter()
             .zip(ranges.iter().skip(1))
             .find(|(lower, upper)| upper.min <= lower.max)?;
+
         Some(Finding::warn(format!(
             "the ranges of {column} overlap in {} and {}, and {at} can keep only one row for each \
              value: unless the shards never use the same value, {}",
             lower.shard, upper.shard, upper.advice
         )))
     });
+
     Ok(findings.collect())
 }
 
@@ -92,6 +98,7 @@ fn integer(text: &[u8]) -> Option<i128> {
 /// shard.
 fn integer_keys(shard: &Table, target: &Table) -> BTreeSet<String> {
     use DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
+
     let keys = shard.columns.iter().filter(|column| {
         let is_column = |on: &IndexOn| {
             matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name))
@@ -101,5 +108,6 @@ fn integer_keys(shard: &Table, target: &Table) -> BTreeSet<String> {
             && shard.indexes.iter().any(leads)
             && target.unique_keys().any(|key| key.parts.len() == 1 && leads(key))
     });
+
     keys.map(|column| quote_identifier(&column.name.to_lowercase())).collect()
 }

@@ -38,6 +38,7 @@ pub fn of_task(
     let mut by_target: BTreeMap<&TableName, Vec<RoutedTableDef<'_>>> = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
+
         for table in &source.tables {
             let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
             let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
@@ -50,6 +51,7 @@ pub fn of_task(
             });
         }
     }
+
     let tables = || by_target.values().flatten();
     let merged = || by_target.iter().filter(|(_, shards)| shards.len() > 1);
     let mut checks = Vec::new();
@@ -58,8 +60,10 @@ pub fn of_task(
             (!is_ignored(item)).then(|| Check::new(name, desc, findings, "", String::new())),
         );
     };
+
     let findings = tables().flat_map(extracted_columns).collect();
     add("table_schema", "extracted columns check", "check the columns that routes add", findings);
+
     let findings = tables().filter_map(times_in_utc).collect();
     add(
         "table_schema",
@@ -67,6 +71,7 @@ pub fn of_task(
         "check whether values depend on the time zone",
         findings,
     );
+
     let findings = merged().filter_map(|(at, shards)| differences(task, at, shards)).collect();
     add(
         "schema_of_shard_tables",
@@ -74,12 +79,15 @@ pub fn of_task(
         "check whether merged tables are alike",
         findings,
     );
+
     let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
     add("auto_increment_ID", COUNTERS, "check whether keys of shards can collide", findings);
+
     if task.mode.has_sync() && task.online_ddl.enabled {
         let findings = ghosts(subtasks, seen).into_iter().collect();
         add("online_ddl", "online ddl checker", "check whether ghost tables exist", findings);
     }
+
     checks
 }
 
@@ -90,12 +98,14 @@ fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
     let is_now = |text: &String| {
         ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name))
     };
+
     let depends = |column: &&Column| match routed.table_def.column(&column.name) {
         Some((_, source)) => is_timestamp(source) != is_timestamp(column),
         None => !is_timestamp(column) && column.default.iter().chain(&column.on_update).any(is_now),
     };
     let names: Vec<String> =
         routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
+
     (!names.is_empty()).then(|| {
         Finding::warn(format!(
             "the target table of {} gets times in UTC, regardless of `timezone`, in {}",
@@ -110,6 +120,7 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
         if routed.table.shard_column.as_ref() == Some(column) {
             return shard_column(routed, column);
         }
+
         let problem = match (
             routed.table_def.column(column),
             routed.target.and_then(|target| target.column(column)),
@@ -118,6 +129,7 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
             (None, None) => "the target table must exist with this column; create it first",
             (None, Some(_)) => return None,
         };
+
         Some(
             Finding::fail(format!(
                 "the route of {} extracts column `{column}`: {problem}",
@@ -126,6 +138,7 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
             .with_code(FindingCode::ExtractedColumn),
         )
     };
+
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
@@ -141,6 +154,7 @@ fn shard_column(
             .with_code(FindingCode::ShardColumn),
         );
     }
+
     target.is_some_and(|it| it.column(column).is_none()).then(|| {
         Finding::fail(format!(
             "the target table of {name} exists without the shard column. Drop it so that the full \
@@ -163,6 +177,7 @@ fn differences(
     if task.shard_mode.is_none() {
         return unlike;
     }
+
     let text = match dm_shard::join(&shards.iter().map(|it| it.table_def).collect::<Vec<_>>()) {
         Ok(joined) => {
             let stricter_column = |table: &Table| {
@@ -173,10 +188,12 @@ fn differences(
                         .then(|| format!("column `{}`", own.name))
                 })
             };
+
             let text = format!(
                 "shards of {at} have stricter nullability or character sets than the others"
             );
             let unlike = unlike.or_else(|| naming_each(&text, shards, stricter_column))?;
+
             format!(
                 "{}. Align their definitions, or create this table in the target: {}",
                 unlike.short_error,
@@ -189,6 +206,7 @@ fn differences(
             format!("shards {one} and {other} cannot be merged into {at}: {}", conflict.difference)
         }
     };
+
     Some(Finding::new(
         if task.mode.has_load() && first.target.is_none() {
             CheckState::Fail
@@ -211,6 +229,7 @@ fn difference(table: &Table, wanted: &Table) -> Option<String> {
     if let Some(name) = lacked(table, wanted) {
         return Some(format!("column `{name}` is extra"));
     }
+
     let type_of =
         |it: &Column| print::data_type(&it.data_type) + if it.unsigned { " unsigned" } else { "" };
     for (own, other) in table.columns.iter().zip(&wanted.columns) {
@@ -226,6 +245,7 @@ fn difference(table: &Table, wanted: &Table) -> Option<String> {
             ));
         }
     }
+
     let keys = |it: &Table| Vec::from_iter(it.unique_keys().map(print::index)).join(", ");
     let keys_differ =
         table.unique_keys().map(|key| &key.parts).ne(wanted.unique_keys().map(|key| &key.parts));
@@ -242,6 +262,7 @@ fn naming_each(
     for (problem, shard) in shards.iter().filter_map(|it| Some((problem(it.table_def)?, it))) {
         problems.entry(problem).or_default().push(&shard.name);
     }
+
     let parts = Vec::from_iter(
         problems.iter().map(|(problem, names)| format!("{problem} in {}", names.join(", "))),
     );
@@ -252,6 +273,7 @@ fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let first = shards.first()?;
     let counter = first.table_def.columns.iter().find(|column| column.auto_increment)?;
     let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
+
     (!keys_separate(shared_keys(first.table, first.target)?, &extracted)).then(|| {
         Finding::warn(format!(
             "shards of {at} generate `{}` by AUTO_INCREMENT. If their values can collide, {}",
@@ -265,10 +287,12 @@ fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
 fn ghosts(subtasks: &[SubtaskConfig], seen: &[Both]) -> Option<Finding> {
     const TEXT: &str = "an online schema change is in progress; let it finish before a new task \
                         starts, or drop its ghost table";
+
     let mut names = Vec::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let ghosts = both.source.iter().flat_map(|source| &source.ghosts);
         names.extend(ghosts.map(|ghost| format!("{ghost} of {}", subtask.id.source)));
     }
+
     (!names.is_empty()).then(|| Finding::warn(format!("{TEXT}: {}", names.join(", "))))
 }

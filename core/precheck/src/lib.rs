@@ -76,30 +76,37 @@ pub async fn run(
             PrecheckResult::new(vec![keys(warnings)], limits)
         });
     }
+
     let tries_tables = !is_ignored("table_schema");
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
+
     // The last step is the probes. It ends with the precheck, which therefore always has a step
     // left.
     steps.expect_more(1);
+
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
         let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
             Some(source) => Box::pin(load::read(subtask, source, checkpoints, dumps)).await,
             None => None,
         };
+
         let mut seen = gather::with_target(subtask, source, steps).await;
         let mut checks =
             Vec::from_iter(of_dump.map(|findings| load::check(subtask, &seen, findings)));
         checks.extend(filters::check(subtask, None, &seen));
         filters::columns::project(subtask, &mut seen);
+
         let trials = if tries_tables {
             dry_run::run(subtask, &seen, steps).await
         } else {
             dry_run::Trials::default()
         };
+
         (seen, trials, checks)
     }));
+
     let Ok(seen) = timeout(LIMIT, looking).await else {
         return Ok(PrecheckResult::new(
             vec![Check::failed(
@@ -111,18 +118,22 @@ pub async fn run(
             limits,
         ));
     };
+
     let (seen, trials, of_sources): (Vec<_>, Vec<_>, Vec<_>) = seen.into_iter().collect();
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Unreachable>>()?;
     let mut checks = vec![keys(warnings)];
     checks.extend(of_sources.into_iter().flatten());
+
     for (subtask, seen) in subtasks.iter().zip(&seen).filter(|_| task.mode.has_source()) {
         checks.extend(server_checks::of_source(task, subtask, seen, &is_ignored));
     }
+
     checks.extend(server_checks::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
     drop_suspicions(&mut checks);
+
     Ok(PrecheckResult::new(checks, limits))
 }
 
@@ -144,14 +155,17 @@ pub async fn of_update(
             || (!(new.expression_filters.is_empty() && new.ignore_columns.is_empty())
                 && old.block_allow_list != new.block_allow_list)
     });
+
     let (former, subtasks): (Vec<_>, Vec<_>) = changed.map(|(old, new)| (old, new.clone())).unzip();
     if subtasks.is_empty() {
         return Ok(PrecheckResult::skipped());
     }
+
     let steps = progress::Steps::default();
     let seen = join_all(subtasks.iter().map(|subtask| gather::look(subtask, &steps))).await;
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Unreachable>>()?;
     let mut checks = server_checks::of_target(&subtasks, &seen, &is_ignored);
+
     for ((subtask, seen), old) in
         subtasks.iter().zip(&seen).zip(former).filter(|_| !is_ignored("all"))
     {
@@ -164,6 +178,7 @@ pub async fn of_update(
             )],
         });
     }
+
     Ok(PrecheckResult::new(checks, FindingLimits::default()))
 }
 
@@ -192,6 +207,7 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
         }
         unseen => Ok(unseen),
     };
+
     let Both { source, target } = seen;
     let source = match source {
         Ok(source) => Ok(source),
@@ -201,6 +217,7 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
         Ok(target) => Ok(target),
         Err(unseen) => Err(unreachable(Scope::Downstream, unseen)?),
     };
+
     Ok(Both { source, target })
 }
 

@@ -52,6 +52,7 @@ pub(super) async fn read(
     {
         return None;
     }
+
     let summary = dumps.summarize(&subtask.id.source, source.facts.flavor).await;
     let summary = summary
         .unwrap_or_else(|report| Summary { unreachable: Some(report), ..Summary::default() });
@@ -59,12 +60,14 @@ pub(super) async fn read(
     if let Some(start) = summary.start.as_ref().filter(|_| subtask.mode.has_sync()) {
         findings.extend(of_start(subtask, source, start).await);
     }
+
     if summary.has_all_tables {
         findings.extend(missing_tables(subtask, source, &summary));
     }
     if summary.has_all_tables || !subtask.mode.has_sync() {
         use_definitions(subtask, source, summary);
     }
+
     Some(findings)
 }
 
@@ -93,11 +96,13 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
             .with_code(FindingCode::Error(report.code))
             .with_instruction(&report.workaround)
     });
+
     let unreachable = summary.unreachable.iter().map(|report| {
         Finding::warn(format!("the dump was not checked: error {}: {}", report.code, text(report)))
             .with_code(FindingCode::Error(report.code))
             .with_instruction(&report.workaround)
     });
+
     let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
         let text = if tables.is_empty() {
             text.clone()
@@ -106,6 +111,7 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
         };
         Finding::warn(text).with_code(FindingCode::DumpNotice).with_instruction(instruction)
     });
+
     errors.chain(unreachable).chain(notices).collect()
 }
 
@@ -117,6 +123,7 @@ async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Star
             "`meta` is ignored: replication starts at the dump's position {position}"
         )));
     }
+
     if let Some(end) = &start.consistent_from {
         let text = format!(
             "the dump was made without locks, so replication uses safe mode up to {}",
@@ -124,6 +131,7 @@ async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Star
         );
         findings.push(Finding::warn(text));
     }
+
     // Other checks cover `meta`, and report a source that does not answer or has no binlog.
     if !start.is_meta
         && !subtask.ignore_checking_items.iter().any(|item| item == "meta_position")
@@ -132,6 +140,7 @@ async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Star
     {
         findings.push(problem);
     }
+
     findings
 }
 
@@ -145,6 +154,7 @@ async fn position_problem(
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let files = schema::binary_logs(&mut conn).await?;
     let _closed = conn.disconnect().await;
+
     let failure = |problem: &str| {
         let text = format!("replication cannot start at the dump's position {position}: {problem}");
         Finding::fail(text).with_code(FindingCode::DumpPosition).with_instruction(
@@ -152,6 +162,7 @@ async fn position_problem(
              A dump of a replica needs `enable-gtid: true`.",
         )
     };
+
     if gtids.is_none() && files.iter().all(|file| file.name != position.file) {
         // Only the worker knows which files the relay log has.
         return Ok(Some(if subtask.enable_relay {
@@ -168,9 +179,11 @@ async fn position_problem(
             failure("the source does not have this binlog file")
         }));
     }
+
     let binlog_gtid = gtids.map(ToString::to_string).unwrap_or_default();
     let meta =
         Meta { binlog_name: position.file.clone(), binlog_pos: position.offset, binlog_gtid };
+
     Ok(probes::start_problem(subtask, source, &meta, "the dump's GTID set")
         .await?
         .as_deref()
@@ -185,6 +198,7 @@ fn missing_tables(
     let dumped: BTreeSet<_> = summary.tables.iter().map(|(name, _)| name).collect();
     let names = source.tables.iter().map(|table| &table.name);
     let missing: Vec<_> = names.filter(|name| !dumped.contains(name)).collect();
+
     (!missing.is_empty()).then(|| {
         Finding::warn(format!(
             "the task includes source tables that are not in the dump: {}",
@@ -208,6 +222,7 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
         tables.flat_map(|table| &table.target).map(|name| &name.schema).collect();
     let new = databases.into_iter().filter(|name| !target.schemas.contains(name));
     let names: Vec<_> = new.map(|name| quote_identifier(name)).collect();
+
     (!names.is_empty()).then(|| {
         Finding::warn(format!(
             "the dump has no CREATE DATABASE, so the target's default collation applies to {}",
@@ -224,18 +239,22 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
 fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary: Summary) {
     let Ok(rules) = subtask.rules() else { return };
     let Summary { databases, tables, has_all_tables, .. } = summary;
+
     // As in the worker, the source defines the databases that the dump uses without creating them.
     let used: BTreeSet<&String> = tables.iter().map(|(name, _)| &name.schema).collect();
     source
         .schemas
         .retain(|schema| used.contains(&schema.name) && !databases.contains_key(&schema.name));
+
     let databases = databases.into_iter().filter(|(name, _)| rules.block_allow.allows_schema(name));
     source.schemas.extend(databases.filter_map(|(name, create_sql)| {
         Some(SourceSchema { target: rules.router.route_schema(&name).ok()?, name, create_sql })
     }));
+
     let tables = tables.into_iter().map(|(name, create_sql)| {
         let target = rules.router.route_table(&name, subtask.id.source.as_str());
         let parsed = parse_create(&create_sql, SqlMode::default());
+
         SourceTable {
             shard_column: rules.router.shard_column(&name).map(|it| it.name.clone()),
             name,

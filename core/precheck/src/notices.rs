@@ -30,11 +30,13 @@ pub(super) async fn objects(
     let mut databases: Vec<&str> =
         source.schemas.iter().map(|schema| schema.name.as_str()).collect();
     databases.sort_unstable();
+
     let selected = SelectedSchemas::from_iter(source.schemas.iter().map(|schema| &schema.name));
     let mut objects = Inspector::connect(&subtask.from).await?.objects_of(&selected).await?;
     objects.retain(|(kind, name)| {
         kind != "sequence" && databases.binary_search(&name.schema.as_str()).is_ok()
     });
+
     // Only a task that replicates ends with a cutover.
     let severity = if subtask.mode.has_sync() { CheckState::Success } else { CheckState::Warn };
     Ok(by_kind(objects, severity)
@@ -51,6 +53,7 @@ fn by_kind(
     for (kind, name) in objects {
         kinds.entry(kind).or_default().push(name.to_string());
     }
+
     kinds.into_iter().rev().map(move |(kind, names)| {
         let subject = human::inflected(names.len(), &format!("{kind} is"), &format!("{kind}s are"));
         let instruction = match kind.as_str() {
@@ -65,6 +68,7 @@ fn by_kind(
             }
             _ => format!("`dmctl prepare` creates {kind}s in the target."),
         };
+
         Finding::new(severity, format!("{subject} not replicated: {}", human::list(names)))
             .with_instruction(instruction)
     })
@@ -96,6 +100,7 @@ fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)>
             if sees_routines { String::new() } else { missing(Duty::ReadRoutines).to_string() },
         ),
     ];
+
     let (kinds, privileges): (Vec<_>, Vec<_>) =
         kinds.into_iter().filter(|(_, lacking)| !lacking.is_empty()).unzip();
     (!kinds.is_empty()).then(|| (kinds.join(" and "), privileges.join(" and ")))
@@ -114,6 +119,7 @@ pub(super) async fn retention(
     } else {
         Vec::new()
     };
+
     let add = |sum: u64, table: &read_views::CopiedTable| sum.saturating_add(table.n_bytes);
     let in_one_view = tables.iter().filter(|it| it.prolongs_view() || subtask.mode.reads_dump());
     let warnings = settings.check(
@@ -121,5 +127,6 @@ pub(super) async fn retention(
         in_one_view.fold(0, add),
         subtask.dump.max_view_age,
     );
+
     Ok(warnings.into_iter().map(|(text, fix)| Finding::warn(text).with_instruction(fix)).collect())
 }

@@ -48,10 +48,12 @@ pub async fn of_task(
         subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source())
     {
         let Ok(source) = &both.source else { continue };
+
         probes.extend(
             of_source(subtask, source)
                 .map(|probe| (probe, format!("source {}", subtask.id.source))),
         );
+
         let tables = with_generated_keys(both);
         if !subtask.mode.has_load() && !tables.is_empty() {
             let desc = "check whether the target may have generated its own invisible primary keys";
@@ -64,6 +66,7 @@ pub async fn of_task(
             probes.push((probe, format!("source {}", subtask.id.source)));
         }
     }
+
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
         probes.extend(addresses::probe(&first.target).map(|probe| (probe, String::new())));
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
@@ -73,22 +76,26 @@ pub async fn of_task(
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
     }
+
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_load()) {
         let desc = "check whether the target tables are empty";
         let check = target_rows::find(&first.target, subtasks, seen, checkpoints).boxed();
         probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
     }
+
     let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
     if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
         let desc = "check whether shards have the same keys";
         let check = collisions::find(subtasks, seen).boxed();
         probes.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
     }
+
     if subtasks.iter().any(copies) {
         let desc = "check whether the key ranges of shards overlap";
         let check = key_ranges::find(subtasks, seen).boxed();
         probes.push((("auto_increment_ID", key_ranges::NAME, desc, check), String::new()));
     }
+
     probes.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();
     for ((_, name, desc, check), extra) in probes {
@@ -102,10 +109,12 @@ pub async fn of_task(
                 vec![Finding::warn(format!("not checked ({name}): the server does not answer"))]
             }
         };
+
         let is_notice = [notices::OBJECTS, notices::RETENTION, read_views::NAME, target_rows::NAME]
             .contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
+
     checks
 }
 
@@ -122,6 +131,7 @@ fn of_source<'a>(
             desc,
             binlog_db(subtask, source).boxed(),
         ));
+
         let desc =
             "check whether the source logs the changes that it replicates from other servers";
         probes.push((
@@ -131,6 +141,7 @@ fn of_source<'a>(
             replica_updates(subtask, source).boxed(),
         ));
     }
+
     if subtask.read_replica.is_some() && (subtask.mode.has_dump() || subtask.scans_replica) {
         let desc = "check whether rows can be read from the replica";
         probes.push((
@@ -140,16 +151,19 @@ fn of_source<'a>(
             read_replica::find(subtask, source).boxed(),
         ));
     }
+
     if subtask.meta.is_some() {
         let desc = "check whether the binlog can be read from `meta` on";
         probes.push(("meta_position", "meta position check", desc, meta(subtask, source).boxed()));
     }
+
     if subtask.mode.has_dump() {
         let extra = ExtraArgs::parse(&subtask.dump.extra_args).unwrap_or_default();
         let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
         let desc = "check whether the source allows enough connections";
         let check = connections(subtask.copy_from(), n_needed, CheckState::Fail);
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
+
         if subtask.mode.has_load() {
             let desc = "check whether the copy needs a read view for a long time";
             probes.push((
@@ -159,6 +173,7 @@ fn of_source<'a>(
                 read_views::check(subtask, source).boxed(),
             ));
         }
+
         if let Ok(Some(filter)) = subtask.dump.filter() {
             let desc = "check whether `where` fits every table";
             probes.push((
@@ -169,6 +184,7 @@ fn of_source<'a>(
             ));
         }
     }
+
     let desc = "check whether the source has views, triggers, stored routines or events";
     probes.push((
         "table_schema",
@@ -176,6 +192,7 @@ fn of_source<'a>(
         desc,
         notices::objects(subtask, source).boxed(),
     ));
+
     if subtask.mode.has_sync() && source.facts.log_bin && !subtask.enable_relay {
         let desc = "check whether the source keeps its binlogs long enough";
         probes.push((
@@ -185,6 +202,7 @@ fn of_source<'a>(
             notices::retention(subtask, source).boxed(),
         ));
     }
+
     probes.extend(addresses::probe(&subtask.from));
     probes.into_iter()
 }
@@ -196,6 +214,7 @@ async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings
     let databases: BTreeSet<&str> =
         source.tables.iter().map(|table| table.name.schema.as_str()).collect();
     let gaps = databases.into_iter().filter_map(|database| settings.database_gap(database));
+
     Ok(gaps
         .map(|gap| Finding::fail(gap.to_string()))
         .chain(settings.ddl_warning().map(Finding::warn))
@@ -226,9 +245,11 @@ fn with_generated_keys(both: &Both) -> BTreeSet<&TableName> {
 async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -> Findings {
     const HIDDEN: &str = "SHOW GLOBAL VARIABLES WHERE variable_name = \
                           'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
+
     let is_hidden = Inspector::connect(&subtask.from).await?.read_rows(HIDDEN, |_| ()).await? > 0;
     let mut target = Inspector::connect(&subtask.target).await?;
     let mut findings = Vec::new();
+
     for table in tables {
         if target.read_rows(&format!("SELECT 1 FROM {table} LIMIT 1"), |_| ()).await? > 0 {
             let text = format!(
@@ -241,6 +262,7 @@ async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -
             findings.push(if is_hidden { Finding::fail(text) } else { Finding::warn(text) });
         }
     }
+
     Ok(findings)
 }
 
@@ -250,14 +272,17 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
     let (limit, n_used) = probe::connections(&mut conn).await?;
     let provider = dm_mysql::facts(&mut conn).await?.provider;
     let _closed = conn.disconnect().await;
+
     if limit == 0 || n_used + n_needed <= limit {
         return Ok(Vec::new());
     }
+
     let text = format!(
         "the task opens up to {n_needed} connections; max_connections is {limit}, \
          and {n_used} are in use"
     );
     let finding = Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text);
+
     Ok(vec![finding.on_provider(provider, |it| it.set("max_connections", limit + n_needed))])
 }
 
@@ -316,9 +341,11 @@ pub(super) async fn start_problem(
                 Some(file) => !probe::is_event_start(&mut conn, &file.name, offset).await?,
                 None => false,
             };
+
             is_wrong.then(|| format!("no event begins at {offset} of {}", meta.binlog_name))
         }
     };
+
     let _closed = conn.disconnect().await;
     Ok(problem)
 }
@@ -338,6 +365,8 @@ async fn condition(
             }),
         );
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(findings)
 }

@@ -60,22 +60,26 @@ pub(super) async fn copied_tables(
         schemas.tables(&mut conn).await?.into_iter().map(|it| (it.name, it.data_bytes)),
     );
     let _closed = conn.disconnect().await;
+
     let keys = match foreign_key_checks(&subtask.target.session) {
         Some(_) => ForeignKeys::Checked,
         None if source.facts.logs_cascades => ForeignKeys::Ignored,
         None => ForeignKeys::Replayed,
     };
+
     let rules = subtask.rules().ok().filter(|_| subtask.mode == TaskMode::All);
     let filters = |table: &TableName| match &rules {
         Some(rules) => rules.filtered_changes(table, source.facts.lower_case_table_names == 0),
         None => FilteredChanges::default(),
     };
+
     let table_defs =
         source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?)));
     let order = CopyOrder::new(table_defs, keys, filters);
     let copied = |name: &TableName| {
         let one_view = order.one_view(name);
         let needs_first_view = order.needs_first_view(name);
+
         Some(CopiedTable {
             name: name.clone(),
             n_bytes: *sizes.get(name)?,
@@ -83,6 +87,7 @@ pub(super) async fn copied_tables(
             needs_first_view,
         })
     };
+
     Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
 }
 
@@ -106,6 +111,7 @@ fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Optio
         ),
         (subtask.is_sharded() || targets.len() < source.tables.len(), "tables are merged"),
     ];
+
     reasons
         .into_iter()
         .find(|(applies, _)| *applies && !subtask.mode.has_sync())
@@ -121,10 +127,12 @@ fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Fin
         );
         let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, \
                    or a `read-replica`.";
+
         return Vec::from_iter(
             (n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)),
         );
     }
+
     let finding = |CopiedTable { name, n_bytes, one_view, .. }: &CopiedTable| {
         let reason = (*one_view)?;
         let size = bytes(*n_bytes);
@@ -137,14 +145,17 @@ fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Fin
             OneView::Restarts => "Change the cascading action to RESTRICT",
             OneView::OtherRows => "Empty the target table",
         };
+
         let text = format!(
             "{name} ({size}) keeps one read view until it is copied, because {reason}. {COST}"
         );
+
         Some(
             Finding::warn(text)
                 .with_instruction(format!("{fix}. A `read-replica` spares the primary.")),
         )
     };
+
     tables
         .iter()
         .filter(|it| it.n_bytes >= LARGE_BYTES)
@@ -160,6 +171,7 @@ fn first_view(tables: &[CopiedTable]) -> Option<Finding> {
     if n_bytes < LARGE_BYTES {
         return None;
     }
+
     tables.sort_by_key(|table| Reverse(table.n_bytes));
     let names = short_list(tables.iter().map(|table| &table.name));
     let text = format!(
@@ -169,6 +181,7 @@ fn first_view(tables: &[CopiedTable]) -> Option<Finding> {
          `query-status` then names the table",
         bytes(n_bytes)
     );
+
     let fix = "Postpone DDL on these tables, keep the binlog for that long, and limit the filters \
                to the tables that need them. A `read-replica` spares the primary.";
     Some(Finding::warn(text).with_instruction(fix))
@@ -186,11 +199,13 @@ mod tests {
             one_view,
             needs_first_view: false,
         };
+
         let tables = [
             table("small", 900, Some(OneView::NoKey)),
             table("keyed", 9_000, None),
             table("log", 2_048, Some(OneView::NoKey)),
         ];
+
         for (why, n_tables, expected) in [
             (None, 2, None),
             (None, 3, Some("`s`.`log` (2.0 GiB)")),
@@ -213,6 +228,7 @@ mod tests {
         };
         let tables = [("a", 24), ("b", 900), ("c", 60), ("d", 40)].map(table);
         assert!(findings(None, &tables[..3]).is_empty());
+
         let found = format!("{:?}", findings(None, &tables));
         assert!(found.contains("`s`.`b`, `s`.`c`, `s`.`d`, `s`.`a` (1.0 GiB)"), "{found}");
     }

@@ -63,12 +63,14 @@ pub fn of_source(
     };
     let schemas: BTreeSet<&str> = tables.iter().map(|table| table.name.schema.as_str()).collect();
     let schemas: Vec<&str> = schemas.into_iter().collect();
+
     let mut checks = Vec::new();
     let mut add = |item: &str, check: Check| {
         if !is_ignored(item) {
             checks.push(check);
         }
     };
+
     let check = |name, desc, findings, instruction| {
         Check::new(name, desc, findings, instruction, extra.clone())
     };
@@ -78,6 +80,7 @@ pub fn of_source(
             .map(|violation| Finding::of_violation(&violation, facts.provider));
         check(name, desc, Vec::from_iter(finding), "")
     };
+
     add(
         "version",
         setting(
@@ -86,11 +89,13 @@ pub fn of_source(
             Requirement::TestedVersion,
         ),
     );
+
     if task.mode.has_sync() {
         for (item, name, desc, requirement) in REPLICATION_SETTINGS {
             add(item, setting(name, desc, requirement));
         }
     }
+
     if task.mode.has_dump() {
         add(
             "dump_privilege",
@@ -102,6 +107,7 @@ pub fn of_source(
             ),
         );
     }
+
     if task.mode.has_sync() {
         add(
             "replication_privilege",
@@ -113,6 +119,7 @@ pub fn of_source(
             ),
         );
     }
+
     // Only the worker knows which files the relay log has. A start by GTID needs no file name.
     let starts_in_file = |meta: &&Meta| !subtask.enable_gtid || meta.binlog_gtid.is_empty();
     if let Some(meta) =
@@ -128,6 +135,7 @@ pub fn of_source(
             ),
         );
     }
+
     if let Some(finding) = prepared_xa(prepared.as_deref()).filter(|_| task.mode.has_sync()) {
         checks.push(check(
             "prepared_xa",
@@ -137,11 +145,13 @@ pub fn of_source(
              or keep their binlogs.",
         ));
     }
+
     if subtask.enable_gtid {
         // The original DM has no such item, so it is counted only if it fails.
         let gtids = setting("gtid_mode", "check whether the source has GTIDs", Requirement::Gtids);
         checks.extend((!gtids.findings.is_empty()).then_some(gtids));
     }
+
     checks
 }
 
@@ -149,6 +159,7 @@ fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
     const MAX_NAMES: usize = 20;
     const RISK: &str = "If the binlog with the PREPARE of one is purged before the task has read \
                         it, its COMMIT stops the task";
+
     Some(Finding::warn(match names {
         Some([]) => return None,
         Some(names) => format!(
@@ -181,6 +192,7 @@ pub fn of_target(
                     one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty())
                 })
             });
+
             let sources = || seen.iter().flat_map(|both| &both.source);
             let of_tables = sources()
                 .flat_map(|it| &it.tables)
@@ -188,6 +200,7 @@ pub fn of_target(
                 .map(|it| it.schema.as_str());
             let of_schemas = sources().flat_map(|it| &it.schemas).map(|it| it.target.as_str());
             let schemas = Vec::from_iter(of_tables.chain(of_schemas).collect::<BTreeSet<_>>());
+
             let findings =
                 privileges::of_target(target, &subtask.meta_schema, &schemas, has_foreign_keys);
             let desc = "check privileges of target DB";
@@ -206,10 +219,12 @@ fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
     if meta.binlog_name.is_empty() || binlogs.contains(&meta.binlog_name) {
         return Vec::new();
     }
+
     let range = match (binlogs.first(), binlogs.last()) {
         (Some(first), Some(last)) => format!("{first} to {last}"),
         _ => "none".to_owned(),
     };
+
     vec![Finding::fail(format!(
         "binlog {} is not on the server, which has {range}",
         meta.binlog_name
@@ -233,9 +248,11 @@ mod tests {
             binlog_pos: 4,
             binlog_gtid: String::new(),
         };
+
         let binlogs = ["b.000002".to_owned(), "b.000003".to_owned()];
         assert_eq!(meta_position(&meta("b.000003"), &binlogs), []);
         assert_eq!(meta_position(&meta(""), &binlogs), []);
+
         let findings = meta_position(&meta("b.000001"), &binlogs);
         assert_eq!(
             findings[0].short_error,

@@ -41,10 +41,12 @@ pub fn of_task(
             })
             .collect();
     }
+
     let mut checks = vec![routes(task, subtasks, seen)];
     if is_ignored("table_schema") {
         return checks;
     }
+
     for ((subtask, both), trials) in subtasks.iter().zip(seen).zip(trials) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let parents = Parents::of(subtask, &source.facts);
@@ -54,6 +56,7 @@ pub fn of_task(
             if let Some(text) = few_ids(subtask, table, &source.tables, target) {
                 problems.add(CheckState::Warn, FindingCode::FewIds, &table.name, text);
             }
+
             if let Some(engine) =
                 table.table_def.as_ref().ok().and_then(engine_without_transactions)
                 && subtask.mode.has_load()
@@ -67,19 +70,23 @@ pub fn of_task(
                 );
             }
         }
+
         if parents == Parents::Replicated && subtask.mode.has_sync() {
             for (table, problem) in cascades::problems(task, subtask, both, seen) {
                 problems.add(CheckState::Warn, FindingCode::Cascades, table, problem);
             }
         }
+
         for (table, difference) in translation::differences(trials) {
             problems.add(CheckState::Warn, FindingCode::ChangedDefinition, table, difference);
         }
+
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
         findings.extend(unmatched_binary_columns(subtask, seen));
         findings.extend(unmatched_id_rules(subtask, seen));
         findings.extend(triggers(target));
+
         // The check of the dump reports why it has found no table.
         if source.tables.is_empty() && !subtask.mode.reads_dump() {
             findings.push(
@@ -89,9 +96,11 @@ pub fn of_task(
                 .with_code(FindingCode::NoTables),
             );
         }
+
         let extra = format!("source {}", subtask.id.source);
         checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
     }
+
     checks
 }
 
@@ -107,12 +116,14 @@ fn unmatched_binary_columns(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Findi
                 .any(|it| listed.contains(&table.name, &it.name))
         })
     };
+
     let warn = |pattern| {
         Finding::warn(format!(
             "`{pattern}` in `binary-columns` matches no column of a replicated table"
         ))
         .with_code(FindingCode::UnmatchedBinaryColumn)
     };
+
     subtask.binary_columns.iter().filter(is_unmatched).map(warn).collect()
 }
 
@@ -123,6 +134,7 @@ fn unmatched_id_rules(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Finding> {
         Finding::warn(format!("`{}` in `table-ids` matches no replicated table", rule.text()))
             .with_code(FindingCode::UnmatchedIdRule)
     };
+
     subtask
         .table_ids
         .0
@@ -148,6 +160,7 @@ fn few_ids(
             target.tables.iter().filter_map(|(name, table)| Some((name, table.as_ref().ok()?)));
         return translation::few_ids(&source.name, &source.create_sql, mode, existing, tables);
     }
+
     let tables = all.iter().filter_map(|table| Some((&table.name, table.table_def.as_ref().ok()?)));
     translation::few_ids(&source.name, &source.create_sql, mode, None, tables)
 }
@@ -155,17 +168,20 @@ fn few_ids(
 fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
     const NO_SNAPSHOT: &str =
         "the storage engine has no snapshots, so writes during the dump make it inconsistent";
+
     let mut problems = Problems::default();
     for table in tables {
         if readable(&mut problems, table).and_then(engine_without_transactions).is_some() {
             problems.add(CheckState::Warn, FindingCode::NoSnapshots, &table.name, NO_SNAPSHOT);
         }
     }
+
     let mut findings = problems.findings();
     findings.extend(tables.is_empty().then(|| {
         Finding::warn("`block-allow-list` matches no table of the source")
             .with_code(FindingCode::NoTables)
     }));
+
     Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
 }
 
@@ -184,6 +200,7 @@ fn readable<'a>(problems: &mut Problems, source: &'a SourceTable) -> Option<&'a 
             format!("the table definition cannot be parsed: {error}"),
         ),
     };
+
     problems.add(CheckState::Fail, code, &source.name, problem);
     None
 }
@@ -213,6 +230,7 @@ impl Problems {
         let finding = |((severity, problem, code), tables)| {
             Finding::new(severity, text(problem, tables)).with_code(code)
         };
+
         self.0.into_iter().rev().map(finding).collect()
     }
 }
@@ -222,9 +240,11 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     if target.triggers.is_empty() {
         return None;
     }
+
     let named =
         |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
     let all: Vec<String> = target.triggers.iter().map(named).collect();
+
     Some(
         Finding::fail(format!(
             "target tables have triggers, which would fire again on every row: \
@@ -264,6 +284,7 @@ impl Parents {
 
 fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
     const ACTS: &str = "foreign keys use ON DELETE or ON UPDATE CASCADE or SET NULL";
+
     let acts = table.foreign_keys.iter().any(ForeignKey::changes_rows);
     Some(match parents {
         _ if table.foreign_keys.is_empty() => return None,
@@ -287,11 +308,13 @@ fn table_def(
 ) {
     let name = &source.name;
     let Some(table) = readable(problems, source) else { return };
+
     if table.identity().is_none() {
         let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may \
                     scan the target table. Add a primary key if the table is large";
         problems.add(CheckState::Warn, FindingCode::NoRowIdentity, name, text);
     }
+
     if let Some(text) = foreign_keys(table, parents) {
         let severity = if parents == Parents::LoggedAndChecked {
             CheckState::Warn
@@ -300,6 +323,7 @@ fn table_def(
         };
         problems.add(severity, FindingCode::ForeignKeys, name, text);
     }
+
     let Ok(at) = &source.target else { return };
     let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
     if let Some((severity, text)) =
@@ -307,11 +331,13 @@ fn table_def(
     {
         problems.add(severity, FindingCode::PrimaryKeyRequired, name, text);
     }
+
     if target.facts.is_tidb {
         for text in translation::changed_values(table, existing) {
             problems.add(CheckState::Warn, FindingCode::ChangedValues, name, text);
         }
     }
+
     match target.tables.get(at) {
         None => {}
         Some(Err(error)) => {
@@ -333,12 +359,15 @@ fn primary_key(
     existing: Option<&Table>,
 ) -> Option<(CheckState, String)> {
     let table = existing.unwrap_or(source);
+
     // InnoDB takes a unique key without NULL columns as the primary key.
     let takes_unique_key = setting != "sql_require_primary_key";
     if table.primary_key().is_some() || takes_unique_key && table.identity().is_some() {
         return None;
     }
+
     let lack = format!("no primary key, which `{setting}` requires in the target");
+
     // Only Group Replication refuses rows. The other settings refuse DDL.
     Some(match (existing, setting) {
         (None, _) => {
@@ -372,9 +401,11 @@ fn against_target(
             ),
         );
     }
+
     let has = |table: &Table, column: &str| {
         table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column))
     };
+
     for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
         let code = if column.is_optional_in_target() {
             FindingCode::MissingOptionalColumn
@@ -383,6 +414,7 @@ fn against_target(
         };
         warn(code, format!("column `{}` of the source is missing", column.name));
     }
+
     for column in existing.columns.iter().filter(|column| !has(table, &column.name)) {
         if !column.nullable
             && column.default.is_none()
@@ -395,6 +427,7 @@ fn against_target(
             );
         }
     }
+
     if table.identity().is_some() && existing.identity().is_none() {
         warn(
             FindingCode::TargetWithoutKey,
@@ -420,6 +453,7 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
             }
         }
     }
+
     findings.extend(clashes(task.shard_mode.is_some(), task.case_sensitive, &places));
     Check::new(
         "table route check",
@@ -445,11 +479,13 @@ fn clashes(
             tables.join(", ")
         )));
     }
+
     if !is_case_sensitive {
         let mut folded: BTreeMap<(String, String), Vec<&TableName>> = BTreeMap::new();
         for at in places.keys() {
             folded.entry((at.schema.to_lowercase(), at.table.to_lowercase())).or_default().push(at);
         }
+
         for names in folded.into_values().filter(|names| names.len() > 1) {
             let names: Vec<String> = names.into_iter().map(ToString::to_string).collect();
             findings.push(
@@ -461,6 +497,7 @@ fn clashes(
             );
         }
     }
+
     findings
 }
 
@@ -485,6 +522,7 @@ mod tests {
             ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"]
                 .map(|setting| primary_key(setting, source, existing).map(|(severity, _)| severity))
         };
+
         let fail = Some(CheckState::Fail);
         let warn = Some(CheckState::Warn);
         assert_eq!(judged(&keyless, None), [fail; 3]);
@@ -508,6 +546,7 @@ mod tests {
             let table = dm_ddl::table::parse_create(&create, dm_ddl::SqlMode::default()).unwrap().2;
             foreign_keys(&table, parents)
         };
+
         for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
             assert!(!reported(acts, Parents::Replicated).unwrap().contains("LOST"));
             assert_eq!(reported(acts, Parents::InOrder), None);
@@ -518,6 +557,7 @@ mod tests {
             );
             assert!(!reported(acts, Parents::Logged).unwrap().contains("LOST"));
         }
+
         assert!(
             reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked")
         );
@@ -530,6 +570,7 @@ mod tests {
         for table in ["a.x", "a.y", "b.z"] {
             problems.add(CheckState::Warn, FindingCode::NoRowIdentity, table, "no key");
         }
+
         problems.add(CheckState::Fail, FindingCode::UnparsableTable, "a.y", "it cannot be read");
         let texts: Vec<String> =
             problems.findings().into_iter().map(|finding| finding.short_error).collect();

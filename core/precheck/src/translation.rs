@@ -39,6 +39,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
                 None
             }
         });
+
     let refused: Vec<String> = refused.collect();
     let mut findings = Vec::new();
     if !refused.is_empty() {
@@ -53,6 +54,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
             .with_code(FindingCode::NotCreatable)
         });
     }
+
     findings.extend(trials.failure.as_ref().map(|error| {
         Finding::warn(format!(
             "CREATE TABLE was not tried in the target; \
@@ -61,6 +63,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
         ))
         .with_code(FindingCode::NotTried)
     }));
+
     findings
 }
 
@@ -70,6 +73,7 @@ pub(super) fn differences(trials: &Trials) -> Vec<(String, String)> {
     for trial in &trials.objects {
         let Ok((_, warnings)) = &trial.translation else { continue };
         all.extend(warnings.iter().map(|warning| (trial.name.to_string(), warning.clone())));
+
         if let Some(CreateAnswer::Created { ignored }) = &trial.answer {
             all.extend(
                 ignored
@@ -78,6 +82,7 @@ pub(super) fn differences(trials: &Trials) -> Vec<(String, String)> {
             );
         }
     }
+
     all
 }
 
@@ -99,12 +104,14 @@ pub(super) fn changed_values(table: &Table, existing: Option<&Table>) -> Vec<Str
                 }
                 _ => return None,
             };
+
             Some(format!(
                 "in JSON column `{}` TiDB {what}; a LONGTEXT column in the target \
                  keeps every value",
                 column.name
             ))
         });
+
     changed.collect()
 }
 
@@ -130,14 +137,17 @@ pub(super) fn few_ids<'a>(
                 .clone();
             let is_uncached = table.tail.split(' ').any(|word| word == "AUTO_ID_CACHE=1");
             let mode = if is_uncached { IdMode::MySql } else { IdMode::Cached };
+
             ("target", at, mode, AutoIncrement { column, next: own.next })
         }
     };
+
     let data_type = match counter.column.data_type {
         DataType::TinyInt | DataType::SmallInt | DataType::MediumInt => DataType::Int,
         DataType::Int => DataType::BigInt,
         _ => return None,
     };
+
     counter.is_nearly_exhausted(mode.n_skipped_ids()).then(|| {
         format!(
             "TiDB skips up to {} IDs at each restart, and column `{}` has {} left. \
@@ -168,6 +178,7 @@ fn widening(
         if modifications.contains(&modification) {
             continue;
         }
+
         modifications.push(modification);
         for &(child, table) in tables {
             for key in &table.foreign_keys {
@@ -176,6 +187,7 @@ fn widening(
                 else {
                     continue;
                 };
+
                 let removal =
                     format!("ALTER TABLE {child} DROP FOREIGN KEY {}", quote_identifier(key_name));
                 if !drops.contains(&removal) {
@@ -186,6 +198,7 @@ fn widening(
             }
         }
     }
+
     [drops, modifications, additions].concat()
 }
 
@@ -199,6 +212,7 @@ fn referring_column<'a>(
     let schema = key.parent_schema.as_ref().unwrap_or(&child.schema);
     let position =
         key.parent_columns.iter().position(|name| name.eq_ignore_ascii_case(&column.name))?;
+
     key.columns
         .get(position)
         .filter(|_| *schema == parent.schema && key.parent_table == parent.table)
@@ -221,6 +235,7 @@ mod tests {
             .unwrap()
             .2
         };
+
         let json = table("JSON");
         let text = table("LONGTEXT");
         assert!(changed_values(&json, None)[0].contains("DECIMAL"));
@@ -235,6 +250,7 @@ mod tests {
         let create = |of: &str| {
             format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT KEY\n) AUTO_INCREMENT=4")
         };
+
         let name = TableName::new("s", "t");
         let warning = few_ids(&name, &create("TINYINT"), IdMode::MySql, None, empty()).unwrap();
         assert!(warning.contains("has 124 left"), "{warning}");
@@ -243,6 +259,7 @@ mod tests {
             "{warning}"
         );
         assert_eq!(few_ids(&name, &create("INT"), IdMode::Cached, None, empty()), None);
+
         let wide =
             dm_ddl::table::parse_create(&create("INT"), dm_ddl::SqlMode::default()).unwrap().2;
         assert_eq!(
@@ -257,6 +274,7 @@ mod tests {
             |sql: &str| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
         let child =
             table("CREATE TABLE c (p TINYINT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id))");
+
         let name = TableName::new("s", "t");
         let child_name = TableName::new("s", "c");
         let create = "CREATE TABLE t (id TINYINT AUTO_INCREMENT KEY)";
@@ -265,6 +283,7 @@ mod tests {
                 .unwrap();
         let statements =
             Vec::from_iter(warning.split("ALTER TABLE ").skip(1).map(str::to_lowercase));
+
         let expected = [
             "`s`.`c` drop foreign key `f`",
             "`s`.`t` modify `id` int",

@@ -240,6 +240,7 @@ impl PrecheckResult {
             );
             return Report::new(FAILED, Retry::Never, message).to_string();
         }
+
         if warnings > 0 {
             return format!(
                 "fail to check synchronization configuration with type: no errors but some \
@@ -247,6 +248,7 @@ impl PrecheckResult {
                 self.json()
             );
         }
+
         match notes(&self.shown()) {
             _ if self.is_skipped => String::new(),
             notes if notes.is_empty() => PASSED.to_owned(),
@@ -265,6 +267,7 @@ impl PrecheckResult {
             if errors.is_empty() {
                 continue;
             }
+
             // A finding's own instruction replaces the general one, which may not work on that
             // server.
             let has_own = errors.iter().all(|finding| !finding.instruction.is_empty());
@@ -278,6 +281,7 @@ impl PrecheckResult {
                 extra: &check.extra,
             });
         }
+
         let summary = CheckSummary {
             passed: self.is_passed(),
             total: self.checks.len(),
@@ -285,9 +289,11 @@ impl PrecheckResult {
             failed: self.count(CheckState::Fail),
             warning: self.count(CheckState::Warn),
         };
+
         let n_findings =
             |checks: &[Check]| checks.iter().map(|it| it.findings.len()).sum::<usize>();
         let omitted = Some(n_findings(&self.checks) - n_findings(&shown)).filter(|n| *n > 0);
+
         serde_json::to_string_pretty(&Listing { results, summary, notes: notes(&shown), omitted })
             .unwrap_or_else(|error| error.to_string())
     }
@@ -330,10 +336,12 @@ mod tests {
             FindingLimits::of(1, 0),
         );
         assert!(!verdict.is_passed());
+
         let text = verdict.text();
         assert!(text.starts_with(
             "[code=26005:class=task-check:scope=internal:level=medium], Message: fail to check"
         ));
+
         let json: serde_json::Value = serde_json::from_str(&verdict.json()).unwrap();
         assert_eq!(json["results"][0]["id"], 1);
         assert_eq!(json["results"][0]["state"], "fail");
@@ -350,6 +358,7 @@ mod tests {
             warn(FindingCode::MissingColumn, "quite another"),
             warn(FindingCode::ExtraColumn, "one wording"),
         ];
+
         let shown = PrecheckResult::new(vec![check(findings)], FindingLimits::of(10, 2)).shown();
         let expected = [
             warn(FindingCode::MissingColumn, "one wording (and 1 more like this)"),

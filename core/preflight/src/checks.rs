@@ -57,6 +57,7 @@ pub async fn check(
 ) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
+
     let settings: Vec<Report> =
         sources.iter().flat_map(|source| source_settings(migration, source)).collect();
     let wanted = migration.target_tables(selected)?;
@@ -68,6 +69,7 @@ pub async fn check(
             return Err(Report { workaround: lines(&error.workaround, &of_target), ..error });
         }
     };
+
     let mut target = Target::read(target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
     if !has_checkpoint || intent == Intent::StartOver {
@@ -80,6 +82,7 @@ pub async fn check(
             target.check_same_tables(&wanted).await?;
         }
     }
+
     Ok(Passed { has_checkpoint, later_fixes })
 }
 
@@ -91,6 +94,7 @@ fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Serv
                 format!("{} and {} are the same server", source.title, target.title),
             ));
         }
+
         let earlier = sources
             .iter()
             .zip(selected)
@@ -104,6 +108,7 @@ fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Serv
             ));
         }
     }
+
     Ok(())
 }
 
@@ -134,6 +139,7 @@ fn target_settings(migration: &Migration, target: &Server) -> String {
     let Some(wrong) = wrong_settings(target, requirements).into_iter().reduce(joined) else {
         return String::new();
     };
+
     format!(
         "Unless you cut over with --no-reverse, DM needs the target's binlog for reverse \
          replication: {}.\n{}",
@@ -150,6 +156,7 @@ fn wrong_settings(server: &Server, requirements: &[Requirement]) -> Vec<Report> 
         refusal(violation.code(), format!("on {}, {violation}", server.title))
             .with_workaround(advice + &command.unwrap_or_default())
     };
+
     requirements.iter().filter_map(|requirement| requirement.check(facts)).map(report).collect()
 }
 
@@ -201,6 +208,7 @@ impl<'a> Target<'a> {
         if !self.existing.contains(&table) {
             return Ok(Vec::new());
         }
+
         self.server
             .column(&format!(
                 "SELECT DISTINCT {column} FROM {table} WHERE task = {task} AND {condition}"
@@ -217,6 +225,7 @@ impl<'a> Target<'a> {
         if filled.is_empty() {
             return Ok(());
         }
+
         let names = short_list(filled);
         Err(refusal(
             TARGET_HAS_ROWS,
@@ -234,15 +243,18 @@ impl<'a> Target<'a> {
                 return Ok(());
             }
         }
+
         let copied =
             if wanted.is_disjoint(&self.existing) { "state <> 'planned'" } else { "row_count > 0" };
         if wanted.is_empty() || self.meta(CHUNK, "source", copied).await?.is_empty() {
             return Ok(());
         }
+
         let text = format!(
             "{} has a checkpoint of task {}, but its tables are empty or gone",
             self.server.title, self.task
         );
+
         Err(refusal(STALE_CHECKPOINT, text))
     }
 
@@ -253,10 +265,12 @@ impl<'a> Target<'a> {
         let missing =
             wanted.iter().find(|table| !self.existing.contains(&folded(&self.server, table)));
         let Some(table) = missing.filter(|_| is_copied) else { return Ok(()) };
+
         let text = format!(
             "task {} has finished its copy, but the target has no table {table}",
             self.task
         );
+
         Err(refusal(STALE_CHECKPOINT, text).with_workaround(
             "Select the same tables as the earlier run, and migrate others under another --name. \
              If the source has created the table since, let the earlier run catch up first.",
@@ -281,9 +295,11 @@ impl<'a> Target<'a> {
             fits &= ids.contains(&source.id)
                 && (has_unique_gtids || uuids.is_empty() || uuids.contains(&facts.server_uuid));
         }
+
         if fits {
             return Ok(());
         }
+
         Err(refusal(
             STALE_CHECKPOINT,
             format!("the checkpoint of task {} belongs to other sources", self.task),

@@ -53,6 +53,7 @@ pub(crate) async fn check(
     let mut sides = Vec::new();
     let mut unmatched = None;
     let mut may_have_objects = false;
+
     for ((source, server), tables) in migration.sources.iter().zip(sources).zip(selected) {
         let mut side = Side::read(server, source.database_patterns(), tables).await?;
         side.plan_source(migration, is_reversible);
@@ -62,6 +63,7 @@ pub(crate) async fn check(
         may_have_objects |= !migration.copy_only && side.may_have_objects().await?;
         sides.push(side);
     }
+
     let patterns: Vec<String> =
         migration.sources.iter().flat_map(Source::target_database_patterns).collect();
     let mut side =
@@ -73,11 +75,13 @@ pub(crate) async fn check(
     for side in &sides {
         blocks.extend(side.statements(may_have_objects));
     }
+
     let grants = blocks.join("\n");
     let lacking = sides.iter().filter(|side| !side.essential.is_empty());
     let lacking = lacking.map(|it| {
         format!("{} lacks {} on {}", it.grants.account(), it.essential.join(", "), it.server.title)
     });
+
     match (unmatched, lacking.collect::<Vec<_>>().join("; ")) {
         (Some(text), _) => {
             let fix = format!(
@@ -118,12 +122,14 @@ impl<'a> Side<'a> {
                 Some(granted) => databases.patterns.extend([granted]),
                 None => databases.is_all = true,
             }
+
             // Without SELECT, the user does not even see the tables.
             let is_listed = databases.names.iter().any(|name| name.eq_ignore_ascii_case(pattern));
             if !is_listed && !pattern.contains(['*', '?', '[']) {
                 databases.names.insert(pattern.to_owned());
             }
         }
+
         Ok(Self {
             grants: server.grants().await?,
             has_performance_schema: server.has_performance_schema().await?,
@@ -154,13 +160,16 @@ impl<'a> Side<'a> {
             // A copy reads the binlog position, but not the binlog.
             essential.extend(self.lacking_now(&[Duty::ReadBinlogPosition]));
         }
+
         self.essential = essential;
         self.duties = Duty::to_copy(platform);
         if migration.copy_only {
             return;
         }
+
         self.duties.extend(Duty::REPLICATE);
         self.plan_leaving();
+
         if is_reversible {
             self.duties.extend([Duty::APPLY, Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
             self.duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
@@ -176,12 +185,15 @@ impl<'a> Side<'a> {
         self.duties.extend(
             self.server.facts().generates_primary_keys.then_some(Duty::DisableGeneratedKeys),
         );
+
         if migration.copy_only {
             return;
         }
+
         self.duties
             .extend([&[Duty::ReadAccounts][..], Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
         self.distrusts_creators &= has_binlog;
+
         if has_binlog {
             self.duties.extend(Duty::REPLICATE);
         }
@@ -206,6 +218,7 @@ impl<'a> Side<'a> {
     async fn unmatched(&mut self, source: &Source) -> Result<Option<String>, Report> {
         let visible = self.server.column("SHOW DATABASES").await?;
         let Some((pattern, similar)) = source.unmatched_pattern(&visible) else { return Ok(None) };
+
         let hint =
             similar.map(|name| format!("; the nearest name is `{name}`")).unwrap_or_default();
         let title = &self.server.title;
@@ -218,6 +231,7 @@ impl<'a> Side<'a> {
                 refusal(NO_TABLES, text).with_workaround("Correct the name of the database.")
             );
         }
+
         Ok(Some(format!("no database that {name} can see on {title} matches `{pattern}`{hint}")))
     }
 
@@ -234,12 +248,14 @@ impl<'a> Side<'a> {
         let mut duties = Duty::KEEP_ANY_DEFINER.to_vec();
         duties.extend(creates.then_some(Duty::CreateLoggedPrograms));
         let for_definers = self.grants.statements_for(&duties, &self.databases);
+
         // A managed service grants none of these.
         if may_have_objects && !for_definers.is_empty() && self.grants.platform().provider.is_none()
         {
             lines.push(ONLY_FOR_OBJECTS.to_owned());
             lines.extend(for_definers);
         }
+
         (!lines.is_empty()).then(|| {
             format!(
                 "Run this on {} as an administrator:\n  {}",

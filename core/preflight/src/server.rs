@@ -104,6 +104,7 @@ impl Server {
             );
         };
         self.inspector.read_rows(sql, first).await.map_err(|error| self.failed(&error))?;
+
         Ok(values)
     }
 
@@ -141,6 +142,7 @@ impl Server {
         const SQL: &str = "SELECT table_schema, table_name FROM information_schema.statistics \
                            WHERE non_unique = 0 GROUP BY table_schema, table_name, index_name \
                            HAVING MAX(nullable) = ''";
+
         let mut tables = BTreeSet::new();
         let add = |row: &[Option<&[u8]>]| {
             if let [Some(database), Some(table)] = row {
@@ -151,6 +153,7 @@ impl Server {
             }
         };
         self.inspector.read_rows(SQL, add).await.map_err(|error| self.failed(&error))?;
+
         Ok(tables)
     }
 

@@ -87,6 +87,7 @@ impl BlockAllowList {
                 .collect::<Result<_, _>>()
                 .map_err(in_field(field))
         };
+
         let do_dbs = schemas("do-dbs", &rule.do_dbs)?;
         let ignore_dbs = schemas("ignore-dbs", &rule.ignore_dbs)?;
         let except_dbs = schemas("except-dbs", &rule.except_dbs)?;
@@ -100,6 +101,7 @@ impl BlockAllowList {
                 };
                 pairs.iter().map(pair).collect::<Result<_, _>>().map_err(in_field(field))
             };
+
         Ok(Self {
             do_dbs,
             ignore_dbs,
@@ -160,6 +162,7 @@ impl BlockAllowList {
         if !self.selects_schema(&table.schema) || table.is_migration_progress() {
             return false;
         }
+
         let any = |pairs: &[(Pattern, Pattern)]| {
             pairs
                 .iter()
@@ -168,9 +171,11 @@ impl BlockAllowList {
         if any(&self.except_tables) {
             return false;
         }
+
         if any(&self.do_tables) {
             return true;
         }
+
         !any(&self.ignore_tables) && self.do_tables.is_empty()
     }
 
@@ -209,6 +214,7 @@ pub fn is_system_schema(schema: &str) -> bool {
         // Alibaba Cloud RDS keeps dropped tables there.
         "__recycle_bin__",
     ];
+
     SYSTEM.iter().any(|system| system.eq_ignore_ascii_case(schema))
 }
 

@@ -55,6 +55,7 @@ const BLOCK_ALLOW: Code = Code::new(
     Level::High,
     "Please check `block-allow-list` in the task file.",
 );
+
 const ROUTE: Code = Code::new(
     20045,
     Class::Config,
@@ -62,6 +63,7 @@ const ROUTE: Code = Code::new(
     Level::High,
     "Please check `routes` in the task file.",
 );
+
 const EVENT_FILTER: Code = Code::new(
     20037,
     Class::Config,
@@ -69,6 +71,7 @@ const EVENT_FILTER: Code = Code::new(
     Level::High,
     "Please check `filters` in the source and task files.",
 );
+
 const AMBIGUOUS_ROUTE: Code = Code::new(
     40080,
     Class::DmWorker,

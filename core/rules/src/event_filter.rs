@@ -116,7 +116,9 @@ impl EventFilter {
                 filter.collisions.push(compiled.label);
             }
         }
+
         filter.rules.sort_by_key(|rule| rule.table.is_some());
+
         Ok(filter)
     }
 
@@ -192,11 +194,13 @@ impl CompiledFilter {
                 source,
             }
         };
+
         let refuse = |reason: String| Error::EventFilter {
             schema_pattern: rule.schema_pattern.clone(),
             table_pattern: rule.table_pattern.clone(),
             reason,
         };
+
         let action = match rule.action.as_str() {
             "Do" => FilterAction::Do,
             "Ignore" => FilterAction::Ignore,
@@ -207,10 +211,12 @@ impl CompiledFilter {
                 )));
             }
         };
+
         let table = match rule.table_pattern.as_str() {
             "" => None,
             text => Some(Wildcard::compile(text, case).map_err(in_field("table-pattern"))?),
         };
+
         let sql = match rule.sql_pattern.as_slice() {
             [] => None,
             patterns => Some(
@@ -219,8 +225,10 @@ impl CompiledFilter {
                     .map_err(in_field("sql-pattern"))?,
             ),
         };
+
         let events =
             rule.events.iter().map(|text| ListedEvent::parse(text)).collect::<Result<_, _>>();
+
         Ok(Self {
             label: format!("`{}`.`{}` {}", rule.schema_pattern, rule.table_pattern, rule.action),
             schema: Wildcard::compile(&rule.schema_pattern, case)
@@ -272,6 +280,7 @@ impl CompiledFilter {
                 | ListedEvent::One(_) => {}
             }
         }
+
         false
     }
 }

@@ -121,6 +121,7 @@ impl FromStr for EventName {
             other => other,
         };
         let found = Self::ALL.iter().find(|event| event.as_str() == canonical);
+
         found.copied().ok_or_else(|| UnknownEvent(text.to_owned()))
     }
 }

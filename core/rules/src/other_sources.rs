@@ -41,6 +41,7 @@ impl OtherSources {
             Some(case) => std::slice::from_ref(case),
             None => &[CaseSensitivity::Sensitive, CaseSensitivity::Insensitive],
         };
+
         let mut compiled = Vec::new();
         let mut regexes = Regexes::default();
         for (source, allowed, routes) in sources {
@@ -50,6 +51,7 @@ impl OtherSources {
                 compiled.push(SourceRules { source: source.clone(), allowed, router });
             }
         }
+
         Ok(Self(compiled))
     }
 
@@ -95,17 +97,20 @@ mod tests {
         };
         let shop = allowed("Shop");
         let other = allowed("other");
+
         let route = route::Rule {
             schema_pattern: "other".to_owned(),
             target_schema: "crm".to_owned(),
             ..route::Rule::default()
         };
+
         let [one, two] = ["one", "two"].map(|id| SourceId::parse(id).unwrap());
         let sources = [(&one, &shop, &[][..]), (&two, &other, std::slice::from_ref(&route))];
         let others = OtherSources::compile(sources, None).unwrap();
         assert_eq!(others.way_to(&TableName::new("shop", "t")), Reachability::SameName);
         assert_eq!(others.way_to(&TableName::new("crm", "t")), Reachability::Route);
         assert!(!others.name_table(&TableName::new("crm", "t")));
+
         assert_eq!(others.way_to(&TableName::new("other", "t")), Reachability::None);
         assert_eq!(others.way_to_schema("crm"), Reachability::Route);
         assert_eq!(others.way_to_schema("elsewhere"), Reachability::None);

@@ -126,6 +126,7 @@ impl Wildcard {
         if text.is_empty() {
             return Err(PatternError::Empty);
         }
+
         let text: Vec<char> = case.fold(text).chars().collect();
         let whole = || text.iter().collect::<String>();
         let mut wildcard =
@@ -150,9 +151,11 @@ impl Wildcard {
                 },
                 literal => WildcardToken::Literal(literal),
             };
+
             wildcard.characters.push(piece);
             at += 1;
         }
+
         Ok(wildcard)
     }
 
@@ -191,6 +194,7 @@ fn parse_set(inner: &[char]) -> Option<WildcardToken> {
         ['!', members @ ..] => (true, members),
         members => (false, members),
     };
+
     let mut ranges = Vec::new();
     let mut rest = members;
     loop {

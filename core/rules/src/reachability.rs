@@ -40,6 +40,7 @@ impl Router {
         }) {
             return Reachability::Route;
         }
+
         if allowed.allows_table(target) && self.leads(target, target) {
             Reachability::SameName
         } else {
@@ -56,6 +57,7 @@ impl Router {
         };
         let rules = self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules);
         let routed = rules.map(|rule| &rule.target_schema);
+
         Some(routed.chain(&unrouted).map(|schema| schema.to_lowercase()).collect())
     }
 
@@ -77,6 +79,7 @@ impl Router {
     pub fn names_table(&self, target: &TableName, allowed: &BlockAllowList) -> bool {
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
+
         rules.any(|(table, rule)| {
             rule.target_table.is_some()
                 && rule.may_name(target)
@@ -95,6 +98,7 @@ impl Router {
         if rules.any(|rule| is_same(&rule.target_schema, target) && is_allowed(rule)) {
             return Reachability::Route;
         }
+
         let keeps_name = self.route_schema(target).is_ok_and(|to| is_same(&to, target));
         if allowed.allows_schema(target) && keeps_name {
             Reachability::SameName
@@ -120,11 +124,13 @@ impl Router {
                 .iter()
                 .any(|name| fits(name) && allowed.allows_table(name) && self.leads(name, target));
         }
+
         let Some(schemas) = schemas(&rule.schema, allowed) else { return true };
         let table = match &rule.target_table {
             None => Some(target.table.clone()),
             Some(_) => table.and_then(Pattern::only_name),
         };
+
         schemas.iter().any(|schema| match &table {
             None => allowed.allows_schema(schema),
             Some(table) => {

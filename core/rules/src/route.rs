@@ -171,6 +171,7 @@ impl Router {
                 router.table_rules.push((pattern, compiled));
             }
         }
+
         Ok(router)
     }
 
@@ -232,6 +233,7 @@ impl Router {
                         .map_or(*matches, |name| name.eq_ignore_ascii_case(&target.table))
             },
         )?;
+
         rule.shard_column.as_ref()
     }
 
@@ -257,6 +259,7 @@ impl CompiledRoute {
         if rule.target_schema.is_empty() {
             return Err(in_field(rule, "target-schema")(PatternError::Empty));
         }
+
         // The regular expressions of extract rules are case-sensitive as written, because their
         // values are data.
         let mut extractor = |from, field, regexp: &str, column: &str| {
@@ -268,6 +271,7 @@ impl CompiledRoute {
                 .map_err(in_field(rule, field))?;
             Ok(Extractor { from, regex, column: column.to_owned() })
         };
+
         let mut extractors = Vec::new();
         if let Some(extract) = &rule.extract_table {
             extractors.push(extractor(
@@ -277,6 +281,7 @@ impl CompiledRoute {
                 &extract.target_column,
             )?);
         }
+
         if let Some(extract) = &rule.extract_schema {
             extractors.push(extractor(
                 ExtractFrom::Schema,
@@ -285,6 +290,7 @@ impl CompiledRoute {
                 &extract.target_column,
             )?);
         }
+
         if let Some(extract) = &rule.extract_source {
             extractors.push(extractor(
                 ExtractFrom::Source,
@@ -293,6 +299,7 @@ impl CompiledRoute {
                 &extract.target_column,
             )?);
         }
+
         Ok(Self {
             label: format!("`{}`.`{}`", rule.schema_pattern, rule.table_pattern),
             schema: Pattern::compile(&rule.schema_pattern, case, regexes)
@@ -317,10 +324,12 @@ impl CompiledRoute {
             };
             (extractor.column.clone(), captured(&extractor.regex, text))
         });
+
         let shard = self
             .shard_column
             .iter()
             .map(|column| (column.name.clone(), column.value(table, source)));
+
         RouteTarget {
             table: TableName::new(&self.target_schema, name),
             extracted: extracted.chain(shard).collect(),

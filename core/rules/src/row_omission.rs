@@ -73,6 +73,7 @@ mod tests {
                 action: action.into(),
                 ..Rule::default()
             };
+
             let event_filter = &EventFilter::compile(&[rule], CaseSensitivity::Sensitive).unwrap();
             let rules = RowRules {
                 table: &TableName::new("s", "t"),

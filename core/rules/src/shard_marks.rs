@@ -49,7 +49,9 @@ impl ShardMarks {
         let Some((mark, alike)) = marks.iter().find(|(_, tables)| tables.contains(table)) else {
             return false;
         };
+
         let is_alone_here = marks.len() == 1 && !others.in_this_source;
+
         // `source-regexp` may take the same text from two source ids.
         let differs_from = |sources: &OtherSources| {
             let routes = sources
@@ -60,6 +62,7 @@ impl ShardMarks {
                 .filter(|routed| routed.table == *target)
                 .all(|routed| !selects(mark, &mark_of(&routed.extracted)))
         };
+
         alike.len() == 1
             && (is_alone_here || !mark.is_empty())
             && marks.keys().all(|other| other == mark || !selects(mark, other))
@@ -105,6 +108,7 @@ mod tests {
                 &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>(),
             );
         }
+
         let others = OtherWriters { in_this_source: true, in_other_sources: None };
         tables.map(|table| marks.distinguish(&Router::default(), &table, &target, others))
     }
@@ -138,10 +142,12 @@ mod tests {
             extract_source: Some(extract),
             ..route::Rule::default()
         }];
+
         let router = Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
         let table = TableName::new("s", "t");
         let mut marks = ShardMarks::default();
         marks.add(&table, &table, &router.route_table(&table, "mysql-10").unwrap().extracted);
+
         for (other, is_apart) in [("mysql-20", true), ("mysql-11", false)] {
             let id = SourceId::parse(other).unwrap();
             let allowed = block_allow::Rule::default();

@@ -78,9 +78,11 @@ impl Rule {
             "scattered" => IdMode::Scattered,
             _ => return None,
         };
+
         let pattern = pattern.trim();
         let (database, table) = pattern.split_once('.').unwrap_or(("*", pattern));
         let compile = |part: &str| Wildcard::compile(part, CaseSensitivity::Insensitive).ok();
+
         Some(Self {
             text: text.to_owned(),
             database: compile(database)?,

@@ -44,6 +44,7 @@ pub fn endpoint(addr: &str, limits: ChannelLimits) -> Result<Endpoint, BadAddres
         addr.strip_prefix("http://").or_else(|| addr.strip_prefix("https://")).unwrap_or(addr);
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|source| BadAddress { addr: addr.to_owned(), source })?;
+
     Ok(endpoint
         .connect_timeout(limits.connect)
         .tcp_nodelay(true)
@@ -154,6 +155,7 @@ pub fn was_never_sent(status: &tonic::Status) -> bool {
         }
         cause = error.source();
     }
+
     false
 }
 
@@ -203,6 +205,7 @@ mod tests {
             kill.cancel();
             std::future::pending::<()>().await
         });
+
         let server = tokio::spawn(serve::serve(listener, Router::new().route("/", dies), shutdown));
         let status = failure(&addr).await;
         assert!(!was_never_sent(&status), "{status:?}");

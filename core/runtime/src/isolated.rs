@@ -44,12 +44,14 @@ pub async fn run<T: Send + 'static>(
     let runtime = threads::build(name, n_threads).map_err(Error::Start)?;
     let task = runtime.spawn(future.in_current_span());
     let metrics = runtime.metrics();
+
     let _runtime = ShutdownOnDrop(Some(runtime));
     let output = task.await.map_err(|_| Error::Panicked)?;
     let deadline = Instant::now() + LINGER;
     while metrics.num_alive_tasks() > 0 && Instant::now() < deadline {
         sleep(LINGER / 20).await;
     }
+
     Ok(output)
 }
 
@@ -82,6 +84,7 @@ mod tests {
             _ = &mut stuck => panic!("the caller has waited for it"),
             _ = started => {}
         }
+
         assert_eq!(run("neighbour", async { 7 }).await.unwrap(), 7);
         drop(stuck);
         release.send(()).expect("it is still blocked");

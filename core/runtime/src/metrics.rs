@@ -72,9 +72,11 @@ impl Metrics {
                 return format!("# cannot encode metrics: {error}\n");
             }
         }
+
         let mut text = out.text;
         self.process(&mut text);
         self.last_size_bytes.store(text.len(), Ordering::Relaxed);
+
         text
     }
 
@@ -90,6 +92,7 @@ impl Metrics {
             "CPU time used, user and system.",
             cpu_time().as_secs_f64(),
         );
+
         if let Some(bytes) = resident_bytes() {
             put("process_resident_memory_bytes", "gauge", "Memory in RAM.", bytes);
         }
@@ -133,6 +136,7 @@ impl CpuUsage {
         } else if span.percent == 0.0 {
             return percent;
         }
+
         span.percent
     }
 }
@@ -145,6 +149,7 @@ pub fn cpu_time() -> Duration {
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks =
         |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
+
     Duration::from_secs_f64((ticks(11) + ticks(12)) / TICKS_PER_SECOND)
 }
 
@@ -181,6 +186,7 @@ impl ClassicText {
             let name_end = self.line_start + name.len();
             self.text.replace_range(name_end..name_end + Self::SUFFIX.len(), "");
         }
+
         self.line_start = self.text.len();
     }
 }
@@ -212,9 +218,11 @@ mod tests {
             registry.register("syncer_added_jobs_total", "jobs", jobs);
             registry.register("lag", "lag", Gauge::<i64>::default());
         });
+
         metrics.register_of_tools(|registry| {
             registry.register("tool_rows", "rows", Gauge::<i64>::default())
         });
+
         let text = metrics.render();
         for line in [
             "# TYPE dm_syncer_exit_with_error_count counter",
@@ -227,6 +235,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|it| it == line), "{line} in:\n{text}");
         }
+
         assert!(!text.contains("_total_total") && !text.contains("EOF"), "{text}");
     }
 }

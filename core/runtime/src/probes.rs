@@ -51,6 +51,7 @@ mod tests {
         let router = routes(shutdown.clone(), || Ok(()));
         let get = |path| router.clone().oneshot(Request::get(path).body(Body::empty()).unwrap());
         assert_eq!(get("/readyz").await.unwrap().status(), 200);
+
         shutdown.drain.cancel();
         assert_eq!(get("/readyz").await.unwrap().status(), 503);
         assert_eq!(get("/healthz").await.unwrap().status(), 200);

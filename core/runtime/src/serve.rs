@@ -174,10 +174,12 @@ async fn serve_within(
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .max_concurrent_streams(MAX_STREAMS);
+
     let graceful = GracefulShutdown::new();
     let connections = Connections::new(bounds);
     let mut n_refused: u64 = 0;
     let mut make = router.into_make_service_with_connect_info::<SocketAddr>();
+
     loop {
         let (stream, peer) = tokio::select! {
             biased;
@@ -192,8 +194,10 @@ async fn serve_within(
                 }
             },
         };
+
         let Some(slot) = connections.arrive(peer.ip()) else {
             n_refused += 1;
+
             // a flood must not fill the log
             if n_refused.is_power_of_two() {
                 warn!(
@@ -203,12 +207,15 @@ async fn serve_within(
                     "too many connections, closing this one"
                 );
             }
+
             continue;
         };
+
         prepare(&stream);
         let Ok(service) = make.call(peer).await;
         let slot = Arc::new(slot);
         let builder = builder.clone();
+
         let watcher = graceful.watcher();
         let kill = shutdown.kill.clone();
         let tls = tls.clone();
@@ -218,9 +225,11 @@ async fn serve_within(
                 tower::service_fn(move |mut request: hyper::Request<Incoming>| {
                     let in_flight =
                         slot.begin(if is_grpc(&request) { Protocol::Grpc } else { Protocol::Http });
+
                     if let Some(name) = &name {
                         request.extensions_mut().insert(name.clone());
                     }
+
                     let response = service.clone().oneshot(request);
                     async move {
                         let _in_flight = in_flight;
@@ -228,6 +237,7 @@ async fn serve_within(
                     }
                 })
             };
+
             let serving = async {
                 match tls {
                     None => {
@@ -247,6 +257,7 @@ async fn serve_within(
                     }
                 }
             };
+
             tokio::select! {
                 () = kill.cancelled() => {}
                 () = slot.leave.cancelled() => {
@@ -261,6 +272,7 @@ async fn serve_within(
             }
         });
     }
+
     drop(listener);
     tokio::select! {
         () = graceful.shutdown() => {}
@@ -315,9 +327,11 @@ mod tests {
         let (addr, shutdown, server) = started().await;
         let garbage = get(addr, b"\x16\x03\x01\x00garbage\r\n\r\n").await;
         assert!(!garbage.contains("200 OK"), "{garbage}");
+
         let status =
             get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
         assert!(status.contains("Release Version: v"), "{status}");
+
         shutdown.drain.cancel();
         server.await.unwrap();
         assert!(TcpStream::connect(addr).await.is_err(), "the port is free after a drain");
@@ -335,9 +349,11 @@ mod tests {
             }
             flood.push(stream);
         }
+
         let status =
             get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
         assert!(status.contains("200 OK"), "{status}");
+
         drop(flood);
         shutdown.drain.cancel();
         server.await.unwrap();

@@ -60,6 +60,7 @@ impl Shutdown {
             };
             info!(signal = name, "draining");
             own.drain.cancel();
+
             tokio::select! {
                 _ = term.recv() => warn!("second signal, leaving now"),
                 _ = int.recv() => warn!("second signal, leaving now"),
@@ -68,8 +69,10 @@ impl Shutdown {
                 }
                 () = own.kill.cancelled() => {}
             }
+
             own.kill.cancel();
         });
+
         Ok(shutdown)
     }
 

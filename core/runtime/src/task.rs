@@ -45,9 +45,11 @@ impl Tasks {
     {
         // Tokio compiles its task machinery for each type of future, so all callers share one type.
         type AnyOutput = Box<dyn Any + Send>;
+
         let erased: Pin<Box<dyn Future<Output = AnyOutput> + Send>> =
             Box::pin(async move { Box::new(future.await) as AnyOutput });
         let task = self.spawn(name, erased);
+
         async move {
             let output = task.await?;
             Ok(*output

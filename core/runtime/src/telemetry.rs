@@ -67,6 +67,7 @@ pub fn start(options: &LogOptions) -> Result<(), Error> {
         .try_init()
         .map_err(Error::Twice)?;
     log_panics();
+
     Ok(())
 }
 
@@ -81,6 +82,7 @@ fn filter(level: &str) -> Result<EnvFilter, Error> {
         "error" | "fatal" => "error",
         _ => return Err(Error::Level { level: level.to_owned() }),
     };
+
     let quiet = "openraft=error,h2=warn,hyper=warn,tonic=warn,tower=warn,mysql_async=off,\
                  rustls=warn,rustls::msgs=error";
     EnvFilter::try_new(format!("{level},{quiet}"))
@@ -89,17 +91,21 @@ fn filter(level: &str) -> Result<EnvFilter, Error> {
 
 fn writer(options: &LogOptions) -> Result<tracing_subscriber::fmt::writer::BoxMakeWriter, Error> {
     use tracing_subscriber::fmt::writer::BoxMakeWriter;
+
     if options.file.is_empty() {
         return Ok(BoxMakeWriter::new(io::stderr));
     }
+
     let path = Path::new(&options.file);
     let fail = |source| Error::File { file: options.file.clone(), source };
     let folder =
         path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     std::fs::create_dir_all(folder).map_err(fail)?;
     let name = path.file_name().ok_or_else(|| fail(io::ErrorKind::InvalidInput.into()))?;
+
     // The current file has the name that the user gave, so that it can be followed with tools.
     std::fs::OpenOptions::new().create(true).append(true).open(path).map_err(fail)?;
+
     Ok(match options.rotate.as_str() {
         "hour" => BoxMakeWriter::new(std::sync::Mutex::new(
             Rotating::new(folder.join(name), Period::Hour).map_err(fail)?,
@@ -153,8 +159,10 @@ impl Rotating {
         if stamp == self.stamp {
             return;
         }
+
         let mut old = self.path.clone().into_os_string();
         old.push(format!(".{}", self.stamp));
+
         // logrotate or an operator may have moved or deleted the file.
         let _renamed = std::fs::rename(&self.path, old);
         if let Ok(file) = Self::open(&self.path) {
@@ -206,11 +214,13 @@ mod tests {
         let file = folder.path().join("dm.log");
         let options = LogOptions { file: file.display().to_string(), ..LogOptions::default() };
         let writer = writer(&options).unwrap();
+
         let layer = LineLayer { format: Format::Text, writer };
         let subscriber = tracing_subscriber::registry().with(layer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(task = "shop", note = "two words", "checkpoint saved");
         });
+
         let text = std::fs::read_to_string(file).unwrap();
         assert!(text.contains("[INFO] [telemetry.rs:"), "{text}");
         assert!(text.contains(r#"["checkpoint saved"] [task=shop] [note="two words"]"#), "{text}");
@@ -223,6 +233,7 @@ mod tests {
             ..LogOptions::default()
         })
         .unwrap();
+
         tracing::subscriber::with_default(
             tracing_subscriber::registry().with(LineLayer { format, writer }),
             || {
@@ -232,6 +243,7 @@ mod tests {
                 tracing::info!(epoch = 10, table = "a\rb", "saved");
             },
         );
+
         std::fs::read_to_string(file.path()).unwrap()
     }
 
@@ -244,6 +256,7 @@ mod tests {
             ),
             "{text}"
         );
+
         let json: serde_json::Value =
             serde_json::from_str(&line_in_nested_spans(Format::Json)).unwrap();
         assert!(

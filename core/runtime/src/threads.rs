@@ -64,6 +64,7 @@ impl Drop for Threads {
                 runtime.shutdown_timeout(STOP_LIMIT);
             }
         };
+
         // Tokio refuses to wait on a thread that belongs to another runtime.
         let has_waited =
             thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, stop).is_ok());

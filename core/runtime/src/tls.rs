@@ -137,6 +137,7 @@ impl Tls {
             open.alpn_protocols.clone_from(&config.alpn_protocols);
             config = Arc::new(open);
         }
+
         let acceptor = TlsAcceptor::from(config);
         limited(HANDSHAKE_LIMIT, acceptor.accept(stream)).await
     }
@@ -175,6 +176,7 @@ impl Tls {
         if stamp == state.stamp {
             return;
         }
+
         state.stamp = stamp;
         match files.load() {
             Ok(Loaded { server, client }) => {

@@ -34,6 +34,7 @@ impl Alter<'_> {
         {
             return (written, sql_mode);
         }
+
         // Otherwise print from the definitions alone. That text escapes strings with backslashes.
         (self.print(&History::default()), sql_mode & !SqlMode::NO_BACKSLASH_ESCAPES.0)
     }
@@ -55,6 +56,7 @@ impl Alter<'_> {
         let from = renamed(self.from, self.renames);
         let mut dropped = Vec::new();
         let mut clauses = Vec::new();
+
         for element in ElementKey::all(self.to, &from) {
             let old = element.of(&from);
             let new = element.of(self.to);
@@ -62,6 +64,7 @@ impl Alter<'_> {
             if old.is_same(&new) && !old.differs_in_collation(&new) && rename.is_none() {
                 continue;
             }
+
             dropped.extend(drop_clause(&old, &new));
             let text = history.rollout(&element).and_then(|rollout| rollout.text_of(&new));
             let text = text.map_or_else(|| new.to_sql(), str::to_owned);
@@ -77,6 +80,7 @@ impl Alter<'_> {
                 (Definition::Column(_), None) => format!("MODIFY COLUMN {text}"),
             });
         }
+
         // Reversed, so that indexes and generated columns are dropped before the columns that they
         // use.
         let all: Vec<String> =
@@ -113,12 +117,14 @@ impl Alter<'_> {
                 to.collation.as_ref().map(|name| format!(" COLLATE={name}")).unwrap_or_default();
             clauses.push(format!("DEFAULT CHARSET={charset}{collation}"));
         }
+
         if from.comment != to.comment {
             clauses.push(format!(
                 "COMMENT={}",
                 definition_literal(to.comment.as_deref().unwrap_or_default())
             ));
         }
+
         clauses
     }
 }
@@ -134,12 +140,15 @@ pub(crate) fn follow(
     // The tracker simulates DDL on in-memory definitions. `true` makes table names case-sensitive.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), from.clone());
+
     for sql in statements {
         for piece in parse(target, sql, sql_mode)? {
             tracker.apply(&piece);
         }
     }
+
     let mut reached = tracker.table(target).cloned()?;
+
     // Clear the marks on indexes that a foreign key created implicitly. They are not sent to
     // workers, and the lock must plan with the definition that a worker sees.
     reached.forget_implicit_keys();

@@ -105,6 +105,7 @@ impl<'a> Cohort<'a> {
                 it.element
             )
         };
+
         let mut changes: Vec<String> = self.ddl().changes.iter().map(describe).collect();
         changes.sort();
         shortened(&changes.join(", "))
@@ -132,6 +133,7 @@ impl<'a> ShardClass<'a> {
                 before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
             Self { ddl: ddl.unwrap_or_default(), waiters, repeats: None }
         });
+
         classes.collect()
     }
 
@@ -146,6 +148,7 @@ impl<'a> ShardClass<'a> {
                 repeats,
             }
         };
+
         grouped(self.waiters, |waiter| repeats(&waiter.ticket.shard))
             .into_iter()
             .map(class)
@@ -162,6 +165,7 @@ impl<'a> ShardClass<'a> {
     fn key(&self) -> (&'static str, Vec<String>) {
         let ddl = &self.ddl;
         let (_, after) = self.waiters[0].after;
+
         let Some((_, before)) = self.waiters[0].before else {
             let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
             let keys = after.unique_keys().map(print::index);
@@ -170,6 +174,7 @@ impl<'a> ShardClass<'a> {
                 columns.chain(keys).chain([Fingerprint::of_table(after).into_string()]).collect(),
             );
         };
+
         // `switch` describes, in a canonical spelling, the changes that all shards must make
         // together.
         if ddl.is_switch() {
@@ -178,6 +183,7 @@ impl<'a> ShardClass<'a> {
         if !ddl.cut.is_empty() {
             return ("cut", ddl.cut.iter().map(ToString::to_string).collect());
         }
+
         let changes = ddl.changes.iter().flat_map(|it| [it.before.to_sql(), it.after.to_sql()]);
         let options = [
             before.comment != after.comment,
@@ -201,5 +207,6 @@ fn grouped<T, K: Ord>(items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K)
             None => groups.push(vec![item]),
         }
     }
+
     groups
 }

@@ -35,6 +35,7 @@ pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
     };
     let by_type = wider(covers_type)?;
     let by_charset = wider(covers_charset)?;
+
     is_same_kind(one, other).then(|| Column {
         data_type: by_type.data_type.clone(),
         unsigned: by_type.unsigned,
@@ -137,15 +138,18 @@ fn covers_charset(wide: &Column, narrow: &Column) -> bool {
 
 fn covers_type(wide: &Column, narrow: &Column) -> bool {
     use DataType::{Bit, Char, Decimal, Enum, Set, VarBinary, VarChar};
+
     if wide.unsigned && !narrow.unsigned {
         return false;
     }
+
     if let (Some(n_wide), Some(n_narrow)) =
         (wide.data_type.integer_bytes(), narrow.data_type.integer_bytes())
     {
         return (n_wide > n_narrow && !wide.zerofill)
             || (n_wide == n_narrow && wide.unsigned == narrow.unsigned);
     }
+
     match (&wide.data_type, &narrow.data_type) {
         (one, other) if one == other || (is_json(wide) && is_json(narrow)) => true,
         // A different scale, like a different fractional seconds precision, rounds values or adds
@@ -176,6 +180,7 @@ fn large_type_covers(wide: &Column, narrow: &Column) -> bool {
         DataType::VarBinary { n_bytes } => Some(u64::from(*n_bytes)),
         other => large_bytes(other),
     };
+
     large_bytes(&wide.data_type).zip(needed).is_some_and(|(room, needed)| room >= needed)
 }
 

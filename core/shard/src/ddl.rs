@@ -74,10 +74,12 @@ impl AnalyzedDdl {
         let (done, renames): (Vec<_>, Vec<_>) =
             renames.partition(|(old, new)| !has(merged, old) && has(merged, new));
         let before = &renamed(before, &done);
+
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
         ddl.converts = text.may_change_values || !cascading_keys(before).eq(cascading_keys(after));
         ddl.read_table(text, before, after, merged);
+
         for (old, new) in &ddl.renames {
             ddl.switch.insert(format!(
                 "{} becomes {}",
@@ -85,6 +87,7 @@ impl AnalyzedDdl {
                 ElementKey::column(new)
             ));
         }
+
         for element in ElementKey::all(after, before) {
             // Ignore columns that the SQL does not name, unless a clause such as CONVERT TO
             // CHARACTER SET may change any.
@@ -94,6 +97,7 @@ impl AnalyzedDdl {
             {
                 continue;
             }
+
             let old = element.of(before);
             let new = element.of(after);
             let written = match &new {
@@ -102,6 +106,7 @@ impl AnalyzedDdl {
                 }
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),
             };
+
             // A new foreign key implicitly creates an index. The index is named after the
             // constraint, whose name differs between shards.
             let is_implicit = |key: &Index| {
@@ -114,15 +119,18 @@ impl AnalyzedDdl {
             {
                 continue;
             }
+
             let change = ElementChange { element, before: old, after: new, text: written.cloned() };
             let origin = ddl.origin(&change.element);
             ddl.read_change(text, sql_mode, &change, &origin.of(before), &origin.of(merged));
+
             let is_same = change.before.is_same(&change.after)
                 && !change.before.differs_in_collation(&change.after);
             if !is_same || origin != change.element {
                 ddl.changes.push(change);
             }
         }
+
         if ddl.is_switch()
             && ddl.switch == text.repartitioning
             && ddl.changes.is_empty()
@@ -130,6 +138,7 @@ impl AnalyzedDdl {
         {
             ddl.repartitioning = Some(text.repartitioning.clone());
         }
+
         ddl
     }
 
@@ -180,6 +189,7 @@ impl AnalyzedDdl {
     /// partitions.
     fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
         text.opaque.iter().for_each(|clause| self.add_opaque(clause.clone()));
+
         // Dropping a unique key shows as an index change, but dropping a CHECK or foreign key does
         // not. A foreign key is described by its columns, because its name differs between shards.
         for name in text
@@ -193,10 +203,12 @@ impl AnalyzedDdl {
                 what.as_ref().unwrap_or(name).to_lowercase()
             ));
         }
+
         let engine = |table: &Table| table.engine.as_deref().unwrap_or("InnoDB").to_lowercase();
         if engine(before) != engine(after) && engine(merged) != engine(after) {
             self.add_opaque(format!("engine = {}", engine(after)));
         }
+
         if text.empties_partitions && partitions(before) != partitions(merged) {
             self.danger = Some(
                 "the shards were created with different partitions, so it may delete other rows"
@@ -216,6 +228,7 @@ impl AnalyzedDdl {
         merged: &Definition,
     ) {
         let ElementChange { element, after, .. } = change;
+
         // In `DROP c, ADD c INT` or `RENAME COLUMN c TO d, ADD c INT`, `c` is a new column under an
         // old name.
         let is_vacated = text.dropped.contains(element)
@@ -226,11 +239,14 @@ impl AnalyzedDdl {
         {
             return self.read_added(element, new, old);
         }
+
         let joins = |one: &Definition, other: &Definition| element.join(one, other).is_some();
+
         // The target fits only the new definition, so it has already been altered.
         if !joins(merged, old) && joins(merged, after) {
             return;
         }
+
         self.converts |= !joins(old, after);
         if !joins(old, after) || old.differs_in_collation(after) {
             let name = after
@@ -238,14 +254,17 @@ impl AnalyzedDdl {
                 .map_or_else(|| after.to_string().to_lowercase(), column::type_name);
             self.switch.insert(format!("{element} becomes {name}"));
         }
+
         let (Some(old), Some(new), Some(written)) =
             (old.as_column(), after.as_column(), &change.text)
         else {
             return;
         };
+
         let looks_same = column::is_same(old, new) && self.origin(element) == *element;
         let is_moved = looks_same && old.data_type == new.data_type && text.moved.contains(element);
         self.reorders |= is_moved;
+
         // Definitions omit some details, so only the original SQL can apply them: the digits of
         // FLOAT(7,2), JSON versus LONGTEXT in MariaDB, and the width of TINYINT(1), which many
         // clients treat as a boolean.
@@ -256,10 +275,12 @@ impl AnalyzedDdl {
             self.add_opaque(text.plain(written));
             self.converts = true;
         }
+
         // Making a TIMESTAMP NOT NULL may replace NULLs with the current time, even in strict mode.
         if old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. }) {
             self.cut.insert(element.clone());
         }
+
         // Without strict mode, narrowing a column truncates values instead of failing.
         if !column::covers(new, old) && sql_mode & STRICT == 0 {
             self.cut.insert(element.clone());
@@ -272,12 +293,14 @@ impl AnalyzedDdl {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
         self.converts |= !old.is_absent() || filler.is_none();
+
         if !old.is_absent() {
             self.add_opaque(format!(
                 "{element} is replaced by {} with {value}",
                 column::type_name(new)
             ));
         }
+
         if new.auto_increment || matches!(new.default_value(), Some(DefaultValue::Expression(_))) {
             self.danger = Some(format!(
                 "the default of {element} is no constant, so existing rows get other values than \

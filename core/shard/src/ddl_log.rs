@@ -106,7 +106,9 @@ impl DdlLog {
         let Some(first_idx) = self.started_from(table).next_back() else {
             return Lateness::NotLate;
         };
+
         let missed = &self.entries[first_idx..];
+
         // The target has one filler for each column. After `ADD c INT DEFAULT 1` and
         // `ALTER c SET DEFAULT 2`, it would give 2 to the rows that get 1 in the source.
         let mut events = BTreeMap::new();
@@ -176,6 +178,7 @@ impl DdlLog {
             }
             return self.entries.push(ddl);
         }
+
         // A shard that comes to a new DDL has caught up, unless the DDL is its own and a switch
         // still lies ahead of it.
         let needs_log = |late: &LateShard| {
@@ -183,6 +186,7 @@ impl DdlLog {
                 || self.entries[late.next_idx..].iter().any(LoggedDdl::is_switch)
         };
         self.late.retain(|late| !has_passed(late) || needs_log(late));
+
         // All shards meet at a switch, so another shard can have passed the same DDL only after the
         // last one.
         if !self
@@ -243,6 +247,7 @@ impl LoggedDdl {
             };
             (Effect::Gradual, ddl.changes.iter().map(describe).collect())
         };
+
         let columns = ddl
             .changes
             .iter()
@@ -281,6 +286,7 @@ impl Fingerprint {
             table.foreign_keys.iter().map(|key| format!("foreign {}", key.columns.join(",")));
         let keys: BTreeSet<String> =
             unique_keys.chain(foreign_keys).map(|key| key.to_lowercase()).collect();
+
         Self::of_parts(columns.chain(keys).chain(partitions(table)))
     }
 

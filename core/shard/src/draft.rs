@@ -100,6 +100,7 @@ impl<'a> Draft<'a> {
         if !self.undefined.is_empty() {
             return;
         }
+
         let from = self.record.table_def.clone();
         for rollout in &mut self.record.history.rollouts {
             if forced.contains(&rollout.element) {
@@ -108,8 +109,10 @@ impl<'a> Draft<'a> {
                     rollout.announce_actual(shard, table);
                 }
             }
+
             let element = &rollout.element;
             let current = rollout.element.of(&from);
+
             // `may_contract`: some DDL has asked to drop or narrow the element. `covers` ensures
             // that what the shards still need is narrower than what the target has.
             if rollout.may_contract
@@ -120,6 +123,7 @@ impl<'a> Draft<'a> {
                 element.set(&mut self.record.table_def, needed, &from);
             }
         }
+
         self.drop_replaced_keys();
         self.generate(from, DdlKind::Contract, None);
     }
@@ -153,16 +157,19 @@ impl<'a> Draft<'a> {
                 || parties.is_empty()
                 || parties.iter().any(|it| !it.announced.is_same(&current))
         });
+
         // `released` lists which shards have passed a change in pessimistic mode. Forget changes
         // that all have passed.
         history.released.retain(|(_, shards)| {
             self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it))
         });
+
         for repartitioning in &mut history.repartitionings {
             repartitioning.awaited.retain(|shard| {
                 self.writers.contains_key(shard) || self.undefined.contains(&shard)
             });
         }
+
         history.repartitionings.retain(|repartitioning| !repartitioning.awaited.is_empty());
         history.forget_oldest();
     }

@@ -199,6 +199,7 @@ pub(crate) fn renamed(table: &Table, renames: &[(String, String)]) -> Table {
             name.clone_from(new);
         }
     }
+
     table
 }
 

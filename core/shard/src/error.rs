@@ -37,6 +37,7 @@ impl Coded for Error {
         const LIST: &str = "`dmctl shard-ddl-lock` lists the locks and their shards.";
         const WAIT: &str = "Wait for the source, or resume the task on it. If it will not return, \
                             declare it gone.";
+
         let (number, workaround) = match self {
             Self::NoLock(_) => (60600, LIST),
             Self::UnknownSource(_) | Self::UnknownShard(_) => (60601, LIST),
@@ -64,6 +65,7 @@ impl Coded for Error {
                  and run `binlog skip`.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
     }
 }

@@ -94,12 +94,15 @@ impl Group {
         stored: Option<MergedTable>,
     ) -> bool {
         let old = self.members.remove(source).unwrap_or_default();
+
         // Carry over which shards have written rows, which a report does not say.
         members.remember(&old);
         let is_changed = members != old;
+
         // The assumed record was derived from the shard definitions known then. Discard it if more
         // are known now.
         self.record.take_if(|it| it.version == 0 && members.n_undefined() < old.n_undefined());
+
         // An order to stop is done when the shard reports `NeedsCopy`. That state may fall between
         // two reports, so it is also done when a former member is waiting to join again.
         let still_writes = |new: &MemberEntry| {
@@ -109,14 +112,17 @@ impl Group {
         self.orders
             .require_copy
             .retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
+
         // An order to run a DDL is done when the shard no longer waits at it.
         self.orders.execute.retain(|it| {
             it.shard.source != *source
                 || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
+
         if !members.entries.is_empty() {
             self.members.insert(source.clone(), members);
         }
+
         stored.is_some_and(|stored| self.learn(source, stored)) || is_changed
     }
 
@@ -124,15 +130,19 @@ impl Group {
     pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
         let running =
             self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
+
         // An execution is abandoned if the target refused it and its shard no longer waits for it.
         answer
             .executions
             .extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
+
         let Some(members) = self.members.get(source) else { return };
+
         // A new version tells the worker to reread the merged table's definition.
         if self.n_members() > 1 || self.version() > 0 {
             answer.versions.push((self.target.clone(), self.version()));
         }
+
         for entry in &members.entries {
             let verdict = match (self.dismissal(entry), entry.ticket()) {
                 (Some(reason), _) => Verdict::NeedsCopy { reason: reason.to_owned() },
@@ -143,6 +153,7 @@ impl Group {
             };
             answer.verdicts.push((entry.shard.table.clone(), verdict));
         }
+
         for (shards, verdict) in &self.verdicts {
             let own = shards.iter().filter(|it| it.source == *source);
             answer.verdicts.extend(own.map(|it| (it.table.clone(), verdict.clone())));
@@ -170,6 +181,7 @@ impl Group {
                 record.restore_from(&running.execution.record);
             }
         }
+
         let is_withdrawn = |it: &mut RunningExecution| {
             it.source == *source && it.refusal.is_some() && stored.executing.is_none()
         };
@@ -179,6 +191,7 @@ impl Group {
             self.record = Some(record);
             is_changed = true;
         }
+
         let rank = |it: &Execution| (it.record.version, it.attempt);
         if let Some(execution) = stored.executing.filter(|it| it.record.version > self.version())
             && self.running.as_ref().is_none_or(|it| rank(&it.execution) <= rank(&execution))
@@ -191,6 +204,7 @@ impl Group {
             is_changed |= self.running != running;
             self.running = running;
         }
+
         is_changed
     }
 
@@ -210,6 +224,7 @@ impl Group {
             .record
             .as_ref()
             .is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
+
         if entry.state == MemberActivity::NeedsCopy {
             None
         } else if self.orders.require_copy.contains(&entry.shard) {

@@ -73,6 +73,7 @@ impl History {
         // One shard may get the daily partitions of a whole year, one statement each, before the
         // next shard begins.
         const MAX_REPARTITIONINGS: usize = 400;
+
         self.repartitionings
             .drain(..self.repartitionings.len().saturating_sub(MAX_REPARTITIONINGS));
         self.released.drain(..self.released.len().saturating_sub(MAX_ENTRIES));

@@ -29,6 +29,7 @@ pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
     });
     join_element(&ElementKey::index("PRIMARY"), tables, &joined)?;
     joined.columns.clear();
+
     for table in tables {
         for column in &table.columns {
             if joined.column(&column.name).is_none() {
@@ -38,6 +39,7 @@ pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
             }
         }
     }
+
     Ok(joined)
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn join_definitions(
 ) -> Result<Definition, (usize, usize)> {
     let mut joined = all.first().map_or(Definition::Absent, |first| (*first).clone());
     let mut rest: Vec<usize> = (1..all.len()).collect();
+
     // Two passes, because INT and INT UNSIGNED are compatible only once a BIGINT has been seen.
     for _ in 0..2 {
         rest.retain(|&at| {
@@ -56,7 +59,9 @@ pub(crate) fn join_definitions(
                 && element.join(&joined, all[at]).map(|wider| joined = wider).is_none()
         });
     }
+
     let Some(&at) = rest.first() else { return Ok(joined) };
+
     Err((all.iter().position(|other| element.join(other, all[at]).is_none()).unwrap_or(0), at))
 }
 
@@ -75,16 +80,19 @@ fn join_element(
             all[one], all[other]
         ),
     };
+
     let definition =
         join_definitions(element, &all.iter().collect::<Vec<_>>()).map_err(conflict)?;
     let mut key_parts = joined.unique_keys().flat_map(|key| &key.parts);
     let is_in_key = key_parts.any(
         |part| matches!(&part.on, IndexOn::Column(name) if ElementKey::column(name) == *element),
     );
+
     let is_counter = definition.as_column().is_some_and(|column| column.auto_increment);
     let differs = |it: &Definition| {
         (is_in_key && it.differs_in_collation(&all[0]))
             || (is_counter && it.is_absent() != all[0].is_absent())
     };
+
     all.iter().position(differs).map_or(Ok(definition), |at| Err(conflict((0, at))))
 }

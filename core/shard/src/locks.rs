@@ -62,6 +62,7 @@ impl Locks {
         if self.sources.keys().eq(&sources) {
             return;
         }
+
         let mut old = std::mem::take(&mut self.sources);
         for source in sources {
             let newest = old.remove(&source);
@@ -71,6 +72,7 @@ impl Locks {
             }
             self.sources.insert(source, newest.flatten());
         }
+
         for source in old.into_keys() {
             self.task.silent.remove(&source);
             self.task.gone.insert(source);
@@ -93,34 +95,42 @@ impl Locks {
         if self.has_report(source, epoch, report.version) {
             return;
         }
+
         self.sources.insert(source.clone(), Some((epoch, report.version)));
+
         // A source that was silent or gone affects every group, even those in which its report
         // changes nothing.
         let was_detached = self.task.silent.remove(source) | self.task.gone.remove(source);
         for (id, table) in report.table_defs {
             self.task.table_defs.entry(id).or_insert_with(|| Arc::new(table));
         }
+
         if !report.members.iter().all(|member| self.knows_table_defs(member)) {
             self.task.silent.insert(source.clone());
             return self.decide_all();
         }
+
         let mut parts: BTreeMap<TableName, (Vec<Member>, Option<MergedTable>)> = BTreeMap::new();
         for member in report.members {
             parts.entry(member.target.clone()).or_default().0.push(member);
         }
+
         for stored in report.merged_tables {
             let part = parts.entry(stored.target.clone()).or_default();
             part.1 = Some(stored);
         }
+
         for target in parts.keys() {
             self.groups.entry(target.to_string()).or_insert_with(|| Group::new(target.clone()));
         }
+
         for group in self.groups.values_mut() {
             let (members, stored) = parts.remove(group.target()).unwrap_or_default();
             if group.on_report(source, Members::new(source, members), stored) || was_detached {
                 group.decide(&self.task);
             }
         }
+
         self.forget_unused();
     }
 
@@ -222,9 +232,11 @@ impl Locks {
     pub fn unlock(&mut self, target: &TableName, unlock: &Unlock) -> Result<Vec<String>, Error> {
         let mut next = self.clone();
         let sentences = next.apply_unlock(target, unlock, DataLoss::Refused)?;
+
         if !matches!(unlock, Unlock::DroppingData(_)) {
             self.check_drops(&next)?;
         }
+
         *self = next;
         Ok(sentences)
     }
@@ -265,6 +277,7 @@ impl Locks {
                 return self.apply_unlock(target, unlock, DataLoss::Accepted);
             }
         }?;
+
         self.groups.entry(name).and_modify(|group| group.decide(&self.task));
         Ok(sentences)
     }
@@ -273,9 +286,11 @@ impl Locks {
         if !self.sources.contains_key(source) {
             return Err(Error::UnknownSource(source.clone()));
         }
+
         self.task.silent.remove(source);
         self.task.gone.insert(source.clone());
         self.decide_all();
+
         Ok(vec![
             format!("No lock of the task waits for source `{source}` any more."),
             "If it returns, its shards of the tables that have changed meanwhile need a new copy."

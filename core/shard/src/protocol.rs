@@ -101,6 +101,7 @@ impl Record {
         if planned.history.repartitionings.is_empty() {
             return;
         }
+
         let mut reduced = planned.clone();
         reduced.history.repartitionings.clear();
         if *self == reduced {

@@ -76,6 +76,7 @@ impl Rollout {
         for variant in &mut self.variants {
             variant.shards.remove(shard);
         }
+
         let at =
             self.variants.iter().position(|it| it.definition == *definition).unwrap_or_else(|| {
                 self.variants.push(Variant {
@@ -85,9 +86,11 @@ impl Rollout {
                 });
                 self.variants.len() - 1
             });
+
         let variant = &mut self.variants[at];
         variant.shards.insert(shard.clone());
         variant.text = variant.text.take().or_else(|| text.cloned());
+
         if !definition.is_absent() {
             self.stale.remove(shard);
         }
@@ -144,6 +147,7 @@ impl Rollout {
                         None if actual.is_plain_index() => &actual,
                         None => &self.base,
                     };
+
                     Party {
                         announced: announced.clone(),
                         actual,
@@ -151,8 +155,10 @@ impl Rollout {
                         shards: Vec::new(),
                     }
                 });
+
             party.shards.push(shard);
         }
+
         parties.into_values().collect()
     }
 
@@ -162,6 +168,7 @@ impl Rollout {
         let mut all: Vec<&Definition> =
             parties.iter().flat_map(|it| [&it.announced, &it.actual]).collect();
         all.dedup();
+
         // The result is wide enough for everything in `all`, and takes its default and comment from
         // the first entry. While some shards have yet to add the column, their rows rely on the
         // current default, so it must stay.
@@ -173,10 +180,13 @@ impl Rollout {
             // A default or a comment stays while a shard has it.
             all.swap(0, at);
         }
+
         let needed = join_definitions(&self.element, &all).ok()?;
+
         // The target keeps its collation while any of these definitions has it.
         let has_collation =
             all.iter().any(|it| !it.is_absent() && !it.differs_in_collation(current));
+
         Some(match (needed, current) {
             (Definition::Column(mut new), Definition::Column(old))
                 if has_collation && new.charset == old.charset =>

@@ -37,12 +37,17 @@ pub(crate) enum IfExists {
 pub(crate) trait Backend: Send + Sync {
     /// The names are relative to `prefix`.
     async fn list(&self, prefix: &str, depth: Depth) -> Result<Vec<Entry>, Cause>;
+
     async fn head(&self, path: &str) -> Result<Entry, Cause>;
     async fn get(&self, path: &str) -> Result<Bytes, Cause>;
+
     /// Fails if the file has changed since [`Self::head`] returned `entry`.
     async fn get_range(&self, entry: &Entry, range: Range<u64>) -> Result<Bytes, Cause>;
+
     async fn put(&self, path: &str, content: Bytes, if_exists: IfExists) -> Result<(), Cause>;
+
     /// Makes the content of `from` available as `to`, unless that exists. `from` may stay.
     async fn link(&self, from: &str, to: &str) -> Result<(), Cause>;
+
     async fn delete(&self, path: &str) -> Result<(), Cause>;
 }

@@ -42,6 +42,7 @@ impl Bucket {
                 ..RetryConfig::default()
             })
             .with_http_connector(Transport::new(address.timeout)?);
+
         for (key, value) in [
             ("aws_endpoint_url_s3", &endpoint(address)?),
             ("aws_region", &address.region),
@@ -52,6 +53,7 @@ impl Bucket {
                 builder = builder.with_config(key.parse()?, value);
             }
         }
+
         if let Some((key_id, secret_key)) =
             address.access_key.clone().zip(address.secret_access_key.clone())
         {
@@ -62,11 +64,13 @@ impl Bucket {
         } else {
             own_credentials::check(address)?;
         }
+
         let attributes = address
             .storage_class
             .iter()
             .map(|class| (Attribute::StorageClass, class.clone()))
             .collect();
+
         Ok(Self { store: builder.build()?, prefix: address.prefix.clone(), attributes })
     }
 
@@ -93,6 +97,7 @@ impl Backend for Bucket {
             // Consoles create an empty object for the "folder" itself.
             (!name.is_empty()).then(|| entry(name, object))
         };
+
         Ok(objects.iter().filter_map(relative).collect())
     }
 
@@ -121,6 +126,7 @@ impl Backend for Bucket {
         let options =
             PutOptions { mode, attributes: self.attributes.clone(), ..PutOptions::default() };
         self.store.put_opts(&self.key(path)?, content.into(), options).await?;
+
         Ok(())
     }
 
@@ -159,12 +165,14 @@ fn endpoint(address: &S3Address) -> Result<Option<String>, Cause> {
     if address.is_virtual_hosted {
         url = url.replacen("://", &format!("://{}.", address.bucket), 1);
     }
+
     let is_short = url.len() + address.bucket.len() <= MAX_KEY_BYTES;
     if !is_short || url::Url::parse(&url).is_err() || url.parse::<hyper::Uri>().is_err() {
         return Err(Cause::Refused(
             "endpoint, region and bucket do not form a valid URL".to_owned(),
         ));
     }
+
     Ok(address.endpoint.is_some().then_some(url))
 }
 

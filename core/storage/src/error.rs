@@ -12,6 +12,7 @@ const UNAVAILABLE: Code = Code::new(
     "Check that the worker can reach the storage. For a slow bucket, raise `timeout` in the URL. \
      DM retries by itself.",
 );
+
 const REFUSED: Code = Code::new(
     61261,
     Class::Functional,
@@ -20,6 +21,7 @@ const REFUSED: Code = Code::new(
     "Check the folder's permissions and free space, or the bucket's name, region, \
      credentials and policy. Then resume.",
 );
+
 const UNEXPECTED_FILE: Code = Code::new(
     61262,
     Class::Functional,
@@ -27,6 +29,7 @@ const UNEXPECTED_FILE: Code = Code::new(
     Level::High,
     "Check the address, and that no other program changes the files there. Then resume.",
 );
+
 const NOT_ALLOWED: Code = Code::new(
     61269,
     Class::Functional,

@@ -117,6 +117,7 @@ fn list(folder: &Path, prefix: &str, depth: Depth) -> Result<Vec<Entry>, Cause> 
             entries.push(entry(name, &metadata)?);
         }
     }
+
     Ok(entries)
 }
 
@@ -131,6 +132,7 @@ fn put(path: &Path, content: &[u8], if_exists: IfExists) -> io::Result<()> {
     let (folder, name) =
         path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidFilename)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+
     let temporary =
         folder.join(format!(".{}.{:08x}.tmp", name.display(), Uuid::new_v4().as_fields().0));
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
@@ -139,6 +141,7 @@ fn put(path: &Path, content: &[u8], if_exists: IfExists) -> io::Result<()> {
             IfExists::Replace => fs::rename(&temporary, path),
             IfExists::Fail => link(&temporary, path),
         });
+
     drop(file);
     written.and(if_found(fs::remove_file(&temporary)))?;
     File::open(folder)?.sync_all()

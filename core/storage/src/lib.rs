@@ -70,6 +70,7 @@ impl Storage {
                 Arc::new(Bucket::new(s3).map_err(|cause| Error::new("open", &root, cause))?)
             }
         };
+
         Ok(Self { backend, root, prefix: String::new() })
     }
 
@@ -209,6 +210,7 @@ impl Reader {
         if range.is_empty() {
             return Ok(None);
         }
+
         let block = self.storage.backend.get_range(&self.entry, range.clone()).await;
         let block = block
             .and_then(|it| {
@@ -219,6 +221,7 @@ impl Reader {
                 }
             })
             .map_err(|cause| self.storage.error("read", &self.entry.name, cause).at(range.start))?;
+
         self.offset = range.end;
         Ok(Some(block))
     }

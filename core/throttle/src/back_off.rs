@@ -51,6 +51,7 @@ impl BackOff {
                 self.failure = Some((self.failure.take().map_or(now, |(since, _)| since), reason))
             }
         }
+
         self.engaged_at = self.rate(now).map(|_| self.engaged_at.unwrap_or(now));
         Gauge {
             measure: self.measure.clone(),
@@ -102,6 +103,7 @@ mod tests {
                 '.'
             }
         };
+
         (0..).zip(samples.chars()).map(step).collect()
     }
 

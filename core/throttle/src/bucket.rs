@@ -33,6 +33,7 @@ impl Bucket {
     pub(crate) fn set_rate(&mut self, now: Duration, rate: u64) {
         if rate != self.rate {
             self.refill(now);
+
             // Work that was sized for a much higher rate must not block for hours at the lower one.
             let max_debt =
                 rate as f64 * if rate < self.rate { BURST.as_secs_f64() } else { f64::INFINITY };
@@ -115,6 +116,7 @@ mod tests {
                 let delay = bucket.delay(now);
                 now += if delay.is_zero() { delay } else { delay + Duration::from_millis(late_ms) };
             }
+
             assert!(total.abs_diff(rate * 10) <= rate, "{total} units at {rate}/s");
             assert!(
                 bucket.limiting_for(now) >= Some(WINDOW)

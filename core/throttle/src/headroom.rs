@@ -18,6 +18,7 @@ use crate::{INTERVAL, limiter::Limiter, monitor::Server};
 const OTHER_STATEMENTS: &str = "SELECT COUNT(*) FROM information_schema.processlist \
                                 WHERE command IN ('Query', 'Execute') AND (db IS NOT NULL OR user \
                                 <> SUBSTRING_INDEX(USER(), '@', 1)) AND user <> 'system user'";
+
 /// A source is idle if at most one of this many samples has found such a statement.
 const N_SAMPLES: usize = 8;
 
@@ -40,12 +41,14 @@ impl Headroom {
         let mut settings = self.0.subscribe();
         let origin = Instant::now();
         let mut activities = Vec::from_iter(sources.iter().map(|_| Activity::default()));
+
         loop {
             let mut servers =
                 settings.borrow_and_update().as_ref().map(|it| Server::all(it, sources, target));
             loop {
                 join_all(servers.iter_mut().flatten().map(|server| server.measure(own, origin)))
                     .await;
+
                 let is_low = servers
                     .as_ref()
                     .is_some_and(|all| all.iter().all(|server| server.back_off.has_headroom()));
@@ -53,6 +56,7 @@ impl Headroom {
                 for (activity, db) in activities.iter_mut().zip(sources) {
                     samples.push(activity.is_idle(db));
                 }
+
                 report(is_low && !join_all(samples).await.contains(&false));
                 if timeout(INTERVAL, settings.changed()).await.is_ok() {
                     break;
@@ -82,10 +86,12 @@ impl Activity {
             Some(inspector) => inspector,
             None => Inspector::connect(db).await?,
         };
+
         self.samples.pop_front();
         while self.samples.len() < N_SAMPLES {
             self.samples.push_back(inspector.query::<u64>(OTHER_STATEMENTS).await? != [0]);
         }
+
         self.inspector = Some(inspector);
         Ok(())
     }

@@ -66,15 +66,18 @@ impl Throttle {
         for (_, limiter, rate) in limiters {
             limiter.set_rate(rate);
         }
+
         self.headroom.0.send_replace(Some(settings.clone()));
         let mut monitor = Monitor::new(settings, source, target, &self.copy);
         let has_rates = limiters.iter().any(|(.., rate)| rate.rows > 0 || rate.bytes > 0);
         loop {
             let mut gauges = monitor.measure().await;
             gauges.extend(limiters.iter().flat_map(|(work, limiter, _)| limiter.gauges(*work)));
+
             let is_idle = !has_rates && gauges.is_empty();
             publish(gauges);
             sleep(INTERVAL).await;
+
             if is_idle {
                 self.copy.pacer_created().await;
             }

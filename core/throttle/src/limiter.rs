@@ -139,6 +139,7 @@ impl Limiter {
                 let limiting_for = bucket.limiting_for(now).filter(|_| bucket.rate() == limit);
                 Gauge { measure, limit, value: Ok(bucket.measure(now)), limiting_for }
             };
+
             all.into_iter()
                 .filter(|(_, limit, bucket)| *limit > 0 && bucket.rate() > 0)
                 .map(gauge)

@@ -56,6 +56,7 @@ impl<'a> Monitor<'a> {
     /// Takes one sample of each server. Returns nothing unless rows are being copied.
     pub(crate) async fn measure(&mut self) -> Vec<Gauge> {
         self.copied_at = self.copy.take_usage().then(Instant::now).or(self.copied_at);
+
         let gauges = if self.copied_at.is_some_and(|at| at.elapsed() < IDLE_LIMIT) {
             join_all(self.servers.iter_mut().map(|server| server.measure(self.copy, self.origin)))
                 .await
@@ -63,15 +64,18 @@ impl<'a> Monitor<'a> {
             self.servers.iter_mut().for_each(Server::reset);
             Vec::new()
         };
+
         self.copy.set_back_off(
             self.servers.iter().find_map(|server| server.back_off.rate(self.origin.elapsed())),
         );
+
         if let Some(gauge) = gauges.iter().find(|gauge| gauge.limiting_for.is_some())
             && self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY)
         {
             self.warned_at = Some(Instant::now());
             warn!(reason = %gauge, "the copy is backing off");
         }
+
         gauges
     }
 }
@@ -88,6 +92,7 @@ impl Server {
             };
             (db, Measure::ReplicaLag(it.to_string()), settings.max_replica_lag_seconds)
         });
+
         let sources = sources
             .iter()
             .map(|&db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
@@ -99,6 +104,7 @@ impl Server {
                     back_off: BackOff::new(measure, limit),
                 }
             });
+
         servers.collect()
     }
 
@@ -130,6 +136,7 @@ impl Server {
             probe.replica_lag_seconds().await?
         };
         self.probe = Some(probe);
+
         Ok(measurement)
     }
 }

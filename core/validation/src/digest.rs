@@ -46,12 +46,14 @@ impl Digest {
         if self.only.as_ref().is_some_and(|only| !only.contains(&bucket)) {
             return;
         }
+
         let row_hash = hash(&row.bytes);
         let size = row.key_len + size_of::<Entry>();
         self.n_rows += 1;
         self.sums[bucket] = self.sums[bucket].wrapping_add(row_hash);
         self.sizes[bucket] += size;
         self.n_bytes += size;
+
         if self.has_all_keys() {
             self.keys.extend_from_slice(row.key());
             self.entries.push(Entry { bucket, row_hash, key_end: self.keys.len() });
@@ -78,6 +80,7 @@ impl Digest {
         if !self.has_all_keys() || !other.has_all_keys() {
             return None;
         }
+
         let mut by_key: BTreeMap<&[u8], [Option<u64>; 2]> = BTreeMap::new();
         for (side, digest) in [self, other].into_iter().enumerate() {
             for (key, entry) in
@@ -87,6 +90,7 @@ impl Digest {
                 *sum = sum.wrapping_add(entry.row_hash);
             }
         }
+
         let differing = by_key.into_iter().filter(|(_, [ours, theirs])| ours != theirs);
         Some(differing.map(|(key, sums)| (key.to_vec(), sums.map(|sum| sum.is_some()))).collect())
     }
@@ -104,6 +108,7 @@ impl Digest {
                 Some(_) | None => sets.push((size, BTreeSet::from([bucket]))),
             }
         }
+
         sets.into_iter().map(|(_, set)| set).collect()
     }
 
@@ -136,6 +141,7 @@ mod tests {
         };
         let (source, target) = both(None);
         assert!(source.entries.len() < 3_000 && source.suspects(&target).is_none());
+
         let [only] = source.rereads(&target).try_into().unwrap();
         let (source, target) = both(Some(only));
         assert_eq!(

@@ -26,14 +26,17 @@ fn write(value: &Value, out: &mut String) -> Option<()> {
             let mut members: Vec<_> = members.iter().collect();
             members.sort_unstable_by_key(|(key, _)| *key);
             out.push('{');
+
             for (key, member) in members {
                 out.push_str(&format!("{key:?}:"));
                 write(member, out)?;
                 out.push(',');
             }
+
             out.push('}');
         }
     }
+
     Some(())
 }
 
@@ -46,6 +49,7 @@ fn number(text: &str) -> Option<String> {
     let significant = digits.trim_end_matches('0');
     let exponent =
         i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - significant.len() as i64;
+
     Some(match significant.trim_start_matches('0') {
         "" => "0".to_owned(),
         significant => format!("{sign}{significant}e{exponent}"),

@@ -83,6 +83,7 @@ impl Ledger {
                 });
             self.tables.insert(source, table);
         }
+
         self.n_attempts.retain(|name, _| !former.contains_key(name));
         former.into_keys().collect()
     }
@@ -124,11 +125,13 @@ impl Ledger {
         self.n_differences.remove(name);
         let table = self.tables.get_mut(name)?;
         *self.n_attempts.entry(name.clone()).or_default() += 1;
+
         if table.cursor.is_none() {
             (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) =
                 (0, Some(now), None);
             table.scan_replica = None;
         }
+
         table.cursor.clone()
     }
 
@@ -154,6 +157,7 @@ impl Ledger {
         self.change(name, |table| {
             table.state = if is_doubted { TableState::Pending } else { state };
             (table.pass, table.notes, table.cursor) = (pass, notes, None);
+
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) =
                     (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
@@ -201,6 +205,7 @@ impl Ledger {
                 TableState::NotCompared(_) => counts.n_not_compared += 1,
             }
         }
+
         (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);
         status.n_pass_rows = self
             .tables()

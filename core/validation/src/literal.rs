@@ -14,6 +14,7 @@ pub(crate) fn of(data_type: &DataType, value: &[u8]) -> Option<String> {
         text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.'))
             && text.parse::<f64>().is_ok()
     };
+
     Some(match (data_type, NormalForm::of(data_type), std::str::from_utf8(value)) {
         (
             DataType::Json
@@ -47,6 +48,7 @@ pub(crate) fn is_ordered(data_type: &DataType, value: &[u8]) -> bool {
     {
         return true;
     }
+
     let [year, month, day] = [0..4, 5..7, 8..10]
         .map(|part| text.get(part).and_then(|it| it.parse().ok()).unwrap_or(0_u32));
     let n_days = match month {
@@ -58,5 +60,6 @@ pub(crate) fn is_ordered(data_type: &DataType, value: &[u8]) -> bool {
         4 | 6 | 9 | 11 => 30,
         _ => 31,
     };
+
     month > 0 && (1..=n_days).contains(&day)
 }

@@ -63,6 +63,7 @@ impl NormalForm {
             }),
             Self::VectorText => text().and_then(parse_vector).map(Cow::Owned),
         };
+
         normal.unwrap_or(Cow::Borrowed(value))
     }
 }
@@ -128,6 +129,7 @@ mod tests {
             &[(Json, "[\"true\"]")],
             &[(VectorText, "[2,0]"), (Bytes, "\0\0\0\x40\0\0\0\0")],
         ];
+
         let all = || {
             values.iter().enumerate().flat_map(|(at, value)| value.iter().map(move |it| (at, it)))
         };

@@ -65,6 +65,7 @@ impl Reader {
         let sort = join(fields().map(|field| quote_identifier(&field.name)), ", ");
         let table = &self.side.name;
         let after = self.beyond(lower, ">", ">");
+
         format!(
             "SELECT {list} FROM {table} WHERE {after} ORDER BY {sort} LIMIT 1 OFFSET {}",
             n_rows.saturating_sub(1)
@@ -111,6 +112,7 @@ impl Reader {
             };
             format!("IFNULL(SHA2({value}, 256), '-')")
         };
+
         format!(
             "SHA2(CONCAT({}), 256)",
             join(self.fields[..self.n_key_fields].iter().map(hash), ", ")
@@ -122,6 +124,7 @@ impl Reader {
     pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
         let mut near = self.lookup_condition(std::slice::from_ref(key))?;
         let hashes = hashes.iter().map(|it| quoting::literal(it));
+
         // After `IN` with one value, TiDB would hash that value instead of the column, whatever the
         // collation.
         if self.side.is_tidb {
@@ -139,6 +142,7 @@ impl Reader {
                 });
             near = join(matching.chain(["TRUE".to_owned()]), " AND ");
         }
+
         Some(format!("({near}) AND {} IN ({})", self.key_hash(), join(hashes, ",")))
     }
 
@@ -160,15 +164,18 @@ impl Reader {
                 .zip(values)
                 .all(|(field, value)| self.constant(field).is_none_or(|it| Some(&*it) == *value))
         };
+
         let keys: Vec<Vec<_>> =
             keys.iter().map(|key| unpack(key).collect()).filter(is_possible).collect();
         keys.first()?;
+
         let searched = || {
             self.fields
                 .iter()
                 .enumerate()
                 .filter(|(_, it)| it.is_searched && it.column_idx.is_some())
         };
+
         let matching = |keys: &[Vec<Option<&[u8]>>]| {
             join(
                 searched().map(|(at, field)| {
@@ -177,6 +184,7 @@ impl Reader {
                 " AND ",
             )
         };
+
         Some(match searched().count() {
             0 => "TRUE".to_owned(),
             // All servers use an index for OR, but MariaDB does not for `(a, b) IN (…)`.
@@ -192,6 +200,7 @@ impl Reader {
     /// table, so `n_wanted` does not apply.
     pub fn batch_len(&self, keys: &[Key], n_wanted: usize) -> usize {
         const MAX_BYTES: usize = 256 << 10;
+
         let mut n_bytes = 0;
         let fitting = keys
             .iter()
@@ -200,6 +209,7 @@ impl Reader {
                 n_bytes += key.len();
                 n_bytes <= MAX_BYTES
             });
+
         fitting.count().max(1)
     }
 
@@ -207,6 +217,7 @@ impl Reader {
     pub fn read(&self, values: &[Option<&[u8]>], row: &mut Row) {
         row.bytes.clear();
         row.key_len = 0;
+
         for (at, (field, value)) in self.fields.iter().zip(values).enumerate() {
             pack(value.map(|value| field.normalize(value)).as_deref(), &mut row.bytes);
             if at < self.n_key_fields {
@@ -235,6 +246,7 @@ impl Reader {
                 Logged::Unknown => return None,
             }
         }
+
         Some(key)
     }
 
@@ -262,6 +274,7 @@ impl Reader {
         else {
             return Some(literal);
         };
+
         Some(match (table.column_charset(at), table.column_collation(at)) {
             (None | Some("utf8mb4" | "binary"), _) => literal,
             (Some(charset), None) => format!("CONVERT({literal} USING {charset})"),
@@ -290,6 +303,7 @@ impl Reader {
                 .map_or_else(|| field.expression.clone(), |_| quote_identifier(&field.name));
             Some((operand, self.literal(field, cell.value.as_deref()?)?))
         };
+
         let terms: Vec<_> =
             bound.and_then(|bound| bound.0.iter().map(term).collect()).unwrap_or_default();
         let alternatives = terms.iter().enumerate().map(|(at, (operand, value))| {
@@ -297,6 +311,7 @@ impl Reader {
             let operator = if at + 1 == terms.len() { last } else { strict };
             join(equal.chain([format!("{operand} {operator} {value}")]), " AND ")
         });
+
         match terms.as_slice() {
             [] => "TRUE".to_owned(),
             [(operand, value)] => format!("{operand} {last} {value}"),
@@ -314,6 +329,7 @@ impl Field {
         if value.len() <= MAX_VALUE_BYTES || self.is_searched {
             return value;
         }
+
         let beginning = String::from_utf8_lossy(&value[..64]);
         let hash = hex::encode(&Sha256::digest(&value)[..16]);
         Cow::Owned(
@@ -335,6 +351,7 @@ fn grouped<T: Ord + Copy>(keys: Vec<Vec<T>>, columns: &[usize]) -> Vec<Vec<Vec<T
             columns.iter().filter(|at| Some(*at) != selective).map(|at| key[*at]).collect();
         groups.entry(shared).or_default().push(key);
     }
+
     groups.into_values().collect()
 }
 

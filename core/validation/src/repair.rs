@@ -158,6 +158,7 @@ pub fn correction(wanted: &Found, present: &Found, has_unique_key: bool) -> Acti
     if has_unique_key && wanted.n_rows.max(present.n_rows) > 1 {
         return Action::Refuse(RepairRefusal::AmbiguousKey);
     }
+
     let n_copies = wanted.n_rows.abs_diff(present.n_rows);
     match wanted.n_rows.cmp(&present.n_rows) {
         Ordering::Greater => Action::Insert(n_copies),
@@ -177,5 +178,6 @@ fn was_constant(seen: &Observation, unlogged: Unlogged) -> bool {
         // logged for this row.
         Unlogged::ParentKeyUpdate | Unlogged::Anything => true,
     };
+
     !seen.has_changed && !has_pending_change && !may_hide_change
 }

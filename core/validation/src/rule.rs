@@ -134,6 +134,7 @@ impl Observation {
         if self.is_explained {
             return Outcome::Newer;
         }
+
         // Replication may have applied a transaction that is logged but not yet visible in the
         // source. For a single row, the target then equals the uncommitted read; with several rows
         // under the key, it need not.
@@ -149,6 +150,7 @@ impl Observation {
             }
             Unlogged::Anything => true,
         };
+
         if may_be_invisible || may_be_unlogged { Outcome::Undecided } else { Outcome::Different }
     }
 
@@ -188,6 +190,7 @@ impl Observation {
         let unexplained = cells.filter(|(at, cell)| {
             !self.newer_fields.contains(at) && uncommitted.get(*at) != Some(cell)
         });
+
         let damaged: Vec<_> =
             unexplained.map(|(_, cell)| cell.column).filter(|name| all.contains(name)).collect();
         if damaged.is_empty() { all } else { damaged }

@@ -56,6 +56,7 @@ impl ComparisonSide {
         if let Some(value) = self.extracted_value(name) {
             return Some((quoting::literal(value), NormalForm::of(in_target)));
         }
+
         let (at, column) = self.table_def.column(name)?;
         let name = quote_identifier(&column.name);
         let expression = match (&column.data_type, self.table_def.column_charset(at)) {
@@ -79,6 +80,7 @@ impl ComparisonSide {
             }
             _ => name,
         };
+
         Some((expression, NormalForm::of(&column.data_type)))
     }
 }

@@ -57,16 +57,19 @@ impl TablePlan {
         let sides = || [target].into_iter().chain(sources);
         let Columns { compared, ignored, mut unmatched } = Columns::of(sources, target);
         compared.first()?;
+
         let has_type = |name: &str, is_it: fn(&DataType) -> bool| {
             sides().any(|side| side.column(name).is_some_and(|column| is_it(&column.data_type)))
         };
         let source_keys = unique_keys(sources.first()?, &compared);
         let unique_key = choose_key(scope, &source_keys, unique_keys(target, &compared));
+
         // Row images may lack generated columns.
         let is_logged = |name: &&str| sources.iter().all(|side| side.stores(name));
         let key = unique_key
             .clone()
             .unwrap_or_else(|| compared.iter().copied().filter(is_logged).collect());
+
         // Choose the columns for a lookup's WHERE: those of a unique key that `=` can compare, or
         // else a few short ones.
         let indexed = unique_key.as_ref().or(source_keys.first());
@@ -83,7 +86,9 @@ impl TablePlan {
                 .take(MAX_SEARCHED)
                 .collect(),
         };
+
         let mut names = key.clone();
+
         // Each shard's own plan compares the values, so the search for extra rows needs only the
         // key.
         if scope == Scope::AllShards && unique_key.is_some() {
@@ -91,10 +96,12 @@ impl TablePlan {
         } else {
             names.extend(compared.iter().filter(|name| !key.contains(name)));
         }
+
         let reader = |side: &ComparisonSide| {
             let field = |name: &&str| {
                 let target_type = target.column(name)?.data_type.clone();
                 let (expression, form) = side.field(name, &target_type)?;
+
                 Some(Field {
                     column_idx: side.table_def.column(name).map(|(at, _)| at),
                     target_type,
@@ -111,6 +118,7 @@ impl TablePlan {
                 })
             };
             let fields = names.iter().map(field).collect::<Option<_>>()?;
+
             Some(Reader {
                 side: side.clone(),
                 fields,
@@ -118,6 +126,7 @@ impl TablePlan {
                 has_index: indexed.is_some(),
             })
         };
+
         Some(Self {
             scope,
             sources: sources.iter().map(reader).collect::<Option<_>>()?,
@@ -182,6 +191,7 @@ impl<'a> Columns<'a> {
         let sides = || [target].into_iter().chain(sources);
         let is_virtual =
             |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
+
         let mut columns = Self::default();
         let mut seen = std::collections::BTreeSet::new();
         for name in sides()
@@ -192,6 +202,7 @@ impl<'a> Columns<'a> {
                 side.stores(name)
                     && !side.column(name).is_some_and(Column::is_generated_invisible_key)
             };
+
             if sides().all(|side| side.has(name))
                 && !sides().all(|side| side.column(name).is_some_and(is_virtual))
             {
@@ -202,6 +213,7 @@ impl<'a> Columns<'a> {
                 columns.ignored.push(name.to_owned());
             }
         }
+
         columns
     }
 }

@@ -22,6 +22,7 @@ pub(crate) fn conceal_logins() {
     if env::var_os(ARGUMENTS_ENV).is_some() || !real.iter().any(|word| word.contains('@')) {
         return;
     }
+
     let shown = real.iter().map(|word| word.rsplit('@').next().unwrap_or_default());
     let error = match env::current_exe() {
         Ok(program) => Command::new(program)

@@ -267,6 +267,7 @@ impl OptionFlags {
         let millis = |time: Option<Duration>| {
             time.map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1))
         };
+
         CutoverOptions {
             block: self.block.clone().unwrap_or_default(),
             accounts: self.accounts.clone(),
@@ -361,6 +362,7 @@ mod tests {
         ] {
             assert!(parse(words).is_none(), "{words}");
         }
+
         let all = "shop --accept 61561-0123456789,61540-abcdef0123 --pause-command a \
                    --switch-command b --resume-command c";
         for words in [

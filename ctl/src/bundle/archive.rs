@@ -21,6 +21,7 @@ pub(crate) fn pack(bundle: &Bundle, created: Timestamp) -> io::Result<Vec<u8>> {
         dm_runtime::version::text()
     );
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+
     for (path, text) in [(&"summary.txt".to_owned(), &summary)].into_iter().chain(&bundle.files) {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
@@ -30,5 +31,6 @@ pub(crate) fn pack(bundle: &Bundle, created: Timestamp) -> io::Result<Vec<u8>> {
         header.set_mtime(created.as_second().unsigned_abs());
         archive.append_data(&mut header, format!("{}/{path}", name(created)), text.as_bytes())?;
     }
+
     archive.into_inner()?.finish()
 }

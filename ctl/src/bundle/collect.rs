@@ -38,8 +38,10 @@ pub(crate) async fn cluster(
             why: true,
             ..Default::default()
         };
+
         anyhow::Ok((response(client.list_member(request).await)?, client))
     };
+
     let mut reached = Vec::new();
     for (addr, listed) in addrs.iter().zip(join_all(addrs.iter().map(list)).await) {
         let content = listed.and_then(|(members, client)| {
@@ -49,14 +51,17 @@ pub(crate) async fn cluster(
         });
         bundle.add(&["list-member", &format!("{addr}.json")], content);
     }
+
     // A master that cannot reach the leader says so in `msg`, and is asked last.
     reached.sort_by_key(|(members, _)| !members.msg.is_empty());
     let (lists, masters): (Vec<_>, Vec<_>) = reached.into_iter().unzip();
     let Some(master) = masters.first() else { return };
+
     sources(bundle, master).await;
     tasks(bundle, master).await;
     let locks = master.clone().show_ddl_locks(pb::ShowDdlLocksRequest::default()).await;
     bundle.add(&["shard-ddl-locks.json"], status(locks, "pb.ShowDDLLocksResponse"));
+
     let audit = master
         .clone()
         .list_audit(pb::ListAuditRequest { limit: N_AUDIT_RECORDS, ..Default::default() })
@@ -72,6 +77,7 @@ async fn sources(bundle: &mut Bundle, master: &Client) {
     let ids =
         listed.iter().flat_map(|it| &it.get_ref().sources).map(|it| it.source.clone()).collect();
     bundle.add(&["sources.json"], status(listed, "pb.OperateSourceResponse"));
+
     for (id, file) in
         read_each(ids, async |id: &String| config(master, CfgType::SourceType, id).await).await
     {
@@ -85,6 +91,7 @@ async fn tasks(bundle: &mut Bundle, master: &Client) {
         all.iter().flat_map(|it| &it.get_ref().sources).flat_map(|it| &it.sub_task_status);
     let names = subtasks.map(|it| it.name.clone()).collect();
     bundle.add(&["status.json"], status(all, "pb.QueryStatusListResponse"));
+
     for (name, files) in
         read_each(names, async |name: &String| task(master.clone(), name).await).await
     {
@@ -98,6 +105,7 @@ async fn task(mut master: Client, name: &str) -> [(&'static str, Result<Content>
     let timeline = pb::GetTimelineRequest { task: name.to_owned(), since_ms: 0 };
     let validation =
         pb::GetValidationStatusRequest { task_name: name.to_owned(), ..Default::default() };
+
     [
         ("config.json", config(&master, CfgType::TaskType, name).await),
         ("timeline.json", status(master.get_timeline(timeline).await, "pb.GetTimelineResponse")),
@@ -135,6 +143,7 @@ async fn members(bundle: &mut Bundle, masters: &[Client], lists: Vec<pb::ListMem
             Member::Leader(_) | Member::Placement(_) | Member::Proxy(_) => {}
         }
     }
+
     let read = async |(folder, name): &(&str, String)| {
         diagnostics(
             masters,
@@ -142,12 +151,14 @@ async fn members(bundle: &mut Bundle, masters: &[Client], lists: Vec<pb::ListMem
         )
         .await
     };
+
     for ((folder, name), found) in read_each(all, read).await {
         match found {
             Ok(found) => {
                 let private = |content| {
                     if found.msg.is_empty() { Ok(content) } else { Err(anyhow!("{}", found.msg)) }
                 };
+
                 bundle.add(&[folder, &name, "version.txt"], Ok(Content::Generated(found.version)));
                 bundle.add(&[folder, &name, "metrics.txt"], Ok(Content::Generated(found.metrics)));
                 bundle.add(
@@ -167,6 +178,7 @@ async fn diagnostics(
     request: pb::GetDiagnosticsRequest,
 ) -> Result<pb::GetDiagnosticsResponse> {
     let mut failure = anyhow!("no master answers");
+
     // An overloaded member can miss a keep-alive, so it always gets a second attempt.
     for master in masters.iter().cycle().take(masters.len().max(2)) {
         match response(master.clone().get_diagnostics(request.clone()).await) {
@@ -175,6 +187,7 @@ async fn diagnostics(
             Err(error) => failure = error,
         }
     }
+
     Err(failure)
 }
 

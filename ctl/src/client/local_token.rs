@@ -36,6 +36,7 @@ pub(crate) fn write(path: &Path, token: &str) -> io::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(path.parent().unwrap_or(Path::new(".")))?;
+
     // An existing file would keep its permissions, and might be a symbolic link.
     let _absent = fs::remove_file(path);
     writeln!(File::options().write(true).create_new(true).mode(0o600).open(path)?, "{token}")

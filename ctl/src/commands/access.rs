@@ -17,6 +17,7 @@ pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<
         name,
         ..ChangeAccessRequest::default()
     };
+
     let (done, request) = match command {
         AccessSubcommand::List => return list(globals).await,
         AccessSubcommand::CreateToken { name, role, task } => (
@@ -42,6 +43,7 @@ pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<
             ("Removed all rules.".to_owned(), of(AccessOp::ClearAccess, String::new()))
         }
     };
+
     // The masters store only the digest of a token, so they cannot return the token again.
     let response = if request.op() == AccessOp::CreateToken {
         ask(globals, request.clone(), async |master, request| master.change_access(request).await)
@@ -53,6 +55,7 @@ pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<
         })
         .await?
     };
+
     let json = CommandOutput::json(&response, "pb.ChangeAccessResponse", response.result)?;
     Ok(json.or_view(globals, || view::access::change(&request, &response, &done)))
 }
@@ -76,6 +79,7 @@ pub(super) async fn audit(
         offset: 0,
         limit,
     };
+
     let response =
         ask_idempotent(globals, request, async |master, request| master.list_audit(request).await)
             .await?;

@@ -29,14 +29,17 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
         info = info.or(found);
         part.write(&data)?;
     }
+
     let info = info.context("backup broke off before it began")?;
     part.finish(&info)?;
+
     let done = format!(
         "Backup written to {} ({}, revision {}). It contains database passwords.",
         args.output.display(),
         human::bytes(info.size),
         info.revision
     );
+
     let response = BackupResponse {
         result: true,
         msg: String::new(),
@@ -44,6 +47,7 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
         info: Some(info),
     };
     let json = CommandOutput::json(&response, "pb.BackupResponse", true)?;
+
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
 
@@ -63,10 +67,12 @@ impl PartialFile {
             .with_context(|| format!("{} is not a file's name", destination.display()))?;
         let mut part = name.to_owned();
         part.push(".part");
+
         let path = destination.with_file_name(part);
         let file =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let file = file.with_context(|| format!("can't write {}", path.display()))?;
+
         Ok(Self {
             file,
             path,
@@ -92,18 +98,21 @@ impl PartialFile {
             self.n_bytes,
             info.size
         );
+
         if hash != info.sha256 {
             bail!(
                 "backup was damaged on its way: its hash is {hash}, announced was {}",
                 info.sha256
             );
         }
+
         let written = || {
             self.file.sync_all()?;
             fs::rename(&self.path, &self.destination)?;
             let folder = self.destination.parent().filter(|folder| !folder.as_os_str().is_empty());
             File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
         };
+
         written().with_context(|| format!("can't write {}", self.destination.display()))
     }
 }
@@ -127,15 +136,18 @@ mod tests {
     #[test]
     fn a_file_appears_whole_or_not_at_all() {
         use std::os::unix::fs::PermissionsExt;
+
         let folder = tempfile::tempdir().unwrap();
         let destination = folder.path().join("b");
         fs::write(&destination, "old").unwrap();
+
         for (written, announced) in [(&b"ne"[..], info(b"new")), (b"nex", info(b"new"))] {
             let mut part = PartialFile::create(&destination).unwrap();
             part.write(written).unwrap();
             assert!(part.finish(&announced).is_err());
             assert_eq!(fs::read(&destination).unwrap(), b"old");
         }
+
         let mut part = PartialFile::create(&destination).unwrap();
         part.write(b"n").unwrap();
         part.write(b"ew").unwrap();

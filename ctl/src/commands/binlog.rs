@@ -26,6 +26,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         BinlogSubcommand::List(args) => (ErrorOp::List, args),
     };
     check(op, &args)?;
+
     let sqls = statements(args.sqls);
     for sql in sqls.iter().flat_map(|text| dm_ddl::statements(text)) {
         if let Err(error) = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()) {
@@ -35,9 +36,11 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
             }));
         }
     }
+
     if !args.binlog_pos.is_empty() && BinlogPosition::parse_given(&args.binlog_pos).is_none() {
         return Err(refusal(&InvalidArguments::Position { text: args.binlog_pos }));
     }
+
     let request = HandleErrorRequest {
         op: op.into(),
         task: files::task_name(&args.task)?,
@@ -46,6 +49,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         sqls,
         request_id: retry::request_id(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.handle_error(request).await
     })
@@ -53,6 +57,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
     let done =
         |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)?;
+
     Ok(json.or_view(globals, || match op {
         ErrorOp::List => binlog::listing(
             response.result,
@@ -76,6 +81,7 @@ pub(super) async fn handle_error(globals: &Globals, args: HandleError) -> Result
         "revert" => BinlogSubcommand::Revert,
         other => bail!("invalid operation '{other}', please use `skip`, `replace` or `revert`"),
     };
+
     run(globals, command(BinlogArgs { binlog_pos, task, sqls })).await
 }
 
@@ -144,6 +150,7 @@ mod tests {
             given(&["ALTER", "TABLE", "a.b", "ADD", "c", "INT"]),
             ["ALTER TABLE a.b ADD c INT"]
         );
+
         assert_eq!(
             given(&["DROP TABLE a.b", "DROP TABLE a.c"]),
             ["DROP TABLE a.b", "DROP TABLE a.c"]

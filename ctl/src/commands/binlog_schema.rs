@@ -33,6 +33,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
             (SchemaOp::RemoveSchema, task, database, table)
         }
     };
+
     let request = OperateSchemaRequest {
         op: op.into(),
         task: files::task_name(&task)?,
@@ -40,6 +41,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
         table,
         ..request
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.operate_schema(request).await
     })
@@ -47,6 +49,7 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
     let done =
         |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)?;
+
     Ok(json.or_view(globals, || match op {
         SchemaOp::SetSchema => done("Table definition updated. Continue with `resume-task`."),
         SchemaOp::RemoveSchema => {
@@ -72,5 +75,6 @@ pub(super) async fn operate_schema(
         "remove" => BinlogSchema::Delete { task, database, table },
         other => bail!("invalid operate '{other}' on schema: use get, set or remove"),
     };
+
     run(globals, command).await
 }

@@ -38,6 +38,7 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOut
                 .into_iter()
                 .flat_map(clap::Command::get_subcommands);
             let suggestion = did_you_mean(name, known.map(clap::Command::get_name));
+
             bail!("unknown command \"{name}\" for \"dmctl config\"{suggestion}")
         }
     }
@@ -58,6 +59,7 @@ pub(super) async fn get(
         "task-template" => Config::TaskTemplate(args),
         other => Config::Other(vec![other.to_owned()]),
     };
+
     run(globals, command).await
 }
 
@@ -68,6 +70,7 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
              `config source update` take a file"
         );
     }
+
     let Some(name) = args.name else { bail!("give the name of the {} to show", noun(kind)) };
     let request = GetCfgRequest { r#type: kind.into(), name: name.clone() };
     let mut response =
@@ -76,6 +79,7 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
     if kind == CfgType::TaskType && !response.result {
         suggest_task(globals, &name).await;
     }
+
     let mut view = outcome::document(response.result, &response.msg, &response.cfg);
     if let Some(path) = args.path.filter(|_| response.result) {
         std::fs::write(&path, &response.cfg).with_context(|| format!("can't write file {path}"))?;
@@ -83,6 +87,7 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
         response.cfg.clear();
         view = format!("Configuration written to {path}.");
     }
+
     let json = CommandOutput::json(&response, "pb.GetCfgResponse", response.result)?;
     Ok(json.or_view(globals, || view))
 }

@@ -148,6 +148,7 @@ impl<'a> Invocation<'a> {
             Some(Verb::Done { .. }) => CutoverOp::CommandSucceeded,
             Some(Verb::Reverse(_)) => CutoverOp::AddReverse,
         };
+
         let last = self.existing().await?;
         let command =
             if let Some(Verb::Done { command, .. }) = &args.verb { command.as_str() } else { "" };
@@ -178,23 +179,29 @@ impl<'a> Invocation<'a> {
                 response = Box::pin(self.link.check(request, rollback)) => response?,
                 never = Box::pin(name_waits(observer, &mut shown)) => match never {},
             };
+
             if response.waiting_for.is_empty() {
                 break response;
             }
+
             if response.waiting_for != shown {
                 say(&format!("Waiting for {}", response.waiting_for));
             }
+
             (options.recompare, shown) = (false, response.waiting_for);
             sleep(COMPARE_PAUSE).await;
         };
+
         let paths = scripts::write(self.script_dir, &task, &mut response.scripts, None)?;
         scripts::locate(self.script_dir, &task, response.checklist.as_mut());
         let checklist = response.checklist.clone().unwrap_or_default();
         (response.result, response.msg) = (checklist.ready, checklist.verdict);
+
         let json = CommandOutput::json(&response, "pb.CheckCutoverResponse", response.result)?;
         let output = json.or_view(self.globals, || {
             Page::new(self.globals.dmctl(), &task).dry_run(&response, &paths)
         });
+
         self.conclude(output, &response.msg, &paths)
     }
 
@@ -206,11 +213,13 @@ impl<'a> Invocation<'a> {
             attended: true,
             commands: self.command_texts(),
         };
+
         // A Ctrl-C while the request is on its way must abort the cutover that it starts.
         let interrupts = Interrupts::listen()?;
         let started = self.link.start(request, previous).await?;
         let ended =
             follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await?;
+
         self.report(ended, has_succeeded).await
     }
 
@@ -238,10 +247,12 @@ impl<'a> Invocation<'a> {
             command: command.to_owned(),
             ..Default::default()
         };
+
         // A cutover that needs no decision continues by itself.
         if op != CutoverOp::ContinueCutover || status.needs_decision {
             status = self.link.operate(request).await?.unwrap_or(status);
         }
+
         let is_success: fn(&CutoverStatus) -> bool = match op {
             CutoverOp::ForgetCutover => {
                 let msg = format!(
@@ -262,6 +273,7 @@ impl<'a> Invocation<'a> {
             CutoverOp::AddReverse => |it| is_finished(it) && !it.reverse_task.is_empty(),
             CutoverOp::AbortCutover => is_undone,
         };
+
         let ended =
             follow::run(&self.link, status, Role::Observer, &self.commands, Interrupts::listen()?)
                 .await?;
@@ -296,11 +308,14 @@ impl<'a> Invocation<'a> {
                 say(&format!(
                     "Warning: the scripts and the text of commands are left out: {reason}"
                 ));
+
                 CutoverResponse::default()
             }
         };
+
         let mut status = response.cutover.take().unwrap_or(status);
         scripts::locate(self.script_dir, &status.task, status.checklist.as_mut());
+
         let directory = self.script_dir;
         let validation = response.validation.as_ref();
         let paths = scripts::write(directory, &status.task, &mut response.scripts, validation)
@@ -311,11 +326,13 @@ impl<'a> Invocation<'a> {
                 ));
                 Vec::new()
             });
+
         let page = Page::new(self.globals.dmctl(), &status.task);
         let brief = page.brief(&status, &paths).filter(|_| detail == Detail::Brief);
         let page = brief.unwrap_or_else(|| page.report(&status, &response.commands, &paths));
         (response.result, response.msg) = (is_success(&status), status.summary.clone());
         response.cutover = Some(status);
+
         let json = CommandOutput::json(&response, "pb.CutoverResponse", response.result)?;
         self.conclude(json.or_view(self.globals, || page), &response.msg, &paths)
     }
@@ -331,9 +348,11 @@ impl<'a> Invocation<'a> {
         if !is_table {
             paths.iter().for_each(|path| say(&format!("Wrote {path}")));
         }
+
         if output.ok {
             return Ok(output);
         }
+
         out::line(&output.text);
         Err(if is_table && io::stdout().is_terminal() {
             Reported.into()
@@ -376,11 +395,13 @@ mod tests {
             findings: vec![pb::CutoverFinding { severity: severity.into(), ..Default::default() }],
             ..at(CutoverStage::Done)
         };
+
         let rehearsal = |stage, cause: &str| CutoverStatus {
             rehearsal: true,
             cause: cause.into(),
             ..at(stage)
         };
+
         for (status, is_success) in [
             (found("warning"), true),
             (found("blocks"), false),

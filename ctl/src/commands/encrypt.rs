@@ -18,6 +18,7 @@ pub(super) async fn run(globals: &Globals, plaintext: Option<String>) -> Result<
     if !response.result {
         bail!(response.msg);
     }
+
     Ok(CommandOutput::text(response.ciphertext))
 }
 
@@ -29,10 +30,12 @@ fn read_password() -> Result<String> {
     } else {
         io::stdin().lines().next().transpose().map(Option::unwrap_or_default)
     };
+
     let line = line.context("read the password from standard input")?;
     ensure!(
         !line.is_empty(),
         "no password to encrypt: pass it on standard input or as an argument"
     );
+
     Ok(line)
 }

@@ -31,6 +31,7 @@ mod tests {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             assert!(completion(shell).text.contains("max-downtime"), "{shell}");
         }
+
         let folder = tempfile::tempdir().unwrap();
         man_pages(folder.path()).unwrap();
         assert!(

@@ -62,19 +62,23 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     migration.set_read_replicas(&args.read_replica)?;
     migration.set_table_ids(&args.table_ids)?;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
+
     if let Some(directory) = &args.print_config {
         return print_config::run(&migration, directory.as_deref());
     }
+
     let intent = match (args.start_over, args.take_over) {
         (true, _) => Intent::StartOver,
         (false, true) => Intent::TakeOver,
         (false, false) => Intent::Resume,
     };
+
     ensure!(
         args.proxy_addr.is_none() || !globals.names_master(),
         "--proxy-addr cannot be used with --master-addr; proxies connect to that cluster's \
          masters directly"
     );
+
     let mut globals = globals.clone();
     let mut local = None;
     if !globals.names_master() {
@@ -82,15 +86,18 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
             globals.tls.is_none(),
             "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL"
         );
+
         let cluster =
             local.insert(LocalCluster::reserve(&migration, args.state_dir, args.port).await?);
         if let Some(addr) = &args.proxy_addr {
             cluster.proxy_port =
                 Some(ProxyPort::reserve(addr, &migration, cluster.directory()).await?);
         }
+
         globals.master_addrs = vec![cluster.master_addr()];
         globals.token = Some(cluster.bearer());
     }
+
     let mut session = MigrationRun {
         migration,
         limits: args.limits,
@@ -100,6 +107,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         cutover: None,
         outlook: Outlook::default(),
     };
+
     // An earlier run may have left a cutover, which must not wait for the preflight checks, nor
     // depend on them.
     let mut master = None;
@@ -107,6 +115,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         let opened = session.open_master().await?;
         session.refresh_cutover(master.insert(opened)).await?;
     }
+
     let plan = match &session.cutover {
         Some(cutover) if cutovers::only_shows(&session.migration, cutover, intent)? => Plan::Show,
         _ => {
@@ -118,6 +127,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
             Plan::Start { intent, has_checkpoint }
         }
     };
+
     session.run(master, plan).await
 }
 
@@ -158,13 +168,16 @@ impl MigrationRun {
                 Plan::Show => self.start_worker(&mut master).await.map(|()| Start::Resume)?,
             };
             self.announce(start);
+
             self.watch(master, start).await
         };
+
         let outcome = tokio::select! {
             biased;
             () = interrupts.any() => None,
             outcome = work => Some(outcome),
         };
+
         if self.local.is_some() {
             tokio::select! {
                 biased;
@@ -172,6 +185,7 @@ impl MigrationRun {
                 () = self.stop() => {}
             }
         }
+
         if self.local.is_some() && self.cutover.as_ref().is_some_and(cutovers::is_running) {
             let warning = "The cutover has not ended, and the application may be unable to write.";
             self.screen.print(
@@ -179,6 +193,7 @@ impl MigrationRun {
                 &format!("{warning}\nRun the same command now: it finishes or undoes the cutover."),
             );
         }
+
         outcome.unwrap_or_else(|| {
             let next = match self.local {
                 _ if self.is_finished() => {
@@ -191,6 +206,7 @@ impl MigrationRun {
                 }
             };
             ensure!(!self.migration.copy_only, "interrupted before the copy was complete\n{next}");
+
             Ok(labelled("Interrupted", next))
         })
     }
@@ -213,12 +229,14 @@ impl MigrationRun {
     /// Stops the local cluster.
     async fn stop(&mut self) {
         self.screen.activity("Stopping");
+
         // The port of a master that is not ready may belong to somebody else, who must not receive
         // the token.
         if self.local.as_mut().is_some_and(LocalCluster::is_ready) {
             let _master_has_ended = self.settle_cutover().await;
             let _master_has_ended = self.announce_proxies().await;
         }
+
         if let Some(local) = &mut self.local {
             local.stop().await;
         }
@@ -237,6 +255,7 @@ impl MigrationRun {
         let is_reverse_task = |name: &str| {
             stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER))
         };
+
         // Starting the original task beside the reverse task would send changes round in a circle.
         // The task that a rollback has started has the original direction, so a new copy may
         // replace it.
@@ -249,6 +268,7 @@ impl MigrationRun {
             )
             .into());
         }
+
         let start = if is_reversed {
             Start::Resume
         } else {
@@ -257,6 +277,7 @@ impl MigrationRun {
         if start != Start::Resume {
             submit::remove(&self.globals, &self.migration, &stored).await?;
         }
+
         // Only now, because a worker would at once run the task that was refused or removed above.
         self.start_worker(master).await?;
         if start != Start::Resume {
@@ -273,6 +294,7 @@ impl MigrationRun {
             let file = file.as_deref().or(task).unwrap_or_default();
             submit::update_settings(&self.globals, file, &self.migration, &self.limits).await?;
         }
+
         Ok(start)
     }
 
@@ -281,6 +303,7 @@ impl MigrationRun {
             Start::Copy | Start::CopyAgain => "Started",
             Start::Resume | Start::TakeOver => "Resumed",
         };
+
         let place = match &self.local {
             Some(local) => format!(
                 "with state and logs in {}\n\
@@ -294,6 +317,7 @@ impl MigrationRun {
                 )
             }
         };
+
         self.screen.print(label, &format!("task {}, {place}", self.migration.name));
         let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
         let remote =

@@ -15,11 +15,13 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
     let Some(operation) = args.operation else {
         bail!("operate-source needs an operation: create, update, stop or show");
     };
+
     let mut request = OperateSourceRequest {
         worker_name: args.worker,
         request_id: retry::request_id(),
         ..OperateSourceRequest::default()
     };
+
     match operation.as_str() {
         "create" => {
             if args.arguments.is_empty() {
@@ -28,6 +30,7 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
             if !request.worker_name.is_empty() && args.arguments.len() > 1 {
                 bail!("operate-source create with -w takes only one config-file");
             }
+
             request.set_op(SourceOp::StartSource);
             for file in &args.arguments {
                 request.config.push(files::read_source(file)?);
@@ -46,8 +49,10 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
             if args.arguments.is_empty() {
                 bail!("operate-source stop should specify config-file(s) or source-id(s)");
             }
+
             request.set_op(SourceOp::StopSource);
             request.source_id.clone_from(&globals.sources);
+
             for argument in &args.arguments {
                 if std::path::Path::new(argument).is_file() {
                     request.config.push(files::read_config(argument)?);
@@ -65,11 +70,13 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         }
         other => bail!("invalid operate '{other}' on worker"),
     }
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.operate_source(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
+
     Ok(json.or_view(globals, || view(&operation, &response)))
 }
 
@@ -80,6 +87,7 @@ fn view(operation: &str, response: &OperateSourceResponse) -> String {
         "stop" => "removed from the cluster",
         _ => return outcome::sources(response),
     };
+
     let done: Vec<String> =
         response.sources.iter().map(|it| format!("Source {} {verb}.", it.source)).collect();
     outcome::per_source(response.result, &response.msg, &response.sources, &done.join("\n"))

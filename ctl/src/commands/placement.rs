@@ -22,6 +22,7 @@ pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Resu
             "Worker {name} is draining, and still has {sources}. Follow it with: dmctl list-member"
         ),
     };
+
     let json = CommandOutput::json(&response, "pb.DrainWorkerResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
@@ -51,10 +52,12 @@ pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<Comm
         ),
         other => bail!("rebalance: `{other}` is none of on, off, now"),
     };
+
     let request = RebalanceRequest { op: op.into() };
     let response =
         ask_idempotent(globals, request, async |master, request| master.rebalance(request).await)
             .await?;
     let json = CommandOutput::json(&response, "pb.RebalanceResponse", response.result)?;
+
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }

@@ -20,6 +20,7 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
     if !args.watch {
         return once(globals, &args, &name).await;
     }
+
     // The loop runs until Ctrl-C, or until the output is closed. It continues after an error,
     // because another master may answer next time.
     loop {
@@ -27,6 +28,7 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
         if Term::stdout().is_term() {
             Term::stdout().clear_screen()?;
         }
+
         let text = answer.map(|answer| answer.text).unwrap_or_else(|error| {
             out::complain(&format!("Error: {error:#}\n"));
             String::new()
@@ -34,6 +36,7 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
         if Term::stdout().write_line(&text).is_err() {
             return Ok(CommandOutput::text(""));
         }
+
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
@@ -47,6 +50,7 @@ pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<Com
     if !response.result {
         suggest_task(globals, &task).await;
     }
+
     let json = CommandOutput::json(&response, "pb.ExplainResponse", response.result)?;
     Ok(json.or_view(globals, || view::explain::render(&response)))
 }
@@ -59,6 +63,7 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
         master.query_status(request).await
     })
     .await?;
+
     if globals.output.is_table() && !args.more {
         let mut text = view::status::render(&response);
         if !response.result {
@@ -67,6 +72,7 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
                 master.query_status(request).await
             })
             .await?;
+
             let finished = finished_migrations(globals, &all, Some(name)).await;
             text += &if finished.is_empty() {
                 suggestions(name, &globals.sources, &all)
@@ -76,17 +82,21 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
         } else if short {
             text += &finished_migrations(globals, &response, None).await;
         }
+
         return Ok(CommandOutput { ok: response.result, text });
     }
+
     if !response.result && !name.is_empty() {
         suggest_task(globals, name).await;
     }
+
     if short
         && response.result
         && let Some(summary) = summary::of(&response)
     {
         return Ok(CommandOutput { ok: true, text: summary::render(&summary)? });
     }
+
     CommandOutput::json(&response, "pb.QueryStatusListResponse", response.result)
 }
 
@@ -99,6 +109,7 @@ fn suggestions(task: &str, sources: &[String], all: &QueryStatusListResponse) ->
     let known = || {
         all.sources.iter().filter_map(|source| Some(source.source_status.as_ref()?.source.as_str()))
     };
+
     sources
         .iter()
         .map(|source| did_you_mean(source, known()))

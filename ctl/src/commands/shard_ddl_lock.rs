@@ -37,6 +37,7 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         Some(UnlockAction::Skip) => UnlockDdlLockOp::SkipLock,
         None => UnlockDdlLockOp::InvalidLockOp,
     };
+
     let request = UnlockDdlLockRequest {
         id: args.lock_id,
         replace_owner: args.owner.unwrap_or_default(),
@@ -50,16 +51,19 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         dry_run: args.dry_run,
         request_id: retry::request_id(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.unlock_ddl_lock(request).await
     })
     .await?;
+
     let done = if args.dry_run {
         outcome::DRY_RUN
     } else {
         "Unlock applied. Check the result with: dmctl shard-ddl-lock"
     };
     let json = CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::with_changes(response.result, &response.msg, &response.changes, done)
     }))

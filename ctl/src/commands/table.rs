@@ -12,6 +12,7 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         TableSubcommand::Resume(args) => (TableOp::ResumeTable, args),
         TableSubcommand::Copy(args) => (TableOp::CopyTable, args),
     };
+
     let request = OperateTableRequest {
         op: op.into(),
         task: files::task_name(&args.task)?,
@@ -20,16 +21,19 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         dry_run: args.dry_run,
         request_id: retry::request_id(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.operate_table(request).await
     })
     .await?;
+
     let done = if args.dry_run {
         outcome::DRY_RUN
     } else {
         "Table command accepted. Follow it with: dmctl query-status"
     };
     let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::per_source(response.result, &response.msg, &response.sources, done)
     }))

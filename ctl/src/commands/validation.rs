@@ -35,6 +35,7 @@ pub(super) async fn run(globals: &Globals, command: ValidationSubcommand) -> Res
         }
         ValidationSubcommand::ClearError(args) => (ValidationErrOp::ClearErrOp, args, "Cleared."),
     };
+
     operate(globals, op, args, done).await
 }
 
@@ -46,11 +47,13 @@ async fn start(globals: &Globals, args: StartValidationArgs) -> Result<CommandOu
         start_time: args.start_time.unwrap_or_default(),
         again: args.again,
     };
+
     let response =
         ask(globals, request, async |master, request| master.start_validation(request).await)
             .await?;
     let error = if response.result { "" } else { response.msg.as_str() };
     let json = CommandOutput::json(&response, "pb.StartValidationResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::per_source(response.result, error, &response.sources, "Validation started.")
     }))
@@ -65,6 +68,7 @@ async fn stop(globals: &Globals, args: TaskChoice) -> Result<CommandOutput> {
         master.stop_validation(request).await
     })
     .await?;
+
     let json = CommandOutput::json(&response, "pb.StopValidationResponse", response.result)?;
     Ok(json
         .or_view(globals, || outcome::plain(response.result, &response.msg, "Validation stopped.")))
@@ -88,11 +92,13 @@ async fn update(globals: &Globals, args: UpdateValidationArgs) -> Result<Command
         binlog_gtid: args.cutover_binlog_gtid.unwrap_or_default(),
         budget: args.budget.unwrap_or_default(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.update_validation(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.UpdateValidationResponse", response.result)?;
+
     Ok(json
         .or_view(globals, || outcome::plain(response.result, &response.msg, "Validation updated.")))
 }
@@ -103,16 +109,19 @@ async fn status(globals: &Globals, args: ValidationStatusArgs) -> Result<Command
         Some(TableStageFilter::Running) => pb::Stage::Running,
         Some(TableStageFilter::Stopped) => pb::Stage::Stopped,
     };
+
     let request = pb::GetValidationStatusRequest {
         task_name: files::task_name(&args.task)?,
         sources: globals.sources.clone(),
         filter_status: stage.into(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.get_validation_status(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.GetValidationStatusResponse", response.result)?;
+
     Ok(json.or_view(globals, || view::validation::status(&response)))
 }
 
@@ -122,16 +131,19 @@ async fn show_error(globals: &Globals, args: ShowErrorArgs) -> Result<CommandOut
         DifferenceFilter::Ignored => pb::ValidateErrorState::IgnoredErr,
         DifferenceFilter::Unprocessed => pb::ValidateErrorState::NewErr,
     };
+
     let request = pb::GetValidationErrorRequest {
         task_name: files::task_name(&args.task)?,
         sources: globals.sources.clone(),
         err_state: state.into(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.get_validation_error(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.GetValidationErrorResponse", response.result)?;
+
     Ok(json.or_view(globals, || view::validation::differences(&args.task, &response)))
 }
 
@@ -148,12 +160,14 @@ async fn operate(
         is_all_error: args.all,
         err_id: args.id.unwrap_or_default(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.operate_validation_error(request).await
     })
     .await?;
     let json =
         CommandOutput::json(&response, "pb.OperateValidationErrorResponse", response.result)?;
+
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }
 
@@ -165,11 +179,13 @@ async fn repair(globals: &Globals, args: RepairArgs) -> Result<CommandOutput> {
         ids: args.ids,
         dry_run: args.dry_run,
     };
+
     let response = ask(globals, request.clone(), async |master, request| {
         master.repair_validation(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.RepairValidationResponse", response.result)?;
+
     Ok(json.or_view(globals, || view::validation::repairs(&request, &response)))
 }
 
@@ -180,15 +196,18 @@ async fn report(globals: &Globals, args: ReportArgs) -> Result<CommandOutput> {
         master.validation_report(request).await
     })
     .await?;
+
     if let Some(path) = &args.html {
         ensure!(response.result, "{}", response.msg);
         std::fs::write(path, view::report::html(&response))
             .with_context(|| format!("write {}", path.display()))?;
     }
+
     let json = CommandOutput::json(
         &response,
         "pb.ValidationReportResponse",
         response.verdict() == Some(ShownVerdict::Valid),
     )?;
+
     Ok(json.or_view(globals, || view::report::text(&response)))
 }

@@ -28,6 +28,7 @@ pub(crate) fn change(
              dmctl reads it from DM_TOKEN or --token-file, and the console asks for it."
         ),
     };
+
     page([
         outcome::plain(response.result, &response.msg, done),
         usage,
@@ -48,6 +49,7 @@ pub(crate) fn audit(response: ListAuditResponse) -> String {
         }
         _ => String::new(),
     };
+
     let header = ["TIME", "CALLER", "ROLE", "ADDRESS", "VIA", "RESULT", "COMMAND"];
     page([table(header, response.records.into_iter().map(row)), rest, response.msg])
 }
@@ -59,6 +61,7 @@ fn row(record: AuditRecord) -> [String; 7] {
         (_, 0) => bad(&record.outcome),
         (_, code) => bad(format!("{} ({code})", record.outcome)),
     };
+
     [
         record.time,
         record.caller,

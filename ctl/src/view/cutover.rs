@@ -58,6 +58,7 @@ impl Page {
             )),
             (false, false) => bad(self.prose(0, &checklist.verdict)),
         };
+
         page([
             self.checklist(&checklist.items),
             tables(&response.tables),
@@ -86,6 +87,7 @@ impl Page {
             | CutoverStage::Committed
             | CutoverStage::Undoing => notable,
         };
+
         page([
             self.checklist(&checklist.items),
             if checklist.items.is_empty() {
@@ -129,15 +131,18 @@ impl Page {
             )
             | None => notable(state),
         };
+
         let mut lines = vec![format!("  {title:TITLE_WIDTH$}{state}{summary}")];
         lines.extend(item.findings.iter().map(|finding| self.finding(4, finding)));
         if item.omitted_findings > 0 {
             lines.push(format!("    - and {} more", item.omitted_findings));
         }
+
         if let n_open @ 2.. = item.open_ids().len() {
             lines.push(format!("    To accept these {n_open} findings:"));
             lines.extend(self.commands(6, &item.accept_command));
         }
+
         lines.join("\n") + if item.findings.is_empty() { "" } else { "\n" }
     }
 
@@ -145,6 +150,7 @@ impl Page {
         let CutoverFinding { severity, code, msg, fix, command, id, accept_command } = finding;
         let severity = one_line(severity);
         let inner = indent + 2;
+
         // An id begins with the code.
         let label = if id.is_empty() { code.to_string() } else { id.clone() };
         let text = self.prose(inner, &format!("{severity}: {msg} ({label})"));
@@ -155,10 +161,12 @@ impl Page {
                 .then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))),
         );
         lines.extend(self.commands(inner + 2, command));
+
         if !accept_command.is_empty() {
             lines.push(format!("{:inner$}Or accept it:", ""));
             lines.extend(self.commands(inner + 2, accept_command));
         }
+
         lines.join("\n")
     }
 
@@ -180,6 +188,7 @@ impl Page {
                 Some(format!("Writes were paused for {} (limit: {limit}).", bold(&pause)))
             }
         };
+
         let wait = (!status.waiting_for.is_empty())
             .then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
         let holds = (status.holds > 1).then(|| {
@@ -188,6 +197,7 @@ impl Page {
                 status.holds
             )
         });
+
         pause.into_iter().chain(holds).chain(wait).collect::<Vec<_>>().join("\n")
     }
 
@@ -197,6 +207,7 @@ impl Page {
         let text = |name: &str| {
             commands.iter().find(|it| it.name == name).map_or("", |it| it.text.as_str())
         };
+
         status
             .outstanding_commands
             .iter()
@@ -217,6 +228,7 @@ impl Page {
             }
             None => part.to_owned(),
         };
+
         let text = one_line(text);
         let (head, quoted) = text.split_at(text.find('`').unwrap_or(text.len()));
         head.to_owned() + &quoted.split('`').map(complete).collect::<Vec<_>>().join("`")
@@ -253,6 +265,7 @@ fn step(step: &CutoverStep) -> [String; 4] {
         Some(StepState::Waiting) => state,
         Some(StepState::Running) | None => notable(state),
     };
+
     let time = if step.has_begun() {
         format!("{:>7}", human::millis(step.duration_ms))
     } else {
@@ -268,6 +281,7 @@ fn servers(status: &CutoverStatus) -> Vec<String> {
     if status.outage_began_at == 0 || status.stage() == CutoverStage::Undone {
         return Vec::new();
     }
+
     let at = |position: &str| {
         if position.trim().is_empty() { String::new() } else { format!(" at {}", position.trim()) }
     };
@@ -275,6 +289,7 @@ fn servers(status: &CutoverStatus) -> Vec<String> {
         let first = format!("from {}{}", it.side, at(&format!("{} {}", it.binlog, it.binlog_gtid)));
         std::iter::once(&first).chain(&it.restrictions).map(one_line).collect::<Vec<_>>().join("\n")
     });
+
     sources
         .chain([one_line(format!("to {}{}", status.target_side, at(&status.target_position)))])
         .collect()
@@ -287,6 +302,7 @@ fn tables(all: &[ComparedTable]) -> String {
     shown.sort_by_key(|it| {
         (it.result() != TableResult::Different, it.result() == TableResult::Equal)
     });
+
     let text = table(
         ["TABLE", "RESULT", "ROWS SCANNED", "NOTE"],
         shown.iter().take(MAX_TABLES).map(|it| row(it)),
@@ -305,6 +321,7 @@ fn row(table: &ComparedTable) -> [String; 4] {
     };
     let notes =
         std::iter::once(&table.msg).chain(&table.notes).filter(|it| !it.is_empty()).map(one_line);
+
     [
         one_line(&table.table),
         result,

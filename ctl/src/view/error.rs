@@ -30,6 +30,7 @@ pub(crate) fn of_parts(error: &ProcessError) -> String {
         ("From binlog position", position),
         ("Fix", &error.workaround),
     ];
+
     let details = details
         .iter()
         .filter(|(_, text)| !text.is_empty())
@@ -54,6 +55,7 @@ mod tests {
                 "`t\\u{1b}[2J` failed (error 10006)\nCause: Error 1146\nFix: Create it."
             );
         }
+
         assert_eq!(render("no such task"), "no such task");
     }
 }

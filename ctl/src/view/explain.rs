@@ -15,9 +15,11 @@ pub(crate) fn render(response: &ExplainResponse) -> String {
     if !response.result {
         return error::failure(&response.msg);
     }
+
     let mut subtasks = Vec::from_iter(&response.subtasks);
     subtasks
         .sort_by_key(|subtask| subtask.explanation.as_ref().is_none_or(|it| it.actor.is_empty()));
+
     let none = subtasks.is_empty().then(|| "There is no task to explain.".to_owned());
     page(subtasks.into_iter().map(paragraph).chain(none).chain([response.msg.clone()]))
 }
@@ -34,12 +36,14 @@ fn paragraph(ExplainedSubtask { task, source, explanation, .. }: &ExplainedSubta
     else {
         return format!("{task} on {source}: its worker runs a version without `explain`");
     };
+
     let title = if actor.is_empty() { good(title) } else { notable(title) };
     let lines = [("Why", summary), ("Who", actor), ("Fix", advice), ("Run", command)];
     let lines = lines
         .into_iter()
         .chain(notes.iter().map(|note| ("Also", note)))
         .filter(|(_, text)| !text.is_empty());
+
     lines.fold(format!("{task} on {source}: {title}"), |all, (label, text)| {
         format!("{all}\n  {label:<4}  {text}")
     })

@@ -14,6 +14,7 @@ pub(super) fn table<const N: usize>(
     if rows.len() == 1 {
         return String::new();
     }
+
     let widths: [usize; N] = std::array::from_fn(|at| {
         rows.iter().map(|row| measure_text_width(&row[at])).fold(0, usize::max)
     });
@@ -22,6 +23,7 @@ pub(super) fn table<const N: usize>(
             row.iter().zip(widths).map(|(cell, width)| pad_str(cell, width, Alignment::Left, None));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
+
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
@@ -48,6 +50,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
         }
         is_command = (is_command && !word.contains('`')) || word == "`dmctl ";
     }
+
     let mut lines = Vec::<String>::new();
     for word in words {
         match lines.last_mut() {
@@ -59,6 +62,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
             _ => lines.push(word),
         }
     }
+
     lines.iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
@@ -86,6 +90,7 @@ pub(super) fn escape_controls(text: &str, allowed: &[&str]) -> String {
             escaped.push(character);
         }
     }
+
     escaped
 }
 

@@ -28,6 +28,7 @@ fn row(lock: &DdlLock) -> [String; 5] {
         lock.arrived.len(),
         if is_complete { n_known.to_string() } else { "?".into() }
     );
+
     [lock.id.clone(), lock.mode.clone(), lock.kind.clone(), arrived, lock.since.clone()]
 }
 
@@ -49,6 +50,7 @@ fn details(lock: &DdlLock) -> String {
             )
         },
     ));
+
     lines.extend(lock.since.is_empty().then(|| "no shard is waiting for this lock".to_owned()));
     lines.push(format!("last resort, cannot be undone (try --dry-run first): {}", lock.command));
     list(&lock.id, lines)
@@ -60,6 +62,7 @@ fn missing(source: &MissingSource) -> String {
     } else {
         human::first_of(MAX_NAMES, &source.tables)
     };
+
     let mut text = format!("missing on {}: {tables}; {}", source.source, source.stage);
     if !source.syncer_binlog.is_empty() {
         text += &format!(", at {}", source.syncer_binlog);
@@ -67,5 +70,6 @@ fn missing(source: &MissingSource) -> String {
     if source.seconds_behind_master >= 0 {
         text += &format!(", {} behind", human::seconds(source.seconds_behind_master));
     }
+
     text
 }

@@ -14,6 +14,7 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
     if !response.result {
         return error::failure(&response.msg);
     }
+
     let parts =
         response.members.iter().filter_map(|members| members.member.clone()).map(|member| {
             match member {
@@ -55,6 +56,7 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
                 ]),
             }
         });
+
     page(parts.chain([response.msg.clone()]))
 }
 
@@ -67,6 +69,7 @@ pub(super) fn proxies(all: &[ProxyInfo]) -> String {
             _ => notable(&it.state),
         };
         let reported = |text: String| if it.side.is_empty() { String::new() } else { text };
+
         [
             it.name,
             state,
@@ -76,6 +79,7 @@ pub(super) fn proxies(all: &[ProxyInfo]) -> String {
             reported(it.sessions.to_string()),
         ]
     };
+
     table(["PROXY", "STATE", "ADDRESS", "TASK", "SERVER", "SESSIONS"], all.iter().cloned().map(row))
 }
 

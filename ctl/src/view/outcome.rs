@@ -28,6 +28,7 @@ pub(crate) fn per_source(
         let sources = sources.iter().filter(move |it| it.result == result && !it.msg.is_empty());
         sources.map(|it| format!("{}: {}", it.source, error::render(&it.msg)))
     };
+
     let verdict = match sources.iter().filter(|it| !it.result).count() {
         _ if !is_accepted && precheck::is_report(msg) => precheck::findings(msg),
         _ if !is_accepted => error::failure(msg),
@@ -37,11 +38,13 @@ pub(crate) fn per_source(
             bad(format!("The command did not complete on {n_failed} of {} sources.", sources.len()))
         }
     };
+
     let note = if is_accepted {
         precheck::findings(msg.trim_start_matches("nothing was changed yet"))
     } else {
         String::new()
     };
+
     page([verdict, note, about(true).collect::<Vec<_>>().join("\n"), list("Errors", about(false))])
 }
 
@@ -54,6 +57,7 @@ pub(crate) fn support_bundle(done: &str, missing: &[String]) -> String {
     } else {
         "To add the log of a member that is down, use --log-file."
     };
+
     page([format!("{}\n{contents}", good(done)), list("Missing", missing), advice.to_owned()])
 }
 
@@ -74,6 +78,7 @@ pub(crate) fn started(task: &str, response: &StartTaskResponse) -> String {
     } else {
         per_source(*result, msg, sources, &done)
     };
+
     page([precheck::findings(check_result), verdict])
 }
 
@@ -86,6 +91,7 @@ pub(crate) fn sources(response: &OperateSourceResponse) -> String {
             "No sources found. Add one with: dmctl operate-source create source.yaml",
         );
     }
+
     let worker = |name: &str| if name.is_empty() { bad("none available") } else { name.to_owned() };
     let rows = response.sources.iter().map(|it| [it.source.clone(), worker(&it.worker)]);
     page([table(["SOURCE", "WORKER"], rows), response.msg.clone()])
@@ -112,6 +118,7 @@ mod tests {
             source: "s".into(),
             ..Default::default()
         };
+
         let sources = vec![source(true, ""), source(false, "timed out")];
         let text =
             started("shop", &StartTaskResponse { result: true, sources, ..Default::default() });

@@ -32,14 +32,17 @@ pub(crate) fn findings(report: &str) -> String {
         let texts = serde_json::from_str(rest.trim_start_matches(" notes: ")).unwrap_or_default();
         return page([before.trim().to_owned(), notes(&texts), good("Precheck passed.")]);
     }
+
     let (before, rest) = report.split_once(HEADER).unwrap_or_default();
     let (_, detail) = rest.split_once("\tdetail: ").unwrap_or_default();
     let Some(Ok(detail)) = Deserializer::from_str(detail).into_iter::<Value>().next() else {
         return error::render(report);
     };
+
     let with = |severity| {
         items(&detail["results"]).iter().flat_map(move |check| of_check(check, severity))
     };
+
     page([
         before.split("[code=26005").next().unwrap_or_default().trim().to_owned(),
         list(&notable("Warnings"), with("warn")),
@@ -60,6 +63,7 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
     let findings: Vec<&Value> =
         items(&check["errors"]).iter().filter(|it| it["severity"] == severity).collect();
     let mut texts = Vec::new();
+
     for group in findings.chunk_by(|a, b| a["instruction"] == b["instruction"]) {
         texts.extend(group.iter().map(|finding| {
             let parts = ["short_error", "self", "other"]
@@ -73,6 +77,7 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
             *last = format!("{last}\n{}", one_line(fix).replacen(" run: ", " run:\n  ", 1));
         }
     }
+
     texts
 }
 
@@ -85,6 +90,7 @@ fn verdict(detail: &Value) -> String {
              more findings."
         )
     };
+
     let more = detail["omitted"].as_u64().map(hint).unwrap_or_default();
     match n_failed {
         0 => good(format!("Precheck passed, with warnings in {n_warned} of {total} checks.{more}")),

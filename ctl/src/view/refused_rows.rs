@@ -29,6 +29,7 @@ fn row(row: &RefusedRow) -> String {
     let key = if key.is_empty() { "none".to_owned() } else { key.join(" AND ") };
     let title =
         bad(format!("{operation} on {source_table} of source {source} was refused at {time}"));
+
     page([
         format!("{title}\nTarget  {target_table}\nCause   {error}\nKey     {key}"),
         table(["COLUMN", "VALUE"], values.iter().map(|it| [it.column.clone(), literal(it)])),

@@ -21,6 +21,7 @@ pub(crate) fn text(report: &ValidationReportResponse) -> String {
     if !report.result {
         return error::failure(&report.msg);
     }
+
     let head = format!("Validation report for task {}\n{}", report.task, subtitle(report));
     let verdict = coloured(
         report.verdict(),
@@ -34,6 +35,7 @@ pub(crate) fn html(report: &ValidationReportResponse) -> String {
         [&report.task, &report.verdict, &subtitle(report), &conclusion(report)]
             .map(|it| Markup::Html.escape(it));
     let sections = sections(report, Markup::Html).concat();
+
     format!(
         r#"<!DOCTYPE html>
 <html lang="en">
@@ -71,6 +73,7 @@ fn conclusion(report: &ValidationReportResponse) -> String {
         Some(ShownVerdict::Incomplete) => "Not everything has been compared.",
         None => "",
     };
+
     let n_tables = report.tables.len();
     let found = counts(&report.tables);
     format!(
@@ -106,9 +109,11 @@ fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
         ]
         .map(String::clone)
     });
+
     let tables = report.tables.iter().map(|it| {
         let rows = if it.compared_at.is_empty() { String::new() } else { human::count(it.rows) };
         let found = counts(std::slice::from_ref(it));
+
         [
             &it.source,
             &it.src_table,
@@ -121,14 +126,17 @@ fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
         ]
         .map(String::clone)
     });
+
     let differences = report.differences.iter().map(|it| {
         [&it.id, &it.source, &it.src_table, &it.key, &finding(it), &state(it), &it.time]
             .map(String::clone)
     });
+
     let notes = report.tables.iter().flat_map(|it| {
         it.notes.iter().map(move |note| format!("{} on {}: {note}", it.src_table, it.source))
     });
     let caveats = report.caveats.iter().chain([&report.msg]).filter(|it| !it.is_empty()).cloned();
+
     [
         markup.table(
             "Sources",
@@ -194,6 +202,7 @@ impl Markup {
                 let id = title.to_lowercase();
                 let head = header.join("<th>");
                 let body = rows.concat();
+
                 format!(
                     "<h2>{title}</h2>\n<table id=\"{id}\">\n<thead><tr><th>{head}\n<tbody>\n\
                      {body}</table>\n"
@@ -236,6 +245,7 @@ mod tests {
             }],
             ..Default::default()
         };
+
         let html = html(&report);
         let text = text(&report);
         assert!(!html.contains("<script") && html.contains("&lt;script&gt;"), "{html}");

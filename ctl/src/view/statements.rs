@@ -42,6 +42,7 @@ fn group(layout: &Page, group: &StatementGroup) -> String {
     } else {
         bad
     };
+
     let title = layout.prose(2, &format!("{}: {}", group.effect, group.msg));
     let count = group.count.unwrap_or_default();
     let calls = match count.kinds {
@@ -51,17 +52,20 @@ fn group(layout: &Page, group: &StatementGroup) -> String {
             format!("{}, of {}", human::count(count.calls), human::plural(n_kinds, "digest"))
         }
     };
+
     let first = group.statements.first().cloned().unwrap_or_default();
     let example = shortened(if first.example.is_empty() { &first.text } else { &first.example });
     let observation = truncate_str(&first.observation, HEAD_CHARS + TAIL_CHARS, "…");
     let fields =
         [("Calls", &*calls), ("Example", &example), ("Result", &observation), ("Fix", &group.fix)];
+
     let fields = fields.iter().filter(|(_, text)| !text.is_empty());
     let mut lines = vec![title.replacen(&group.effect, &colour(&group.effect), 1)];
     lines.extend(fields.map(|(label, text)| {
         format!("{:INDENT$}{}", format!("  {label}"), layout.prose(INDENT, text))
     }));
     lines.extend(layout.commands(INDENT + 2, &group.command));
+
     lines.join("\n")
 }
 
@@ -95,6 +99,7 @@ mod tests {
             vec![StatementKind { example, observation: "\rok".into(), ..Default::default() }];
         let findings =
             vec![StatementGroup { effect: "refused".into(), statements, ..Default::default() }];
+
         let text = render(
             &Page::new("dmctl".into(), "t"),
             &StatementCheck { findings, ..Default::default() },

@@ -23,14 +23,17 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
     if response.sources.is_empty() && response.msg.is_empty() {
         return "There are no sources yet; `operate-source create` adds one.".to_owned();
     }
+
     let mut rows = Vec::new();
     let mut errors = Vec::new();
     let mut notes = Vec::new();
     let mut detached = Vec::new();
+
     for one in &response.sources {
         let source = one.source_status.clone().unwrap_or_default();
         errors.extend(errors_of(&source.source, source.result.as_ref()));
         notes.extend((!one.msg.is_empty()).then(|| format!("{}: {}", source.source, one.msg)));
+
         if let Some(relay) = &source.relay_status {
             errors.extend(errors_of(
                 &format!("relay log of {}", source.source),
@@ -38,24 +41,29 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             ));
             notes.push(format!("{}: {}", source.source, relay_note(relay)));
         }
+
         for subtask in &one.sub_task_status {
             let name = format!("{} on {}", subtask.name, source.source);
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
+
             if let Some(Status::Load(LoadStatus { indexes: Some(indexes), .. })) = &subtask.status {
                 notes.extend(
                     indexes.running.iter().map(|build| format!("{name}: {}", index_build(build))),
                 );
             }
+
             if let Some(sync) = subtask.replication() {
                 detached.extend(detached_tables(sync).map(|text| format!("{name}: {text}")));
             }
             notes.extend(notes_of(subtask).into_iter().map(|note| format!("{name}: {note}")));
         }
     }
+
     rows.sort();
     let rows =
         table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "STATE", "LAG", "PROGRESS"], rows);
+
     page([
         rows,
         list("Errors", errors),
@@ -72,6 +80,7 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         _ if condition.needs_attention() => bad(condition.as_str()),
         _ => good(condition.as_str()),
     };
+
     let has_lag = subtask.replication().is_some() || subtask.lag_seconds() >= 0;
     let lag = if has_lag { seconds(subtask.lag_seconds()) } else { String::new() };
     let progress = match &subtask.status {
@@ -103,8 +112,10 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         Some(Status::Msg(text)) => text.clone(),
         Some(Status::Check(_)) | None => String::new(),
     };
+
     let stage = stage_of(subtask.stage()).map(|stage| stage.to_string()).unwrap_or_default();
     let unit = unit_of(subtask.unit()).map(|unit| unit.to_string()).unwrap_or_default();
+
     [
         subtask.name.clone(),
         source.source.clone(),
@@ -137,10 +148,12 @@ fn relay_note(relay: &RelayStatus) -> String {
         _ if relay.relay_catch_up_master => good("current"),
         _ => notable("catching up"),
     };
+
     let range = match relay.oldest_binlog.as_str() {
         "" => String::new(),
         oldest => format!(", from {oldest} to {}", relay.relay_binlog),
     };
+
     format!("the relay log is {state}{range}; {} in {}", bytes(relay.size_bytes), relay.storage)
 }
 
@@ -159,8 +172,10 @@ fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
         );
         let reason = error::render(&detached.reason);
         let lines = [&first].into_iter().chain(&detached.dd_ls).chain([&reason, &detached.command]);
+
         lines.filter(|line| !line.is_empty()).cloned().collect::<Vec<_>>().join("\n")
     });
+
     let n_more = usize::try_from(sync.detached_table_count)
         .unwrap_or(0)
         .saturating_sub(sync.detached_tables.len());
@@ -176,6 +191,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
             count(it.rows)
         )));
     }
+
     notes.extend(
         subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())),
     );
@@ -185,6 +201,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
             .iter()
             .map(|whom| format!("the copy waits in the source for {whom}")),
     );
+
     notes.extend(subtask.source_address.iter().map(|address| format!("reads from {address}")));
     notes.extend(subtask.target_address.iter().map(|address| format!("writes to {address}")));
     notes.extend(subtask.throttle_notes());
@@ -193,17 +210,21 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
         "" => it.summary.clone(),
         advice => format!("{}\n{advice}", bad(&it.summary)),
     }));
+
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }
+
     if let Some(sync) = subtask.replication() {
         let subject = if subtask.sync().is_some() { "" } else { "replication " };
         notes.extend(
             (!sync.blocked_on.is_empty())
                 .then(|| format!("{subject}waits for {}", sync.blocked_on)),
         );
+
         let n_pending = sync.pending_table_commands;
         notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));
+
         let runs =
             |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
         let is_new = |ddl: &&String| {
@@ -216,6 +237,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
                 .filter(is_new)
                 .map(|ddl| format!("DDL under way: {ddl}")),
         );
+
         notes.extend(
             sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")),
         );
@@ -226,6 +248,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
             ))
         }));
     }
+
     notes
 }
 
@@ -261,6 +284,7 @@ mod tests {
             syncer_binlog: "(bin.000001, 4)".into(),
             ..SyncStatus::default()
         };
+
         let error = ProcessError {
             err_code: 7,
             message: "it broke".into(),
@@ -280,6 +304,7 @@ mod tests {
             status: Some(Status::Sync(sync)),
             ..Default::default()
         };
+
         let source_status = Some(SourceStatus {
             source: "mysql-01".into(),
             worker: "w1".into(),
@@ -290,6 +315,7 @@ mod tests {
             sub_task_status: vec![subtask],
             ..Default::default()
         }];
+
         expect![[r#"
             TASK  SOURCE    WORKER  STAGE   UNIT  STATE  LAG     PROGRESS
             shop  mysql-01  w1      Paused  Sync  error  10 min  3.0 MiB left, 12,000 rows/s, at (bin.000001, 4)

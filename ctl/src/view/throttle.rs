@@ -24,5 +24,6 @@ fn group(ThrottleSettings { sources, settings, replicas }: &ThrottleSettings) ->
     let rows = pairs.map(|(key, value)| {
         [key, if matches!(value, "0" | "") { "none" } else { value }].map(str::to_owned)
     });
+
     format!("Limits on {}\n{}", sources.join(", "), table(["SETTING", "VALUE"], rows))
 }

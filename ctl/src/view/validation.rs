@@ -21,6 +21,7 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
     let n_tables = sum(|it| it.total_tables);
     let n_done = n_tables.saturating_sub(sum(|it| it.pending_tables + it.not_compared_tables));
     let mut parts = vec![format!("{n_done} of {n_tables} tables")];
+
     for (count, one, many) in [
         (sum(|it| it.open_differences), "row differs", "rows differ"),
         (sum(|it| it.different_tables), "table differs as a whole", "tables differ as a whole"),
@@ -29,6 +30,7 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
     ] {
         parts.extend((count > 0).then(|| human::inflected(count, one, many)));
     }
+
     if parts.len() == 1 {
         if n_tables == 0 {
             return "no table compared".to_owned();
@@ -37,6 +39,7 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
             if n_done == n_tables { "no differences" } else { "no differences so far" }.to_owned(),
         );
     }
+
     parts.join(", ")
 }
 
@@ -48,9 +51,11 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     } else if let Some(reason) = validator.stale_reason() {
         text = format!("validation is stale, because {reason}");
     }
+
     let mut notes = vec![text];
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
     notes.extend(waiting.map(|it| format!("validation waits for {}", one_line(&it.waiting))));
+
     let cutover = [&validator.cutover_binlog_pos, &validator.cutover_binlog_gtid];
     notes.extend(
         cutover
@@ -59,6 +64,7 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
             .map(|it| format!("validation has not reached {it}")),
     );
     notes.extend(validator.result.iter().flat_map(|it| &it.errors).map(error::of_parts));
+
     notes
 }
 
@@ -66,6 +72,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
     if !response.result {
         return error::failure(&response.msg);
     }
+
     let sources = response.validators.iter().map(|it| {
         let scan = it.comparison.clone().unwrap_or_default();
         [
@@ -83,6 +90,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
             coloured(scan.verdict(), &scan.verdict),
         ]
     });
+
     // DM's stage of a table is `Running` also after its comparison, so only tables with a note are
     // of interest.
     let tables = response.table_statuses.iter().filter(|it| !it.message.is_empty()).map(|it| {
@@ -93,6 +101,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
         .validators
         .iter()
         .flat_map(|it| notes(it).into_iter().map(move |note| format!("{}: {note}", it.source)));
+
     page([
         table(["SOURCE", "TABLE", "STAGE", "NOTE"], tables),
         table(
@@ -107,25 +116,30 @@ pub(crate) fn differences(task: &str, response: &pb::GetValidationErrorResponse)
     if !response.result {
         return error::failure(&response.msg);
     }
+
     let task = shell_word(task);
     if response.error.is_empty() {
         return page([format!(
             "No such differences are recorded. For the verdict, run: dmctl validation status {task}"
         )]);
     }
+
     let items = response.error.iter().map(|it| {
         let pb::ValidationError { id, source, src_table, key, src_data, dst_data, .. } = it;
         let [src_table, key, src_data, dst_data] =
             [src_table, key, src_data, dst_data].map(one_line);
         let [finding, state] = [finding(it), state(it)].map(one_line);
+
         format!(
             "ID {id}: {src_table} on {source}, {key}: {finding}; {state}\nSource: {src_data}\n\
              Target: {dst_data}"
         )
     });
+
     let next =
         format!("To preview the repairs, run: dmctl validation repair {task} --all --dry-run");
     let is_open = response.error.iter().any(|it| it.status() == pb::ValidateErrorState::NewErr);
+
     page(
         [list("Differences", items), response.msg.clone()]
             .into_iter()
@@ -140,11 +154,13 @@ pub(crate) fn repairs(
     if !response.result {
         return error::failure(&response.msg);
     }
+
     let task = shell_word(&request.task_name);
     let rows = response
         .repairs
         .iter()
         .map(|it| [&it.id, &it.table, &it.key, &it.action, &it.columns.join(", ")].map(one_line));
+
     let copies = response.table_copies.iter().map(|it| {
         let quoted = one_line(shell_word(&it.table));
         let source = shell_word(&it.source);
@@ -154,6 +170,7 @@ pub(crate) fn repairs(
             one_line(&it.reason)
         )
     });
+
     let outcome = if response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()
     } else if request.dry_run {
@@ -164,6 +181,7 @@ pub(crate) fn repairs(
              dmctl validation show-error {task}"
         )
     };
+
     page([
         table(["ID", "TARGET TABLE", "KEY", "ACTION", "COLUMNS"], rows),
         response.msg.clone(),

@@ -122,12 +122,14 @@ impl Finding {
         let code = problem.code();
         let mut text = Chain(problem).to_string();
         let id = (severity == Severity::Blocks).then(|| FindingId::new(code.number, [&text]));
+
         if let Some(end) = (0..=MAX_TEXT_BYTES)
             .rfind(|end| text.is_char_boundary(*end))
             .filter(|end| *end < text.len())
         {
             text.replace_range(end.., "…");
         }
+
         Self {
             severity,
             code: code.number,
@@ -285,6 +287,7 @@ impl Checklist {
             item.n_omitted += item.findings.len().saturating_sub(n_kept);
             item.findings.truncate(n_kept);
         }
+
         Self::listing(items, &accepted)
     }
 
@@ -308,21 +311,25 @@ impl Checklist {
         } else {
             format!("Not ready. What remains: {}.", remaining.join(", "))
         };
+
         let mut accepted = Vec::new();
         let mut partial = Vec::new();
         let mut unchecked = Vec::new();
+
         for item in &self.items {
             let title = item.topic.title();
             accepted.extend(
                 item.n_accepted
                     .map(|n_accepted| format!("{} of {title}", plural(n_accepted, "finding"))),
             );
+
             match &item.evidence {
                 Some(evidence) => partial.push(format!("{title} ({evidence})")),
                 None if item.has_gap() => unchecked.push(title.to_owned()),
                 None => {}
             }
         }
+
         for (label, parts) in
             [("Accepted", accepted), ("Checked in part", partial), ("Not checked", unchecked)]
         {
@@ -330,6 +337,7 @@ impl Checklist {
                 verdict += &format!(" {label}: {}.", parts.join(", "));
             }
         }
+
         verdict
     }
 

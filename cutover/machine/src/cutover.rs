@@ -219,6 +219,7 @@ impl Cutover {
                 "a repair is recorded",
             ),
         ];
+
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
     }
 

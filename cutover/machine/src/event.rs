@@ -127,6 +127,7 @@ impl Cutover {
         let at_hold = |attempt| {
             require(self.hold().is_some_and(|it| it.attempt == attempt), EventRefusal::Outdated)
         };
+
         match event {
             Event::Programs(programs) => {
                 at(Step::Check)?;
@@ -192,6 +193,7 @@ impl Cutover {
                 require(self.outstanding.first() == Some(&command), EventRefusal::Outdated)?;
                 self.outstanding.remove(0);
                 self.advanced_at = now;
+
                 if command == TrafficCommand::Pause {
                     self.complete(Step::PauseTraffic, now);
                 } else if self.outstanding.is_empty() {
@@ -217,7 +219,9 @@ impl Cutover {
                 self.enter(Some(Step::Reverse), now);
             }
         }
+
         debug_assert_eq!(self.validate(), Ok(()));
+
         Ok(())
     }
 
@@ -300,16 +304,19 @@ impl Cutover {
                 future.complete(step, self.advanced_at);
             }
         }
+
         future.history.drain(self.history.len()..).map(|(step, _)| step).collect()
     }
 
     fn undo(&mut self, cause: Cause, now: UnixMillis) {
         self.undo = Some(cause);
         self.outstanding.clear();
+
         if !self.has_entered(Step::PauseTraffic) {
             self.outage_ended_at =
                 self.outage_ended_at.or(self.holds.and_then(|it| it.released_at));
         }
+
         if self.commit_point.is_some() && self.holds.is_some() {
             self.enter(Some(Step::Recall), now);
         } else if self.has_written_back() {
@@ -354,6 +361,7 @@ impl Cutover {
             }
             Step::Watch | Step::Revert => None,
         };
+
         self.enter(next, now);
     }
 

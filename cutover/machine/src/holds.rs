@@ -52,6 +52,7 @@ impl Cutover {
         let holds =
             self.holds.filter(|it| self.step == Some(Step::Hold) && it.released_at.is_none())?;
         let max_wait_ms = self.options.max_downtime_ms.saturating_add(OUTCOME_MS);
+
         Some(Hold {
             cutover: self.id.0,
             attempt: holds.attempt,

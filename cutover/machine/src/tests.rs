@@ -36,6 +36,7 @@ fn checklist(topic: Topic, severities: &[Severity]) -> Checklist {
     };
     let findings =
         |it| if it == topic { severities.iter().map(finding).collect() } else { Vec::new() };
+
     Checklist {
         items: Topic::ALL.map(|it| Item::new(it, "", findings(it))).into(),
         accepted: BTreeSet::new(),
@@ -46,6 +47,7 @@ fn success(step: Step) -> Event {
     let source_id = SourceId::parse("back").unwrap();
     let file = String::new();
     let reverse = Some(ReverseTask { source_id, source_file: file.clone(), task_file: file });
+
     match step {
         Step::Check => Event::Checked {
             checklist: checklist(Topic::Data, &[]),
@@ -79,6 +81,7 @@ fn steps(cutover: &Cutover) -> String {
 #[test]
 fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     use Step::*;
+
     let all = [
         Check,
         Repair,
@@ -97,18 +100,21 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
         Unblock,
         Revert,
     ];
+
     let mut events: Vec<Event> =
         all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
     events.dedup();
     events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
     events.extend([Cause::Cancelled, Cause::Abandoned].map(Event::Undo));
     events.push(discard(Cause::FellBack, false));
+
     events.extend([
         Event::AddReverse,
         Event::Release { attempt: 1 },
         Event::HoldAgain { attempt: 1 },
     ]);
     events.push(Event::Held { attempt: 2, instances: BTreeSet::new() });
+
     let variants = [
         Options::default(),
         with_commands(),
@@ -120,10 +126,12 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
             ..Options::default()
         },
     ];
+
     let mut open = Vec::from(variants.map(begin));
     let mut n_ends = 0;
     open.extend_from_within(..);
     open.iter_mut().take(5).for_each(Cutover::involve_proxies);
+
     while let Some(cutover) = open.pop() {
         if let Some(holds) = cutover.holds {
             assert!(
@@ -134,6 +142,7 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
                     || cutover.has_entered(Recall)
             );
         }
+
         assert_eq!(cutover.validate(), Ok(()));
         let is_operators = matches!(cutover.undo, Some(Cause::Abandoned | Cause::FellBack));
         assert!(
@@ -141,6 +150,7 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
             "{}",
             steps(&cutover)
         );
+
         if cutover.step.is_none() && cutover.outstanding.is_empty() {
             n_ends += 1;
             assert_eq!(
@@ -154,6 +164,7 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
                 steps(&cutover)
             );
         }
+
         for event in &events {
             let mut next = cutover.clone();
             match next.apply(event.clone(), NOW) {
@@ -162,6 +173,7 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
             }
         }
     }
+
     assert!(n_ends > 100, "{n_ends}");
 }
 
@@ -171,12 +183,14 @@ fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
     run_until(&mut cutover, Some(Step::Open));
     assert_eq!(cutover.next_command(Runner::Client, 1, NOW), None);
     assert_eq!(cutover.apply(Event::Undo(Cause::Cancelled), NOW), Err(EventRefusal::Committed));
+
     run_until(&mut cutover, None);
     assert_eq!(
         steps(&cutover),
         "check prepare pause-traffic block drain hand-over open finish reverse watch"
     );
     assert_eq!(cutover.next_command(Runner::Master, 1, NOW), None);
+
     for command in [TrafficCommand::Switch, TrafficCommand::Resume] {
         assert_eq!(
             (cutover.stage(), cutover.next_command(Runner::Client, 2, NOW)),
@@ -184,6 +198,7 @@ fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
         );
         cutover.apply(Event::CommandSucceeded(command), UnixMillis(9)).unwrap();
     }
+
     assert_eq!((cutover.stage(), cutover.outage_ended_at), (Stage::Done, Some(UnixMillis(9))));
 }
 
@@ -191,8 +206,10 @@ fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
 fn a_rehearsal_resumes_the_traffic_once_the_source_is_writable() {
     let mut cutover = begin(Options { is_rehearsal: true, ..with_commands() });
     assert_eq!(cutover.expected_steps().len(), 7);
+
     run_until(&mut cutover, Some(Step::Unblock));
     assert_eq!(cutover.outstanding, []);
+
     run_until(&mut cutover, None);
     assert_eq!(steps(&cutover), "check prepare pause-traffic block drain hand-over unblock revert");
     assert_eq!(cutover.outstanding, [TrafficCommand::Resume]);
@@ -205,11 +222,13 @@ fn a_new_leader_undoes_before_the_commit_point_and_finishes_after_it_but_not_whe
     let late = UnixMillis(30_001 + GRACE_MS as i64);
     run_until(&mut cutover, Some(Step::HandOver));
     assert_eq!(cutover.next(new), Next::Propose(Event::Undo(Cause::LeaderChanged)));
+
     // Also the leader that began it, if it was frozen for so long.
     assert_eq!(cutover.next(View { now: late, downtime_ms: GRACE_MS, ..VIEW }), Next::Wait);
     run_until(&mut cutover, Some(Step::Open));
     assert_eq!(cutover.next(new), Next::Run(Step::Open));
     assert_eq!(cutover.next(View { now: late, ..new }), Next::Wait);
+
     cutover.apply(Event::Continue, late).unwrap();
     assert_eq!(cutover.next(View { now: late, ..new }), Next::Run(Step::Open));
 }
@@ -220,9 +239,11 @@ fn the_limit_and_a_lost_client_undo_only_before_the_commit_point() {
     let slow = View { downtime_ms: 30_000, ..VIEW };
     let alone = View { is_client_gone: true, ..VIEW };
     assert_eq!(cutover.next(alone), Next::Propose(Event::Undo(Cause::ClientGone)));
+
     run_until(&mut cutover, Some(Step::Drain));
     let timed_out = Cause::TimedOut { step: Step::Drain, waiting_for: String::new() };
     assert_eq!(cutover.next(slow), Next::Propose(Event::Undo(timed_out)));
+
     run_until(&mut cutover, Some(Step::Open));
     assert_eq!(
         [cutover.next(slow), cutover.next(alone)],
@@ -235,10 +256,12 @@ fn a_reverse_task_is_added_once_and_then_the_task_cannot_replicate_again() {
     let mut cutover = begin(Options { reverse: Reverse::Never, ..Options::default() });
     run_until(&mut cutover, None);
     assert_eq!(cutover.check_undo(&Cause::Abandoned), Ok(()));
+
     cutover.apply(Event::AddReverse, NOW).unwrap();
     run_until(&mut cutover, None);
     assert_eq!(cutover.apply(Event::AddReverse, NOW), Err(EventRefusal::Reversed));
     assert_eq!(cutover.apply(Event::Undo(Cause::Abandoned), NOW), Err(EventRefusal::Reversed));
+
     cutover.apply(Event::Undo(Cause::FellBack), NOW).unwrap();
     run_until(&mut cutover, None);
     assert!(
@@ -251,6 +274,7 @@ fn a_reverse_task_is_added_once_and_then_the_task_cannot_replicate_again() {
 #[test]
 fn an_undo_removes_the_programs_of_every_step_that_was_entered() {
     use Step::*;
+
     let roles = [Role::Passive, Role::Trigger, Role::Event, Role::SourceTrigger];
     let mut cutover = begin(Options::default());
     let steps = [
@@ -263,6 +287,7 @@ fn an_undo_removes_the_programs_of_every_step_that_was_entered() {
         (Finish, 3),
         (Reverse, 3),
     ];
+
     for (step, n_roles) in steps {
         run_until(&mut cutover, Some(step));
         let created: Vec<Role> =
@@ -305,12 +330,15 @@ fn a_partly_repaired_source_opens_only_with_consent_and_gets_its_triggers_and_th
     let mut cutover = begin(Options { reverse: Reverse::Never, ..Options::default() });
     run_until(&mut cutover, None);
     assert_eq!(cutover.discard_cause(true), Cause::Abandoned);
+
     cutover.has_repair_begun = true;
     assert_eq!(cutover.discard_cause(true), Cause::FellBack);
+
     for event in [Event::AddReverse, Event::Undo(Cause::FellBack), discard(Cause::FellBack, false)]
     {
         assert_eq!(cutover.apply(event, NOW), Err(EventRefusal::PartlyRepaired));
     }
+
     assert_eq!(cutover.apply(discard(Cause::Abandoned, true), NOW), Err(EventRefusal::Reversed));
     cutover.apply(discard(Cause::FellBack, true), NOW).unwrap();
     run_until(&mut cutover, None);
@@ -325,8 +353,10 @@ fn the_pause_includes_every_hold_but_not_the_time_between_them() {
     run_until(&mut cutover, Some(Step::Hold));
     cutover.apply(Event::Release { attempt: 1 }, UnixMillis(1_000)).unwrap();
     assert_eq!(cutover.paused_ms(UnixMillis(2_000)), 1_000);
+
     cutover.apply(Event::HoldAgain { attempt: 1 }, UnixMillis(3_000)).unwrap();
     assert_eq!(cutover.paused_ms(UnixMillis(3_200)), 1_200);
+
     cutover.apply(Event::Undo(Cause::Cancelled), UnixMillis(3_500)).unwrap();
     assert_eq!(cutover.paused_ms(UnixMillis(9_000)), 1_500);
 }

@@ -169,6 +169,7 @@ impl Catalog {
                 waiting.extend(role.granted_roles());
             }
         }
+
         found
     }
 
@@ -186,6 +187,7 @@ impl Catalog {
                 && grant.includes(GRANT_OPTION)
         };
         let administers = holders.into_iter().flat_map(Account::privileges).any(is_administrative);
+
         Class::of(&account.user, administers, &[&self.own_user])
     }
 

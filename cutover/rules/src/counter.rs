@@ -79,11 +79,13 @@ impl NumberedBy {
 /// soon overflow the column.
 pub fn needs_force(create_sql: &str, numbered_by: NumberedBy) -> bool {
     let is_uncached = create_sql.contains(UNCACHED);
+
     // Without a clustered index, a cached counter also numbers the hidden `_tidb_rowid`, which must
     // not repeat.
     if !is_uncached && !create_sql.contains("/*T![clustered_index] CLUSTERED */") {
         return false;
     }
+
     let n_skipped = IdMode::MySql.n_skipped_ids();
     AutoIncrement::parse(create_sql).is_some_and(|counter| match numbered_by {
         NumberedBy::Source => {
@@ -118,9 +120,11 @@ impl Cache {
         if create_sql.contains(UNCACHED) {
             return None;
         }
+
         let counter = AutoIncrement::parse(create_sql)?;
         let overflows =
             counter.next > counter.max_id() && !needs_force(create_sql, NumberedBy::Source);
+
         Some(if overflows { Self::Overflows } else { Self::Skips })
     }
 }
@@ -176,6 +180,7 @@ mod tests {
             Cache::{Overflows, Skips},
             NumberedBy::{Source, Target},
         };
+
         for (of, key, option, numbered_by, expected) in [
             ("int", "CLUSTERED", UNCACHED, Source, (false, None)),
             ("tinyint", "NONCLUSTERED", UNCACHED, Source, (true, None)),

@@ -30,10 +30,12 @@ impl Definition {
         let plain = |text: &str| {
             text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "")
         };
+
         // MySQL 8.0 refuses this mode, and it only affects GRANT.
         let modes: Vec<&str> =
             self.sql_mode.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect();
         let zone = plain(self.time_zone.as_deref().unwrap_or("+00:00"));
+
         // PREPARE converts the text to the connection's charset, which must not change a byte.
         let keeps_text = |name: &&str| {
             let extends_ascii = ["utf8", "latin", "ascii", "binary"]
@@ -41,10 +43,12 @@ impl Definition {
                 .any(|charset| name.starts_with(charset));
             name.starts_with("utf8mb4") || (extends_ascii && self.sql.is_ascii())
         };
+
         let literals = match self.collation.as_deref().filter(keeps_text) {
             Some(name) => format!("collation_connection = '{}'", plain(name)),
             None => "NAMES utf8mb4".to_owned(),
         };
+
         vec![
             format!("USE {}", quote_identifier(database)),
             format!(
@@ -68,6 +72,7 @@ impl Definition {
         let tokens = Tokens::in_context(&self.sql, &self.context());
         let open = tokens.find(0, &["("]).unwrap_or(0);
         let close = tokens.group_end(open + 1);
+
         // Servers print the result's type themselves, and end the line after it.
         let end = (close..tokens.len())
             .find(|idx| tokens.slice(close..idx + 1).contains('\n'))
@@ -86,6 +91,7 @@ impl Definition {
                  RETURN NULL; END"
             }
         };
+
         Self {
             sql: format!(
                 "{} DETERMINISTIC NO SQL SQL SECURITY DEFINER {body}",
@@ -117,11 +123,13 @@ impl Definition {
         if self.sql.as_bytes() == stored {
             return true;
         }
+
         // Syntax is ASCII, so the conversion must add none: sjis has a second backslash, and
         // invalid bytes become `?`.
         let ascii: Vec<u8> = self.sql.bytes().filter(u8::is_ascii).collect();
         let Ok(lexed) = lex(&self.sql, &self.context()) else { return false };
         let mut has_introducer = false;
+
         ascii_characters(stored, charset) == Some(ascii)
             && lexed.tokens.iter().all(|token| {
                 let before = &self.sql[..token.span.start];
@@ -130,7 +138,9 @@ impl Definition {
                     // In `_binary'…'`, the bytes count and not the characters.
                     return text.is_ascii() || !has_introducer;
                 }
+
                 has_introducer = text.starts_with('_');
+
                 // In UTF-8 every non-ASCII character belongs to a name. Elsewhere it may be a space
                 // or begin a comment.
                 let may_separate = text.contains(char::is_whitespace) || before.ends_with("--");
@@ -161,6 +171,7 @@ fn ascii_characters(mut text: &[u8], charset: &str) -> Option<Vec<u8>> {
         is_escaped = !is_escaped && character == b"\\";
         text = rest;
     }
+
     Some(ascii)
 }
 
@@ -177,6 +188,7 @@ mod tests {
             let rest = definition.to_stub().sql.strip_prefix(head).unwrap().to_owned();
             rest.strip_prefix(" DETERMINISTIC NO SQL SQL SECURITY DEFINER ").unwrap().to_owned()
         };
+
         let hostile = "CREATE DEFINER=`a(`@`%` FUNCTION `f)`(a DECIMAL(4,\n\
                        2), b ENUM(')')) RETURNS char(1) CHARSET latin1";
         assert_eq!(stub(hostile), "RETURN NULL");
@@ -193,6 +205,7 @@ mod tests {
             Definition { sql: sql.to_owned(), ..Definition::default() }
                 .is_equivalent_to(stored, charset)
         };
+
         assert!(is_kept("sjis", b"DO '\x95\\', \x95\\", "DO '表', 表"));
         assert!(is_kept("latin1", b"DO '\xe9\xa0' -- \xe9", "DO 'é\u{a0}' -- é"));
         assert!(!is_kept("sjis", b"DO '\x81\x5f', '; DO 1 -- '", r"DO '\', '; DO 1 -- '"));

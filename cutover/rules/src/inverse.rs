@@ -84,11 +84,13 @@ pub fn invert(task: &Coverage, source: &Catalog, target: &Catalog) -> Result<Inv
             return Err(NotInvertible::Overlap { name: quote_identifier(to) });
         }
     }
+
     for (from, to) in &mapping.tables {
         if !list.allows_table(to) || router.route_table(to, "")?.table != *from {
             return Err(NotInvertible::Overlap { name: to.to_string() });
         }
     }
+
     let mut partial_databases = Vec::new();
     for database in mapping.target_databases() {
         let origin = router.route_schema(database)?;
@@ -97,6 +99,7 @@ pub fn invert(task: &Coverage, source: &Catalog, target: &Catalog) -> Result<Inv
             partial_databases.push(database.to_owned());
         }
     }
+
     Ok(Inverse { coverage, foreign, partial_databases })
 }
 
@@ -129,6 +132,7 @@ impl Mapping {
         let mut databases = source.databases.clone();
         let mut tables = source.tables.clone();
         let matcher = Matcher(task.case);
+
         for rule in &task.routes {
             for database in routed_databases(task, rule, source)?
                 .into_iter()
@@ -142,6 +146,7 @@ impl Mapping {
                 {
                     return Err(NotInvertible::Extracted { target: target() });
                 }
+
                 let is_redundant = rule.target_table.is_empty()
                     && router.route_schema(&database)? == rule.target_schema;
                 if let Some(table) = literal(&rule.table_pattern) {
@@ -153,19 +158,23 @@ impl Mapping {
                     let pattern = format!("{}.{}", rule.schema_pattern, rule.table_pattern);
                     return Err(NotInvertible::OpenRoute { pattern });
                 }
+
                 databases.insert(database);
             }
         }
+
         let stored = |name: String| if lowers_names { name.to_lowercase() } else { name };
         let mut mapping = Self { databases: BTreeMap::new(), tables: BTreeMap::new() };
         for database in databases.into_iter().filter(|it| list.allows_schema(it)) {
             let to = stored(router.route_schema(&database)?);
             mapping.databases.insert(database, to);
         }
+
         for table in tables.into_iter().filter(|it| list.allows_table(it)) {
             let to = router.route_table(&table, "")?.table;
             mapping.tables.insert(table, TableName::new(stored(to.schema), stored(to.table)));
         }
+
         let merged = repeated(mapping.tables.values()).map(ToString::to_string);
         match merged.or_else(|| repeated(mapping.databases.values()).map(|it| quote_identifier(it)))
         {
@@ -200,11 +209,13 @@ impl Mapping {
             target_schema: from.to_owned(),
             ..route::Rule::default()
         };
+
         let tables = self.renamed_tables().map(|(from, to)| route::Rule {
             table_pattern: escape(&to.table),
             target_table: from.table.clone(),
             ..of_database(&from.schema, &to.schema)
         });
+
         self.renamed_databases().map(|(from, to)| of_database(from, to)).chain(tables).collect()
     }
 
@@ -227,8 +238,10 @@ impl Mapping {
                 reason: "`do-tables` matches no table".to_owned(),
             });
         }
+
         self.rename_databases(&mut list, matcher);
         self.rename_tables(&mut list, matcher)?;
+
         Ok(list)
     }
 
@@ -244,6 +257,7 @@ impl Mapping {
                     it.tbl_name == pattern.tbl_name && matcher.matches(&it.db_name, database)
                 })
             };
+
             let is_name = literal(&pattern.db_name).is_some();
             let mut stays = true;
             for (from, to) in self.renamed_databases() {
@@ -260,10 +274,13 @@ impl Mapping {
                     (false, true) => {}
                     (true, true) | (false, false) => continue,
                 }
+
                 stays &= !is_name;
             }
+
             renamed.extend(stays.then(|| pattern.clone()));
         }
+
         Ok(renamed)
     }
 
@@ -272,6 +289,7 @@ impl Mapping {
         let is_taken =
             |name: &str| self.renamed_databases().any(|(_, to)| matcher.is_same(to, name));
         list.except_dbs.retain(|pattern| !literal(pattern).is_some_and(|name| is_taken(&name)));
+
         for (from, _) in self.renamed_databases().filter(|(from, _)| !is_taken(from)) {
             list.do_dbs.retain(|pattern| {
                 !literal(pattern).is_some_and(|name| matcher.is_same(&name, from))
@@ -280,6 +298,7 @@ impl Mapping {
                 list.except_dbs.push(escape(from));
             }
         }
+
         for (_, to) in self.renamed_databases() {
             if !is_all && !matcher.matches_any(&list.do_dbs, to) {
                 list.do_dbs.push(escape(to));
@@ -300,6 +319,7 @@ impl Mapping {
                     };
                     list.do_tables = list.do_dbs.iter().map(whole).collect();
                 }
+
                 let is_vacated =
                     self.databases.keys().any(|from| matcher.is_same(from, &to.schema));
                 if is_vacated
@@ -307,8 +327,10 @@ impl Mapping {
                 {
                     return Err(NotInvertible::Overlap { name: to.to_string() });
                 }
+
                 list.do_dbs.push(escape(&to.schema));
             }
+
             list.except_tables.retain(|pattern| !matcher.names_table(pattern, to));
             if !list.do_tables.is_empty()
                 && !list.do_tables.iter().any(|it| matcher.matches_table(it, to))
@@ -316,11 +338,13 @@ impl Mapping {
                 list.do_tables.push(table_pattern(to));
             }
         }
+
         for vacated in self.renamed_tables().map(|(from, _)| self.without_table_route(from)) {
             if !self.renamed_tables().any(|(_, to)| matcher.is_same_table(to, &vacated)) {
                 list.except_tables.push(table_pattern(&vacated));
             }
         }
+
         Ok(())
     }
 
@@ -336,6 +360,7 @@ impl Mapping {
                 names.push(quote_identifier(database));
             }
         }
+
         for table in &target.tables {
             if list.allows_table(table)
                 && own_databases.contains(table.schema.as_str())
@@ -345,6 +370,7 @@ impl Mapping {
                 names.push(table.to_string());
             }
         }
+
         Ok(names)
     }
 }
@@ -360,8 +386,10 @@ fn without_star_routes(routes: &[route::Rule]) -> Vec<route::Rule> {
             .any(|it| it.schema_pattern == rule.schema_pattern);
         let table_pattern =
             if is_star && is_alone { String::new() } else { rule.table_pattern.clone() };
+
         route::Rule { table_pattern, ..rule.clone() }
     };
+
     routes.iter().map(simplified).collect()
 }
 
@@ -376,12 +404,14 @@ fn routed_databases(task: &Coverage, rule: &route::Rule, source: &Catalog) -> Re
             .collect::<Option<Vec<_>>>()
             .filter(|it| !it.is_empty())
     };
+
     let names = literal(&rule.schema_pattern).map(|name| vec![name]).or_else(listed);
     let names =
         names.ok_or_else(|| NotInvertible::OpenRoute { pattern: rule.schema_pattern.clone() })?;
     let spelled = |name: String| {
         source.databases.iter().find(|it| matcher.is_same(it, &name)).cloned().unwrap_or(name)
     };
+
     Ok(names
         .into_iter()
         .filter(|name| matcher.matches(&rule.schema_pattern, name))

@@ -106,6 +106,7 @@ impl Creation {
             Kind::Trigger => TableName::new(home.schema.as_str(), object.name.table.as_str()),
             Kind::Function | Kind::Procedure | Kind::View | Kind::Event => home.clone(),
         };
+
         let routed =
             routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
         let refusal = match &routed {
@@ -129,8 +130,10 @@ impl Creation {
                 .first()
                 .map(|it| format!("`{it}` may be a renamed table or a column")),
         };
+
         let routed =
             routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
+
         // The target may lack the collation.
         let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
         let mut references = routed.references;
@@ -141,8 +144,10 @@ impl Creation {
                 None => unrouted.push(used),
             }
         }
+
         references
             .extend(object.table.as_ref().and_then(|table| routes.objects.get(table)).cloned());
+
         Self { object, original, name, definition, refusal, unrouted, references }
     }
 
@@ -157,6 +162,7 @@ impl Creation {
         let existing = Self::new(self.object.clone(), existing, &Routes::default());
         let tokens = [self, &existing]
             .map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
+
         // MariaDB prints a view's column list as aliases, in place of the original ones. TiDB
         // always prints one.
         let has_column_list =
@@ -167,6 +173,7 @@ impl Creation {
             let mut words = match (self.object.kind, dialects) {
                 (Kind::View, Dialects::Different) if has_column_list => {
                     let body_idx = tokens.find(0, &["AS"]).unwrap_or(0);
+
                     // Only some servers put AS before the alias of a table, or a length into a
                     // CAST.
                     let is_alias = |idx: usize| {
@@ -177,14 +184,17 @@ impl Creation {
                             && !is_alias(idx)
                             && !tokens.is(idx.saturating_sub(2), &["CHAR", "("])
                     };
+
                     Vec::from_iter(tokens.operands_where(counts))
                 }
                 (Kind::View, Dialects::Different) => Vec::from_iter(tokens.operands()),
                 _ => without_spellings(&tokens.words()),
             };
+
             words.retain(|word| *word != self.name.schema.to_lowercase());
             words
         });
+
         !own.is_empty() && !other.is_empty() && own != other
     }
 
@@ -224,6 +234,7 @@ impl Creation {
         if self.object.kind == Kind::Event {
             (original.sql, original.is_inconvertible) = (self.object.alter_event("ENABLE"), false);
         }
+
         let mut creation = Self::new(self.object.clone(), original, &Routes::default());
         creation.definition.collation.clone_from(&self.original.collation);
         creation
@@ -240,16 +251,19 @@ impl Creation {
 /// order.
 pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
     waiting.sort_by_key(|it| it.object.kind);
+
     let needs = |view: &Creation, other: &Creation| {
         view.object.kind == Kind::View
             && view.name != other.name
             && view.references.contains(&other.name)
     };
+
     let mut ordered: Vec<Creation> = Vec::new();
     while !waiting.is_empty() {
         let ready_idx = waiting.iter().position(|it| !waiting.iter().any(|other| needs(it, other)));
         ordered.push(waiting.remove(ready_idx.unwrap_or(0)));
     }
+
     // Programs may use each other in any order, so each refusal is followed to all its users.
     let mut refused =
         Vec::from_iter((0..ordered.len()).filter(|idx| ordered[*idx].refusal.is_some()));
@@ -257,6 +271,7 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
         if !ordered[refused_idx].object.kind.is_passive() {
             continue;
         }
+
         let name = ordered[refused_idx].name.clone();
         let title = ordered[refused_idx].title();
         for (idx, user) in ordered.iter_mut().enumerate() {
@@ -266,6 +281,7 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
             }
         }
     }
+
     ordered
 }
 
@@ -289,11 +305,13 @@ fn without_spellings(mut words: &[String]) -> Vec<String> {
             "(" if follows_type && (previous.ends_with("int") || previous == "year") => 3,
             _ => 0,
         };
+
         // In MariaDB, JSON is an alias.
         let word = if previous == "returns" && word == "json" { "longtext" } else { word };
         kept.extend((n_skipped == 0).then(|| word.to_owned()));
         words = words.get(n_skipped..).filter(|_| n_skipped > 0).unwrap_or(rest);
     }
+
     kept
 }
 
@@ -318,10 +336,12 @@ mod tests {
             definer: String::new(),
             is_active: true,
         };
+
         let sql = format!("CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW {body}");
         let definition = Definition { sql, sql_mode: sql_mode.to_owned(), ..Definition::default() };
         let creation = Creation::new(object, definition, &Routes::default());
         assert_eq!(creation.in_source().refusal, creation.refusal);
+
         creation.refusal.is_some()
     }
 
@@ -335,10 +355,12 @@ mod tests {
                 definer: String::new(),
                 is_active: false,
             };
+
             let [one, other] = [one, other]
                 .map(|it| Definition { sql: format!("CREATE {it}"), ..Definition::default() });
             Creation::new(object, one, &Routes::default()).differs_from(other, Dialects::Different)
         };
+
         let function = |one, other| {
             differs(
                 Kind::Function,
@@ -346,6 +368,7 @@ mod tests {
                 &format!("FUNCTION o() RETURNS {other}"),
             )
         };
+
         assert!(!function("int RETURN 1", "int(11) RETURN 1"));
         assert!(!function(
             "json RETURN 1",
@@ -356,8 +379,10 @@ mod tests {
             "enum('a','b','c','d') CHARSET latin1 RETURN 1"
         ));
         assert!(function("text RETURN a COLLATE x", "text RETURN a COLLATE y"));
+
         let listed = "VIEW `s`.`o` (`x`) AS select `a` AS `b` from `t`";
         assert!(!differs(Kind::View, listed, "VIEW `o` AS select `a` AS `x` from `t`"));
+
         let in_tidb = "VIEW `o` (`x`) AS SELECT CAST(`a` AS CHAR(10)) AS `x` FROM `t` AS `u`";
         assert!(!differs(
             Kind::View,

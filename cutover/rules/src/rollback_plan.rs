@@ -34,6 +34,7 @@ pub fn reverse_source_id(task: &str) -> String {
     if id.len() <= MAX_SOURCE_ID_BYTES {
         return id;
     }
+
     let suffix = format!("-{}", &short_hash(task)[..8]);
     let end = (0..=MAX_SOURCE_ID_BYTES - suffix.len())
         .rfind(|end| id.is_char_boundary(*end))
@@ -63,6 +64,7 @@ mod tests {
             ["shop", "shop-back"].map(reverse_source_id),
             ["dm-target-of-shop", "dm-source-of-shop"]
         );
+
         let [first, second] =
             [1, 2].map(|number| reverse_source_id(&format!("a{}{number}", "ü".repeat(20))));
         assert!(first.starts_with("dm-target-of-aüü") && first != second, "{first}");

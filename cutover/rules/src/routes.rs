@@ -51,6 +51,7 @@ impl Routes {
         to: &str,
     ) -> Result<Routed, &'static str> {
         const UNREADABLE: &str = "its definition cannot be parsed";
+
         let sql = without_comments(sql, context).map_err(|_| UNREADABLE)?;
         let tokens = lex(&sql, context).map_err(|_| UNREADABLE)?.tokens;
         let text = |idx: usize| {
@@ -59,17 +60,21 @@ impl Routes {
         if tokens.iter().enumerate().any(|(idx, token)| confuses_client(token.kind, text(idx))) {
             return Err("it has a name or backslash that is not safe in a script");
         }
+
         if sql.contains(|c: char| c.is_control() && !c.is_whitespace()) {
             return Err("it has a control character, which is not safe in a script");
         }
+
         let name = |idx: usize| identifier(tokens.get(idx)?.kind, text(idx));
         let mut routed = Routed::default();
         let mut copied = 0;
+
         for (idx, token) in tokens.iter().enumerate() {
             let previous = idx.checked_sub(1).map_or("", text);
             let Some(first) = name(idx).filter(|_| !matches!(previous, "." | "@")) else {
                 continue;
             };
+
             let is_qualifier = text(idx + 1) == ".";
             let follows = |keyword: &&str| previous.eq_ignore_ascii_case(keyword);
             let qualified = name(idx + 2)
@@ -95,15 +100,19 @@ impl Routes {
                     routed.ambiguous.insert(first);
                     continue;
                 }
+
                 (target.to_string(), idx)
             } else {
                 continue;
             };
+
             routed.sql.push_str(&sql[copied..token.span.start]);
             routed.sql.push_str(&new);
             copied = tokens[last_idx].span.end;
         }
+
         routed.sql.push_str(&sql[copied..]);
+
         Ok(routed)
     }
 }
@@ -136,6 +145,7 @@ mod tests {
             databases: [("a".to_owned(), "b".to_owned())].into(),
             objects: [(TableName::new("a", "t"), TableName::new("b", "u"))].into(),
         };
+
         let apply =
             |sql| routes.apply(sql, &ParseContext::default(), "a", "b").map(|routed| routed.sql);
         assert_eq!(

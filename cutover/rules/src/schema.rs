@@ -44,6 +44,7 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
         let own = additions(shard);
         found.retain(|it| own.contains(it));
     }
+
     for shard in shards {
         let order = if shards.len() == 1 { columns::Order::Kept } else { columns::Order::Free };
         for loss in [
@@ -58,6 +59,7 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
             }
         }
     }
+
     found
 }
 
@@ -74,7 +76,9 @@ pub fn repair(table: &TableName, differences: &[SchemaDifference]) -> Option<Str
             clauses.push(clause);
         }
     }
+
     let sql = format!("ALTER TABLE {table} {}", clauses.join(", "));
+
     // The `mysql` client reads these differently from the server.
     let is_safe = !sql.contains(char::is_control) && !sql.contains("\\`");
     (!clauses.is_empty() && is_safe).then_some(sql)

@@ -17,13 +17,16 @@ pub fn render<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
     let mut out =
         "-- Review this script, then run it with `mysql --binary-mode`.\nSET NAMES utf8mb4;\n"
             .to_owned();
+
     for section in sections {
         out.push('\n');
         comment(&mut out, &section.title);
+
         if let Some(reason) = &section.refusal {
             comment(&mut out, &format!("SKIPPED: {reason}\n{}", section.statements.join(";\n")));
             continue;
         }
+
         for sql in &section.statements {
             let delimiter =
                 (0..=sql.len()).map(|n| format!(";{n};")).find(|it| !sql.contains(it.as_str()));
@@ -35,6 +38,7 @@ pub fn render<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
             };
         }
     }
+
     out
 }
 

@@ -25,6 +25,7 @@ const EQUAL: [&str; 14] = [
     "sql_auto_is_null",
     "sql_safe_updates",
 ];
+
 /// Limits that must not shrink.
 const LIMITS: [&str; 6] = [
     "max_allowed_packet",
@@ -34,6 +35,7 @@ const LIMITS: [&str; 6] = [
     "innodb_lock_wait_timeout",
     "sql_select_limit",
 ];
+
 /// Time limits that must not shrink, for which 0 means none.
 const TIME_LIMITS: [&str; 2] = ["max_execution_time", "max_statement_time"];
 /// Variables that only a restart changes.
@@ -50,6 +52,7 @@ const VALUES_OF_TIDB: [(&str, &[&str]); 4] = [
 /// Modes that only refuse statements. The target may lack them.
 const REFUSING_MODES: [&str; 4] =
     ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
+
 /// Modes that change the meaning of statements, and exist in every product.
 const COMMON_MODES: [&str; 11] = [
     "STRICT_TRANS_TABLES",
@@ -64,6 +67,7 @@ const COMMON_MODES: [&str; 11] = [
     "PIPES_AS_CONCAT",
     "REAL_AS_FLOAT",
 ];
+
 /// The same for modes that only MariaDB has.
 const MARIADB_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
 /// Modes that stand for several others, which the server lists, too.
@@ -129,9 +133,11 @@ impl Settings {
         found.extend(self.server_collation(target, usage));
         found.extend(self.init_connect(target));
         found.extend(target.optimistic_transactions());
+
         let equal =
             EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
         let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_return));
+
         // Some versions have both names of the isolation level.
         let is_alias = |name: &str| {
             name == "tx_isolation" && target.variables.contains_key("transaction_isolation")
@@ -139,12 +145,14 @@ impl Settings {
         found.extend(
             variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)),
         );
+
         let limit = target.value("max_connections").and_then(|it| it.parse::<u64>().ok());
         if let Some(limit) = limit.filter(|limit| (1..self.n_peak_connections).contains(limit)) {
             let text = format!(
                 "`max_connections` is {limit}, and the source has had {}",
                 self.n_peak_connections
             );
+
             let own = self.value("max_connections").and_then(|it| it.parse().ok()).unwrap_or(0);
             let assignment =
                 Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
@@ -155,6 +163,7 @@ impl Settings {
                 assignment,
             });
         }
+
         // With 1, the source does not even show how the application spells its names.
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
         if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
@@ -166,6 +175,7 @@ impl Settings {
                 assignment: None,
             });
         }
+
         found
     }
 
@@ -202,10 +212,12 @@ impl Settings {
                 assignment: None,
             });
         }
+
         let size = |value: &str| match value.parse::<f64>() {
             Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
             size => size.ok(),
         };
+
         // TiDB shows the variables of features that it lacks, which the other items report.
         let is_unused = target.product == Product::TiDb
             && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
@@ -216,6 +228,7 @@ impl Settings {
         };
         let literal =
             if own.parse::<f64>().is_ok() { own.to_owned() } else { definition_literal(own) };
+
         (differs && !is_unused).then(|| SettingDifference {
             variable: name,
             values: None,
@@ -244,6 +257,7 @@ impl Settings {
         let [own, other] = [self, target]
             .map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
         let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
+
         (!own.eq_ignore_ascii_case(other)).then(|| SettingDifference {
             variable: "init_connect",
             values: Some(format!("{own:?} {other:?}")),
@@ -262,17 +276,20 @@ impl Settings {
                 seconds.abs() / 60 % 60
             )
         };
+
         let offsets = |it: &Self| {
             Vec::from_iter(it.offsets_seconds.iter().map(offset).collect::<BTreeSet<_>>())
         };
         let describe = |it: &Self| {
             format!("{} ({})", it.value("time_zone").unwrap_or("?"), offsets(it).join(", "))
         };
+
         // The name of a SYSTEM zone with daylight saving time cannot be determined.
         let zone = match offsets(self).as_slice() {
             [fixed] => Some(fixed.clone()),
             _ => self.value("time_zone").filter(|it| *it != "SYSTEM").map(str::to_owned),
         };
+
         (self.offsets_seconds != target.offsets_seconds).then(|| SettingDifference {
             variable: "time_zone",
             values: None,
@@ -290,16 +307,19 @@ impl Settings {
             .difference(&own)
             .copied()
             .filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
+
         let added: Vec<&str> = added.collect();
         let lost: Vec<&str> = own.difference(&other).copied().filter(changes_meaning).collect();
         let parts =
             [("has", &added), ("lacks", &lost)].into_iter().filter(|(_, modes)| !modes.is_empty());
         let parts: Vec<String> =
             parts.map(|(verb, modes)| format!("{verb} {}", modes.join(", "))).collect();
+
         let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
         let modes: Vec<&str> = kept.chain(&lost).copied().collect();
         let is_possible =
             target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
+
         (!parts.is_empty()).then(|| SettingDifference {
             variable: "sql_mode",
             values: None,
@@ -319,6 +339,7 @@ impl Settings {
     fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
         let own = &self.connection_collation;
         let other = &target.connection_collation;
+
         // The connection's collation also decides how literals and the results of functions
         // compare.
         let changes_case = own.ends_with("_ci") != other.ends_with("_ci");
@@ -335,6 +356,7 @@ impl Settings {
             }
             _ => None,
         };
+
         let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
         Some(SettingDifference { variable: "collation_connection", values: None, text, assignment })
     }
@@ -344,6 +366,7 @@ impl Settings {
         let [own, other] = [self, target]
             .map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
         let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
+
         Some(SettingDifference {
             variable: "collation_server",
             values: None,
@@ -445,6 +468,7 @@ mod tests {
             connection_collation: name.to_owned(),
             ..server(&format!("collation_server={name} default_collation_for_utf8mb4={name}"))
         };
+
         let columns = |name: &str| Usage {
             collations: [(name.to_owned(), name.to_owned())].into(),
             ..Usage::default()
@@ -454,6 +478,7 @@ mod tests {
             fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_general_ci")),
             format!("{connection}; collation_server = 'utf8mb4_general_ci'")
         );
+
         assert_eq!(
             fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_unicode_ci")),
             ""
@@ -495,6 +520,7 @@ mod tests {
         let values = |source: &Settings, target| {
             source.differences(&server(target), &Usage::default()).remove(0).values
         };
+
         let source = server("");
         let busier = Settings { n_peak_connections: 120, ..server("") };
         assert_eq!(values(&source, "max_connections=99"), Some("99".to_owned()));

@@ -88,6 +88,7 @@ impl<'a> Tokens<'a> {
         let mut start = run.start;
         let mut end = run.end;
         let mut depth = 0_usize;
+
         for idx in run {
             match self.kind(idx) {
                 Some(TokenKind::Symbol('(')) => depth += 1,
@@ -102,6 +103,7 @@ impl<'a> Tokens<'a> {
                 _ => {}
             }
         }
+
         items.push(start..end);
         items
     }
@@ -115,6 +117,7 @@ impl<'a> Tokens<'a> {
             Some(TokenKind::Text) => self.text(idx).to_owned(),
             _ => self.unquoted(idx).to_lowercase(),
         };
+
         (0..self.len()).filter(|idx| !is_introducer(*idx)).map(word).collect()
     }
 
@@ -139,6 +142,7 @@ impl<'a> Tokens<'a> {
             }
             TokenKind::QuotedName | TokenKind::Word | TokenKind::Symbol(_) => None,
         };
+
         (0..self.len()).filter(|idx| counts(*idx)).filter_map(operand).collect()
     }
 }

@@ -41,8 +41,10 @@ const EMPTYING: &[EventKind] =
 pub trait Scope {
     fn has_schema(&self, schema: &str) -> bool;
     fn has_table(&self, table: &TableName) -> bool;
+
     /// Replication itself stops at a change of its tables that was logged as a statement.
     fn is_replicated(&self) -> bool;
+
     /// The database of DM's tables. Every transaction of the reverse task changes one of them
     /// first.
     fn meta_schema(&self) -> &str;
@@ -106,6 +108,7 @@ impl Scan {
         if self.repair.as_mut().is_some_and(|repair| repair.excuses(event_type, info, flavor)) {
             return None;
         }
+
         match event_type {
             "Gtid" | "Anonymous_Gtid" | "Gtid_tagged" => self.is_fenced = false,
             "Table_map"
@@ -128,6 +131,7 @@ impl Scan {
             }
             _ => {}
         }
+
         written(event_type, info, flavor, scope)
     }
 
@@ -139,10 +143,12 @@ impl Scan {
         {
             return self.prepared.remove(xid);
         }
+
         // A server rewrites DROP TABLE, without its comment.
         let is_own =
             sql.starts_with(DDL_MARK) || (self.has_intent && sql.starts_with("DROP TABLE "));
         self.has_intent &= !is_own;
+
         is_own && self.expects_reverse_task
     }
 }
@@ -208,12 +214,14 @@ fn is_harmless_ddl(info: &str, flavor: Flavor, expected: &[EventKind]) -> bool {
                 .iter()
                 .any(|kind| DESTRUCTIVE.contains(kind) && !expected.contains(kind))
     };
+
     // MariaDB's CREATE OR REPLACE drops what exists.
     let replaces = split_schema(info)
         .1
         .split_whitespace()
         .take(3)
         .any(|word| word.eq_ignore_ascii_case("REPLACE"));
+
     !replaces && parse(info, flavor).is_some_and(|pieces| pieces.iter().all(is_harmless))
 }
 
@@ -225,6 +233,7 @@ fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
     let Some(pieces) = parse(info, flavor) else {
         return Some("a statement that cannot be parsed".to_owned());
     };
+
     pieces.iter().find_map(|piece| match (piece.kind().treatment(), piece.database()) {
         (Treatment::Ddl, Some(schema)) => {
             scope.has_schema(schema).then(|| format!("a DDL on schema `{schema}`"))
@@ -322,6 +331,7 @@ mod tests {
             ("Query", "use `my.shop`; /* dm:1f */ TRUNCATE t"),
             ("Query", "use `my.shop`; TRUNCATE t"),
         ];
+
         assert_eq!(writes(Scan::after_commit(), &events), [4, 5, 9, 11]);
         assert_eq!(writes(Scan::default(), &events), [2, 4, 5, 8, 9, 10, 11]);
     }

@@ -59,6 +59,7 @@ impl Accounts {
         let mut target = migration.connect_target().await?;
         let in_target =
             read(&mut target, &migration.target, migration.target_side(), &mut hidden).await?;
+
         for (source, routes) in migration.sources.iter().zip(&objects.routes) {
             let mut server = source.connect().await?;
             let catalog =
@@ -70,10 +71,12 @@ impl Accounts {
                 strangers: &source.strangers,
             }));
         }
+
         let command = prepare_command(migration);
         let Some(catalog) = in_target.filter(|_| hidden.is_empty()) else {
             return Ok(Self { plan: Plan::default(), hidden, command });
         };
+
         let plugins = catalog::plugins(&mut target).await?;
         let destination = Destination {
             catalog,
@@ -85,6 +88,7 @@ impl Accounts {
             refused: objects.refused_names(),
             own_locks: terms.own_locks,
         };
+
         let request = Request {
             task: migration.task.as_str(),
             named: &migration.options.accounts,
@@ -93,6 +97,7 @@ impl Accounts {
             adopts: terms.adopts,
             verified: terms.verified,
         };
+
         Ok(Self { plan: Plan::new(&origins, &destination, request), hidden, command })
     }
 
@@ -107,6 +112,7 @@ impl Accounts {
             ),
         }];
         sentences.extend(self.notes());
+
         let item = Item::new(Topic::Accounts, sentences.join(" "), self.findings(|_| true));
         match self.plan.faults.iter().filter(|(_, fault)| *fault == Fault::Uncompared).count() {
             0 => item,
@@ -138,12 +144,14 @@ impl Accounts {
         if !administrative.is_empty() {
             notes.push(format!("DM does not copy the administrative privileges of {omitted}."));
         }
+
         if !strangers.is_empty() {
             notes.push(format!(
                 "Only the target has {}, with access to these databases.",
                 short_list(strangers)
             ));
         }
+
         notes
     }
 
@@ -157,6 +165,7 @@ impl Accounts {
                 "DM grants the `*.*` privileges of {accounts} only on the migrated databases."
             ));
         }
+
         if !writers.is_empty() {
             notes.push(format!(
                 "Once this plan is applied, {} can write to this server; \
@@ -165,6 +174,7 @@ impl Accounts {
                 short_list(writers)
             ));
         }
+
         notes
     }
 
@@ -213,6 +223,7 @@ impl Accounts {
                 (severity, AccountProblem::SourcesDisagree { account }, String::new())
             }
         };
+
         Finding::new(severity, &problem).with_command(command)
     }
 }
@@ -231,6 +242,7 @@ pub async fn application_hashes(
         Err(error) if error.number().is_some() => return Ok(Vec::new()),
         catalog => catalog?,
     };
+
     let mut databases = Vec::new();
     let name = |bytes: &&[u8]| String::from_utf8_lossy(bytes).into_owned();
     server
@@ -238,6 +250,7 @@ pub async fn application_hashes(
         .await?;
     databases
         .retain(|database: &String| !is_system_schema(database) && source.has_schema(database));
+
     Ok(account::application_hashes(&catalog, &databases, &migration.target.user))
 }
 
@@ -267,6 +280,7 @@ async fn read(
                 Finding::new(Severity::NotChecked, &problem)
                     .with_command(Address::of(config).script(grants)),
             );
+
             Ok(None)
         }
         catalog => Ok(Some(catalog?)),

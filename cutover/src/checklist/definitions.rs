@@ -73,6 +73,7 @@ pub(crate) async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>
             });
         }
     }
+
     Ok(objects)
 }
 
@@ -87,14 +88,17 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     else {
         return Ok(Definition::default());
     };
+
     let text_idx: usize = match object.kind {
         Kind::View => 1,
         Kind::Function | Kind::Procedure | Kind::Trigger => 2,
         Kind::Event => 3,
     };
+
     let text = |row: &Row| {
         row.get_opt::<Vec<u8>, _>(text_idx).and_then(std::result::Result::ok).unwrap_or_default()
     };
+
     let setting = |name: &str| row.get_opt::<String, _>(name)?.ok();
     let converted = String::from_utf8(text(&row));
     let version = Some(server.facts().version_in_comments());
@@ -106,13 +110,16 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
         collation: setting("collation_connection"),
         server: ParseContext { flavor: server.facts().flavor, version, ..ParseContext::default() },
     };
+
     let charset = setting("character_set_client").unwrap_or_default();
     if definition.sql.is_empty() || (charset.starts_with("utf8") && !definition.sql.contains('?')) {
         return Ok(definition);
     }
+
     server.execute("SET character_set_results = 'binary'").await?;
     let stored = server.query::<Row>(&sql).await?.first().map(text).unwrap_or_default();
     server.execute("SET character_set_results = 'utf8mb4'").await?;
+
     // Servers print some names in UTF-8, and then convert them as if they were in the text's
     // charset.
     let mut names = object
@@ -125,6 +132,7 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     if !has_names || !definition.is_equivalent_to(&stored, &charset) {
         (definition.sql, definition.is_inconvertible) = (String::new(), true);
     }
+
     Ok(definition)
 }
 
@@ -136,9 +144,11 @@ pub(crate) async fn execute_definition(
     statements: &[String],
 ) -> Result<()> {
     let Some((sql, setup)) = statements.split_last() else { return Ok(()) };
+
     for statement in setup {
         server.execute(statement).await?;
     }
+
     match server.execute_prepared(sql).await {
         // MySQL cannot prepare stored programs, but parses them first. The second attempt verifies
         // that: it must notice an appended statement, so it would have noticed one in the text.
@@ -166,6 +176,7 @@ pub async fn check_object(
     let mut statements = definition.statements(database);
     let create = SingleStatement::new(&statements.pop().unwrap_or_default());
     statements.extend(create.preparation().map(str::to_owned));
+
     for sql in &statements {
         if let Some((number, message)) = server.try_execute(sql, "check a definition").await? {
             // Before the last statement, the server has not parsed the text.
@@ -175,6 +186,7 @@ pub async fn check_object(
             return Ok((!is_harmless).then_some((number, message)));
         }
     }
+
     Ok(None)
 }
 

@@ -46,6 +46,7 @@ const fn by_table(
 /// Without CREATE TABLE and DROP TABLE, which also count temporary tables: MariaDB opens a file per
 /// table for these.
 const ALTERS: &[&str] = &["alter_table", "rename_table", "create_index", "drop_index"];
+
 /// The names of the tables come first.
 const LISTINGS: [Listing; 8] = [
     by_table(
@@ -108,7 +109,9 @@ const LISTINGS: [Listing; 8] = [
         counters: &[],
     },
 ];
+
 const COUNTERS: &str = "SHOW GLOBAL STATUS LIKE 'Com\\_%'";
+
 const RUNNING_DDL: &str = "SELECT 1 FROM information_schema.processlist \
                            WHERE id <> CONNECTION_ID() \
                            AND LOWER(info) REGEXP '(alter|create|drop|rename)[^a-z_]'";
@@ -133,23 +136,27 @@ impl Fingerprint {
         for (source_idx, source) in migration.sources.iter().enumerate() {
             let mut server = source.connect().await?;
             let mut counters = counters(&mut server).await?;
+
             // A statement is counted when it begins, and may take effect hours later.
             if !server.grants().await?.allow(Duty::ListSessions)
                 || !server.query::<u8>(RUNNING_DDL).await?.is_empty()
             {
                 counters.clear();
             }
+
             let schemas = schemas(&mut server, source).await?;
             let mut listings = Vec::new();
             for listing in &LISTINGS {
                 listings.push(hashes(&mut server, source, &schemas, listing).await?);
             }
+
             // The inventory is older. A table that it lacks was not checked, and must count as new.
             let shards = inventory
                 .tables
                 .values()
                 .flat_map(|it| &it.shards)
                 .filter(|it| it.source_idx == source_idx);
+
             let known: BTreeSet<&TableName> = shards.map(|it| &it.name).collect();
             let sql = format!(
                 "SELECT table_schema, table_name FROM information_schema.tables \
@@ -161,8 +168,10 @@ impl Fingerprint {
                     counters.clear();
                 }
             }
+
             prints.push(SourcePrint { server, counters, listings });
         }
+
         Ok(Self(prints))
     }
 
@@ -189,6 +198,7 @@ impl Fingerprint {
                 .into());
             }
         }
+
         Ok(())
     }
 }
@@ -201,6 +211,7 @@ impl SourcePrint {
             self.counters.get(*name).is_some_and(|it| counters.get(*name) == Some(it))
         };
         let mut changed = BTreeSet::new();
+
         for (listing, old) in LISTINGS.iter().zip(&self.listings) {
             if listing.counters.is_empty() || !listing.counters.iter().all(is_same) {
                 let new = hashes(&mut self.server, source, &schemas, listing).await?;
@@ -209,6 +220,7 @@ impl SourcePrint {
                 );
             }
         }
+
         Ok(changed)
     }
 }
@@ -240,6 +252,7 @@ async fn hashes(
         "SELECT {schema}, {name}, {columns} FROM information_schema.{table} \
          WHERE {schema} IN ({schemas})"
     );
+
     let mut hashes = Hashes::new();
     let add = |row: &[Option<&[u8]>]| {
         let text = |idx| {
@@ -256,5 +269,6 @@ async fn hashes(
         }
     };
     server.read_rows(&sql, add).await?;
+
     Ok(hashes)
 }

@@ -24,6 +24,7 @@ use crate::{
 const SCHEDULES: &str = "SELECT event_schema, event_name, time_zone, CONVERT_TZ(UTC_TIMESTAMP(), \
                          '+00:00', time_zone), COALESCE(execute_at, starts), ends, last_executed, \
                          interval_value, interval_field FROM information_schema.events";
+
 /// A run may begin this long after its time, so the block can overtake it.
 const SCHEDULER_DELAY: Duration = Duration::from_secs(1);
 /// The parts of an interval such as `DAY_SECOND`, in seconds.
@@ -67,6 +68,7 @@ pub async fn missed_events(
             }
         }
     }
+
     findings
 }
 
@@ -79,10 +81,12 @@ async fn of_source(
     if disabled.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut server = source.connect().await?;
     if !server.is_on("event_scheduler").await? {
         return Ok(Vec::new());
     }
+
     let rows: Vec<Row> = server.query(SCHEDULES).await?;
     let outage = Duration::from_millis(clock::wall().0.abs_diff(blocked_at.0)) + SCHEDULER_DELAY;
     let missed = |(schema, name, zone, now, starts, ends, last_run, value, field): Row| {
@@ -95,11 +99,13 @@ async fn of_source(
             last_run: parse(last_run),
             every,
         };
+
         let due =
             schedule.missed(parse(now)?, outage).filter(|_| is_lost(cutover, &event, &schedule))?;
         let due = format!("{} (time zone {zone})", due.strftime("%Y-%m-%d %H:%M:%S"));
         Some(ChecklistProblem::MissedEvent { event, due }.finding(Severity::Warning))
     };
+
     Ok(rows.into_iter().filter_map(missed).collect())
 }
 
@@ -112,6 +118,7 @@ fn disabled_events(cutover: &Cutover, source: &Source) -> Vec<TableName> {
                 None
             }
         });
+
     names.collect()
 }
 
@@ -121,12 +128,14 @@ fn is_lost(cutover: &Cutover, event: &TableName, schedule: &Schedule) -> bool {
     if cutover.commit_point.is_none() {
         return schedule.every.is_some();
     }
+
     // Routes may change an event's database, but not its name.
     let ending = format!(".{}", quote_identifier(&event.table));
     let mut started = cutover
         .programs
         .iter()
         .filter(|program| program.role == Role::Event && program.title.ends_with(&ending));
+
     started.any(|program| schedule.every.is_some() || program.drop.starts_with("DROP"))
 }
 
@@ -143,6 +152,7 @@ impl Schedule {
         if end < self.starts {
             return None;
         }
+
         match self.every {
             None => Some(self.starts),
             Some(Interval::Seconds(step)) => {
@@ -169,6 +179,7 @@ impl Interval {
         let parts =
             value.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse::<u32>().ok());
         let parts = Vec::from_iter(parts.map(i64::from));
+
         Some(match (field, parts.as_slice()) {
             ("YEAR", [years]) => Self::Months(years * 12),
             ("QUARTER", [quarters]) => Self::Months(quarters * 3),
@@ -199,6 +210,7 @@ mod tests {
         let every = every.map(|(value, field)| Interval::parse(value, field).unwrap());
         let schedule =
             Schedule { starts: time(starts), ends: None, last_run: last_run.map(time), every };
+
         schedule
             .missed(time("2026-03-01 00:00:05"), Duration::from_secs(10))
             .map(|due| due.time().to_string())

@@ -128,11 +128,13 @@ impl Objects {
         let in_target: InTarget =
             stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it.clone())).collect();
         let runs_events = target.is_on("event_scheduler").await?;
+
         let mut objects = Self { round_trip: round_trip(&mut target).await?, ..Self::default() };
         let mut sources = Vec::new();
         for (source_idx, source) in migration.sources.iter().enumerate() {
             sources.push(Box::pin(SourceObjects::read(source_idx, source, inventory)).await?);
         }
+
         let lacking =
             objects.check_dependencies(&mut target, &address, &stored, &sources, inventory).await?;
         let baseline = Box::pin(record::read(migration, &mut target)).await?;
@@ -146,20 +148,24 @@ impl Objects {
                 adoption,
             ))
             .await?;
+
         // What only the former source has must not be left out of a later cutover.
         observed.retain(|entry| entry.source.is_some() || !is_return(migration));
         objects.missing = wanted;
+
         for creation in active(&sources, inventory, &in_target) {
             let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name)))
             else {
                 objects.add_missing(creation);
                 continue;
             };
+
             // Every server stores the body of a trigger or event as it was written.
             let differs = creation
                 .differs_from(definitions::definition(&mut target, found).await?, Dialects::Same);
             existing.push(Existing { creation, found: found.clone(), differs });
         }
+
         let mut events = Vec::new();
         for read in sources {
             let is_affected = |it: &Creation| {
@@ -167,16 +173,20 @@ impl Objects {
                     && it.object.is_active
                     && read.runs_events != runs_events
             };
+
             events.extend(read.creations.iter().filter(|it| is_affected(it)).cloned());
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
             objects.findings.extend(read.hidden);
             objects.irreversible.extend(read.irreversible);
+
             if migration.sources.len() == 1 {
                 objects.restorations = read.restorations;
             }
         }
+
         objects.report_lacking(&lacking, &existing, &current);
+
         let functions = Box::pin(Functions::read(
             migration,
             &mut target,
@@ -185,20 +195,24 @@ impl Objects {
             &mut objects.missing,
         ))
         .await?;
+
         objects.missing =
             target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing))
                 .await?;
+
         // Other findings have the fix for these.
         let is_reported = |it: &Creation| {
             let is_hidden =
                 objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
             is_hidden || it.refusal.as_deref() == Some(LACKS_DEPENDENCY)
         };
+
         let readable: Vec<&Creation> =
             objects.missing.iter().filter(|it| !is_reported(it)).collect();
         let (creatable, findings) =
             Box::pin(target::creatable(migration, &readable, &functions, occasion)).await?;
         objects.findings.extend(findings);
+
         if !inventory.unscripted_objects.is_empty() {
             objects.findings.push(
                 ChecklistProblem::Refused { objects: short_list(&inventory.unscripted_objects) }
@@ -206,6 +220,7 @@ impl Objects {
                     .about(&inventory.unscripted_objects),
             );
         }
+
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
         let lost: Vec<&Creation> =
             objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
@@ -213,13 +228,16 @@ impl Objects {
             .irreversible
             .extend((!lost.is_empty()).then(|| format!("the target would lack {}", titles(lost))));
         objects.creatable = creatable;
+
         if occasion == Occasion::Cutover {
             objects.spare_grants(migration, &mut target, inventory, &in_target).await?;
         }
+
         objects.update = ObjectUpdate {
             observed,
             ..objects.plan_update(&functions, &obsolete, inventory, &in_target)
         };
+
         let possible = objects
             .missing
             .iter()
@@ -230,6 +248,7 @@ impl Objects {
             .chain(existing.iter().map(|it| &it.found))
             .map(Object::quoted_definer)
             .collect();
+
         if !events.is_empty() && !target.facts().is_tidb {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
@@ -241,15 +260,18 @@ impl Objects {
             };
             objects.findings.push(finding.about(events.iter().map(Creation::title)));
         }
+
         // A rollback by comparison drops the triggers before it writes.
         let is_replicated = migration.options.rollback != Some(Method::Compare)
             && migration.sources.iter().any(|it| it.is_replicated());
         let runs = |it: &Object| {
             it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated }
         };
+
         let (running, idle) = existing.into_iter().partition(|it| runs(&it.found));
         objects.report_running(&address, running);
         objects.compare_idle(migration, &mut target, inventory, idle).await?;
+
         Ok(objects)
     }
 
@@ -264,6 +286,7 @@ impl Objects {
             ("replaces", counted(changed(Verb::Replace))),
             ("drops", counted(changed(Verb::Drop))),
         ];
+
         let clauses = clauses.iter().filter(|(_, objects)| !objects.is_empty());
         let clauses = Vec::from_iter(clauses.map(|(verb, objects)| format!("{verb} {objects}")));
         let mut summary = match clauses.len() {
@@ -274,15 +297,18 @@ impl Objects {
             0 => format!("The target lacks {}.", plural(self.missing.len(), "object")),
             _ => format!("The cutover {}.", clauses.join("; it ")),
         };
+
         if !self.disabled_events.is_empty() {
             summary += &format!(" It enables {}.", plural(self.disabled_events.len(), "event"));
         }
+
         if let n_triggers @ 1.. = active.iter().filter(|kind| **kind == Kind::Trigger).count() {
             let pause_ms =
                 (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
             summary +=
                 &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
         }
+
         Item::new(Topic::Objects, summary, self.findings.clone())
             .with_evidence("the definitions, but not all that they use")
     }
@@ -294,6 +320,7 @@ impl Objects {
             Kind::Trigger => Some(program(Role::Trigger, it)),
             Kind::Event => Some(program(Role::Event, it)),
         });
+
         let enabled = self.disabled_events.iter().map(|it| Program {
             role: Role::Event,
             title: format!("EVENT {}", it.name),
@@ -355,11 +382,14 @@ impl Objects {
         if sources.iter().all(|source| source.creations.is_empty()) {
             return Ok(Lacking::new());
         }
+
         let mut in_target = Catalog::read(target, stored).await?;
         let mut found = Dependencies::default();
+
         for creation in sources.iter().flat_map(|source| &source.creations) {
             in_target.add(creation.object.kind, &creation.name);
         }
+
         for source in sources {
             let Some(in_source) = &source.catalog else { continue };
             source
@@ -367,11 +397,13 @@ impl Objects {
                 .iter()
                 .for_each(|creation| found.add(creation, in_source, &in_target, inventory));
         }
+
         if !found.unseen.is_empty() {
             let problem = ChecklistProblem::UnseenDependencies { names: short_list(&found.unseen) };
             let grants = in_target.grants.statements(&found.privileges);
             self.findings.push(problem.with_sql(Severity::NotChecked, address, grants));
         }
+
         Ok(found.lacking)
     }
 
@@ -386,12 +418,14 @@ impl Objects {
                 failing.insert(creation.title());
             }
         }
+
         let mut uses = Vec::new();
         let mut all = Vec::new();
         for (title, names) in lacking.iter().filter(|(title, _)| failing.contains(*title)) {
             uses.push(format!("{}, which {title} uses", short_list(names)));
             all.extend(names.iter().map(|name| format!("{title} {name}")));
         }
+
         if !uses.is_empty() {
             let problem =
                 ChecklistProblem::LackingDependencies { uses: short_list_of_clauses(&uses) };
@@ -415,14 +449,17 @@ impl Objects {
         if !self.creatable.iter().any(is_replaced) {
             return Ok(());
         }
+
         let granted = target::granted_routines(target).await?;
         let is_granted = |name: &TableName| {
             granted.contains(&TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()))
         };
+
         let (spared, others): (Vec<Creation>, Vec<Creation>) = std::mem::take(&mut self.creatable)
             .into_iter()
             .partition(|it| is_replaced(it) && is_granted(&it.name));
         self.creatable = others;
+
         if !spared.is_empty() {
             let command = prepare_command(migration);
             self.findings.push(
@@ -431,6 +468,7 @@ impl Objects {
                     .about(spared.iter().map(Creation::title)),
             );
         }
+
         Ok(())
     }
 
@@ -451,6 +489,7 @@ impl Objects {
             obsolete.iter().map(Change::dropping).unzip();
         changes.extend(passive.iter().map(|&(creation, found)| Change::to(creation, found)));
         steps.extend(functions.steps(&passive));
+
         ObjectUpdate { changes, steps, observed: Vec::new() }
     }
 
@@ -460,6 +499,7 @@ impl Objects {
             // The operator's own version of a trigger would be lost.
             _ => (!it.differs && it.creation.refusal.is_none()).then(|| it.creation.drop_sql()),
         };
+
         if !running.is_empty() {
             let commands: BTreeSet<String> =
                 running.iter().filter_map(stop).map(|sql| sql + ";").collect();
@@ -484,6 +524,7 @@ impl Objects {
         let differing = idle.iter().filter(|it| it.differs).map(|it| it.creation.clone()).collect();
         let mut stale = target::with_refusals(target, inventory, differing).await?;
         stale.retain(|it| it.refusal.is_none());
+
         for Existing { creation, found, .. } in idle {
             let is_stale = stale.iter().any(|it| it.title() == creation.title());
             let is_listed = self.disabled_events.iter().any(|it| it.name == found.name);
@@ -491,6 +532,7 @@ impl Objects {
                 self.disabled_events.push(found);
             }
         }
+
         let (foreign, stale): (Vec<Creation>, Vec<Creation>) =
             stale.into_iter().partition(is_passive);
         if !foreign.is_empty() {
@@ -501,6 +543,7 @@ impl Objects {
                     .about(foreign.iter().map(Creation::title)),
             );
         }
+
         if !stale.is_empty() {
             let commands: BTreeSet<String> = stale.iter().map(|it| it.drop_sql() + ";").collect();
             self.findings.push(
@@ -509,6 +552,7 @@ impl Objects {
                     .about(stale.iter().map(Creation::title)),
             );
         }
+
         Ok(())
     }
 }
@@ -527,6 +571,7 @@ fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget
             }
         }
     }
+
     let is_in_target =
         |trigger: &Creation| in_target.contains_key(&(Kind::Trigger, inventory.key(&trigger.name)));
     for table in inventory.tables.values() {
@@ -534,6 +579,7 @@ fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget
             table.shards.iter().map(|shard| by_table.remove(&(shard.source_idx, &shard.name)));
         all.extend(merge_triggers(shards.map(Option::unwrap_or_default).collect(), is_in_target));
     }
+
     // The triggers of tables that are newer than the inventory.
     all.extend(by_table.into_values().flatten());
     all
@@ -546,6 +592,7 @@ fn counted(kinds: impl Iterator<Item = Kind>) -> String {
         [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event].map(|kind| {
             (all.iter().filter(|other| **other == kind).count(), kind.keyword().to_lowercase())
         });
+
     Vec::from_iter(
         counts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| plural(*count, noun)),
     )
@@ -560,6 +607,7 @@ async fn round_trip(server: &mut Inspector) -> Result<Duration> {
         server.execute("DO 0").await?;
         shortest = shortest.min(start.elapsed());
     }
+
     Ok(shortest)
 }
 

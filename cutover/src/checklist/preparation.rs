@@ -96,6 +96,7 @@ impl Preparation<'_> {
             Box::pin(settings::review(migration, &inventory, collations, self.is_set_by_sessions))
                 .await?
                 .findings;
+
         let mut findings = [accounts.obstacles(), objects.findings].concat();
         let server = migration.target_address();
         let accepted = &migration.options.accepted;
@@ -104,10 +105,13 @@ impl Preparation<'_> {
         };
         let open = findings.iter().chain(&of_settings).filter(is_open);
         let settings = BTreeSet::from_iter(open.flat_map(|finding| assignments(finding, &server)));
+
         findings.retain(|finding| {
             !finding.is_among(accepted) && assignments(finding, &server).is_empty()
         });
+
         let own_grants = migration.connect_target().await?.grants().await?;
+
         Ok(Preview {
             server,
             accounts: accounts.plan.changes.iter().map(|change| change.shown.clone()).collect(),
@@ -138,6 +142,7 @@ impl Preparation<'_> {
         if !consent.plan.is_empty() && consent.plan != before.digest() {
             return Err(AccountProblem::PlanChanged.into());
         }
+
         let migration = self.migration;
         let mut passwords = BTreeMap::new();
         for (name, (source_idx, account)) in &before.plan.passwords {
@@ -150,6 +155,7 @@ impl Preparation<'_> {
                 passwords.insert(name.clone(), literal(&password.0));
             }
         }
+
         let mut administrator =
             Box::pin(Administrator::connect(&migration.target, consent.administrator.as_ref()))
                 .await?;
@@ -158,15 +164,18 @@ impl Preparation<'_> {
                 administrator.execute(statement, statement).await?;
             }
         }
+
         // Views and routines need their definers, and a grant needs its view or routine.
         change_accounts(&mut administrator, &before.plan, &passwords).await?;
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Box::pin(ObjectPlan::apply(migration, &inventory, self.adoption)).await?;
+
         if administrator.changes_accounts {
             let verified = BTreeSet::from_iter(passwords.into_keys());
             let accounts = Box::pin(self.accounts(&inventory, &verified)).await?;
             change_accounts(&mut administrator, &accounts.plan, &BTreeMap::new()).await?;
         }
+
         Box::pin(self.preview()).await
     }
 
@@ -212,6 +221,7 @@ async fn change_accounts(
     if !administrator.changes_accounts {
         return Ok(());
     }
+
     for change in &plan.changes {
         let password = match (change.condition, passwords.get(&change.account)) {
             (Condition::None, _) => "",
@@ -220,6 +230,7 @@ async fn change_accounts(
         };
         administrator.execute(&change.to_sql(password), &change.shown).await?;
     }
+
     Ok(())
 }
 

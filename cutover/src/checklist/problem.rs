@@ -273,6 +273,7 @@ impl Coded for ChecklistProblem {
                 (61564, "Run ANALYZE TABLE yourself, or accept this finding.")
             }
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -29,6 +29,7 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
     if number != Some(None) {
         session.execute(RESET).await?;
     }
+
     match outcome {
         Err(error) if !error.number().is_some_and(|number| EXISTS.contains(&number)) => {
             Err(ChecklistProblem::NotCreated {

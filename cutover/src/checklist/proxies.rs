@@ -38,9 +38,11 @@ pub async fn review_proxies(
     let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else {
         return Ok(None);
     };
+
     let mut findings: Vec<_> =
         refusals(migration, inventory).map(|it| Finding::new(Severity::Fatal, &it)).collect();
     let mut sessions = Vec::new();
+
     for (name, census) in proxies {
         match census {
             Ok(census) => sessions.extend(&census.sessions),
@@ -53,7 +55,9 @@ pub async fn review_proxies(
             ),
         }
     }
+
     findings.extend(Box::pin(exposure::review(migration, source, proxies)).await?);
+
     // Only the first few of a finding are named.
     sessions.sort_by_key(|it| Reverse(it.pinned_ms));
     let remainder = Remainder::read(source).await?;
@@ -61,6 +65,7 @@ pub async fn review_proxies(
     let mut n_movable = 0;
     let mut n_untried = 0;
     let mut n_early = 0;
+
     for session in &sessions {
         let awaits_object = update.created().any(|name| is_refused_for(session, name));
         let awaits_unlock =
@@ -76,12 +81,15 @@ pub async fn review_proxies(
             n_untried += usize::from(awaits_unlock);
             n_early += usize::from(awaits_object);
         }
+
         obstacles.into_iter().flatten().for_each(|it| groups.entry(it).or_default().push(*session));
     }
+
     findings.extend(groups.into_iter().map(|(obstacle, sessions)| {
         let name = |it: &ClientSession| {
             format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection)
         };
+
         // Connections come and go, so the operator accepts the obstacle for these accounts.
         let values: Vec<String> =
             sessions.iter().map(|it| format!("{} {obstacle}", it.user)).collect();
@@ -89,6 +97,7 @@ pub async fn review_proxies(
         Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions })
             .about(values)
     }));
+
     let names = short_list(proxies.iter().map(|(name, _)| name));
     if sessions.is_empty() {
         if proxies.iter().any(|(_, census)| census.is_ok()) {
@@ -100,6 +109,7 @@ pub async fn review_proxies(
             findings,
         )));
     }
+
     let mut summary =
         format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
     if n_untried > 0 {
@@ -108,12 +118,14 @@ pub async fn review_proxies(
              commit point."
         );
     }
+
     if n_early > 0 {
         summary += &format!(
             " For {n_early}, the prepared statements are tried once the cutover has created their \
              views and routines."
         );
     }
+
     Ok(Some(Item::new(Topic::Proxies, summary, findings)))
 }
 
@@ -126,6 +138,7 @@ fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item 
     let renamed = routes.filter(|(from, to)| inventory.key(from) != inventory.key(to));
     let renamed = short_list(renamed.map(|(from, to)| format!("{from} to {to}")));
     let merged = short_list(merged.iter().map(|it| &it.name));
+
     [
         (migration.sources.len() > 1).then_some(ProxyProblem::SeveralSources),
         (!merged.is_empty()).then_some(ProxyProblem::Merged { tables: merged }),

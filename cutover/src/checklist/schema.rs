@@ -64,9 +64,11 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let mut repairs = Vec::new();
     let mut others = Vec::new();
     let mut unparsed = Vec::new();
+
     // The differences without a repair, of which `others` names only the first for each table.
     let mut unabridged = Vec::new();
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
+
     for table in inventory.tables.values() {
         let Some(sql) = &table.create_sql else {
             others.extend(
@@ -74,6 +76,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             );
             continue;
         };
+
         let target = ShownTable::parse(sql, &table.name, &comparison.target, |parent| parent).ok();
         let Some((found, target)) =
             target.and_then(|it| Some((comparison.differences(table, &it)?, it)))
@@ -81,14 +84,17 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             unparsed.push(&table.name);
             continue;
         };
+
         for parent in
             target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it)))
         {
             children.entry(parent).or_default().insert(&table.name);
         }
+
         let describe = |found: &[SchemaDifference]| {
             format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)))
         };
+
         let sql = schema::repair(&table.name, &found);
         let (fixed, left): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
@@ -97,10 +103,12 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             statements: vec![sql],
             refusal: None,
         }));
+
         unabridged.extend(left.iter().map(|it| format!("{} {}", table.name, it.text)));
         others.extend((!left.is_empty()).then(|| describe(&left)));
         tokio::task::yield_now().await;
     }
+
     // DM writes without foreign key checks, so only the application would notice that a parent was
     // left behind.
     let mut target = migration.connect_target().await?;
@@ -115,6 +123,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             ));
         }
     }
+
     let mut findings = Vec::new();
     let separate = |it: &Section| {
         ChecklistProblem::Schema { differences: it.title.clone() }
@@ -122,6 +131,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             .about(&it.statements)
     };
     findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
+
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
         let differences = short_list_of_clauses(repairs.iter().map(|it| &it.title));
         findings = vec![
@@ -130,6 +140,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
                 .about(repairs.iter().flat_map(|it| &it.statements)),
         ];
     }
+
     if !others.is_empty() {
         findings.push(
             ChecklistProblem::SchemaBeyondRepair { differences: short_list_of_clauses(&others) }
@@ -137,11 +148,13 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
                 .about(others.iter().chain(&unabridged)),
         );
     }
+
     repairs.extend(
         others
             .into_iter()
             .map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }),
     );
+
     let n_compared = inventory.tables.len() - unparsed.len();
     if !unparsed.is_empty() {
         findings.push(
@@ -149,22 +162,27 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
                 .finding(Severity::NotChecked),
         );
     }
+
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
         ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }
             .finding(Severity::Warning)
     }));
+
     if !comparison.json_texts.is_empty() {
         let columns = short_list(&comparison.json_texts);
         findings.push(ChecklistProblem::JsonAsText { columns }.finding(Severity::Warning));
     }
+
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
         ChecklistProblem::ShardColumn { column, tables: short_list(tables) }
             .finding(Severity::Warning)
     }));
+
     if comparison.target.product == Product::TiDb {
         findings.extend(cached_ids(migration, inventory));
         findings.extend(few_ids(migration, inventory));
     }
+
     let summary = format!(
         "Compared the columns, keys and constraints of {}.",
         plural(inventory.tables.len(), "table")
@@ -174,6 +192,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         item = item
             .with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
     }
+
     Ok(Schema { item, repairs, collations: comparison.collations })
 }
 
@@ -186,6 +205,7 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
             source.config.table_ids.chosen(&shard.name) == Some(IdMode::Cached)
         })
     };
+
     let mut skipping = Vec::new();
     let mut overflowing = Vec::new();
     for table in inventory.tables.values().filter(|table| !migration.skips(&table.name)) {
@@ -195,16 +215,19 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
             Some(Cache::Skips) | None => {}
         }
     }
+
     let mut findings = Vec::new();
     if !overflowing.is_empty() {
         let problem = ChecklistProblem::CachedIdsOverflow { tables: short_list(&overflowing) };
         findings.push(problem.blocks([]).about(&overflowing));
     }
+
     if !skipping.is_empty() {
         findings.push(
             ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning),
         );
     }
+
     findings
 }
 
@@ -231,6 +254,7 @@ fn shard_columns<'a>(
             found.entry(column.name.clone()).or_default().push(&table.name);
         }
     }
+
     found
 }
 
@@ -244,6 +268,7 @@ impl<'a> Comparison<'a> {
                 .with_binary_columns(&source.config.binary_columns);
             sources.push((translator, dialects(&facts, &target_facts)));
         }
+
         let (collations, substituted, json_texts) = Default::default();
         Ok(Self { migration, target, sources, collations, substituted, json_texts })
     }
@@ -265,22 +290,26 @@ impl<'a> Comparison<'a> {
             }
             self.collations.insert((from, to));
         }
+
         if self.target.product != Product::MariaDb {
             let columns = shards.iter().flat_map(|shard| shard.table.json_texts(target));
             self.json_texts.extend(
                 columns.map(|column| format!("{}.{}", table.name, quote_identifier(column))),
             );
         }
+
         // Most tables are equal, and a translation costs more than the comparison.
         if schema::differences(&shards, target).is_empty() {
             return Some(Vec::new());
         }
+
         let mut found = schema::differences(&self.shards(table, Translation::Computed)?, target);
         if let Some(expected) =
             is_return(self.migration).then(|| self.of_round_trip(table, target)).flatten()
         {
             found.retain(|it| expected.iter().all(|other| other.text != it.text));
         }
+
         Some(found)
     }
 
@@ -296,6 +325,7 @@ impl<'a> Comparison<'a> {
             back.servers.source.clone(),
             CollationPolicy::Loose,
         );
+
         let (translated, _) =
             forward.translate_create(table.create_sql.as_ref()?, &table.name.schema).ok()?;
         let table =
@@ -303,6 +333,7 @@ impl<'a> Comparison<'a> {
                 parent
             })
             .ok()?;
+
         Some(schema::differences(
             &[Shard { table, translation: None, dialects: *dialects, extracted: Vec::new() }],
             target,
@@ -324,6 +355,7 @@ impl<'a> Comparison<'a> {
                 .route_table(&parent, source.id().as_str())
                 .map_or(parent, |it| it.table)
         };
+
         let translated = match translation {
             Translation::Skipped => None,
             Translation::Computed => {
@@ -333,6 +365,7 @@ impl<'a> Comparison<'a> {
                 translator.translate_create(&extended, &table.name.schema).ok()
             }
         };
+
         Some(Shard {
             table: ShownTable::parse(&sql, &table.name, &translator.servers.source, route).ok()?,
             translation: translated.and_then(|(it, _)| {

@@ -48,6 +48,7 @@ impl Coded for SettingNote {
                  Django and SQLAlchemy detect the server once, and keep using its dialect.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
@@ -69,20 +70,24 @@ pub(crate) async fn review(
         is_merged: migration.sources.len() > 1,
         is_return: is_return(migration),
     };
+
     let mut differences: Vec<SettingDifference> = Vec::new();
     let mut other_product = None;
+
     for source in &migration.sources {
         let settings = read(&mut source.connect().await?, now_seconds).await?;
         if settings.product != target.product {
             other_product =
                 Some(SettingNote::OtherProduct { from: settings.product, to: target.product });
         }
+
         for difference in settings.differences(&target, &usage) {
             if !differences.contains(&difference) {
                 differences.push(difference);
             }
         }
     }
+
     // A difference that was accepted for the cutover must not stand in the way of a rollback.
     let severity =
         if migration.options.rollback.is_some() { Severity::Warning } else { Severity::Blocks };
@@ -94,6 +99,7 @@ pub(crate) async fn review(
                 &SettingNote::SetBySessions { side, difference },
             );
         }
+
         let values = format!("{variable} {}", values.as_ref().unwrap_or(&difference));
         let finding = match assignment {
             Some(assignment) => ChecklistProblem::Setting { side, difference }.with_sql(
@@ -103,11 +109,14 @@ pub(crate) async fn review(
             ),
             None => ChecklistProblem::SettingBeyondReach { side, difference }.finding(severity),
         };
+
         finding.about([values])
     };
+
     let drivers = other_product.map(|note| Finding::new(Severity::Warning, &note));
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of \
                    new sessions.";
+
     Ok(Item::new(
         Topic::Settings,
         summary,
@@ -130,6 +139,7 @@ pub async fn session_differences(
     let other = read(target, now_seconds).await?;
     let found =
         own.session_differences(&other, &Usage { collations, ..Usage::default() }).into_iter();
+
     Ok(found
         .map(|it| (it.variable, it.assignment.map(|it| set_globally(target.facts(), &it))))
         .collect())
@@ -148,8 +158,10 @@ async fn read(server: &mut Inspector, now_seconds: u64) -> dm_mysql::Result<Sett
         |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
     let peak: Vec<(String, u64)> =
         server.query("SHOW GLOBAL STATUS LIKE 'Max_used_connections'").await?;
+
     // The task's `session` may have set another collation.
     server.execute("SET NAMES utf8mb4, time_zone = @@global.time_zone").await?;
+
     let offsets = (0..N_WEEKS).map(|week| now_seconds + week * WEEK_SECONDS).map(|time| {
         format!(
             "SELECT {time} AS at, TIMESTAMPDIFF(SECOND, '1970-01-01', \
@@ -158,6 +170,7 @@ async fn read(server: &mut Inspector, now_seconds: u64) -> dm_mysql::Result<Sett
     });
     let sql = format!("{} ORDER BY at", offsets.collect::<Vec<_>>().join(" UNION ALL "));
     let offsets: Vec<(u64, i64)> = server.query(&sql).await?;
+
     Ok(Settings {
         product: server.facts().product(),
         variables: variables.into_iter().map(|(name, value)| (name, text(value))).collect(),

@@ -32,6 +32,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let mut target = migration.connect_target().await?;
     let (allowed, denied) = stale_tables(&mut target, inventory).await?;
     let mut findings = Vec::new();
+
     if !denied.is_empty() {
         let databases = Databases::named(denied.iter().map(|table| &table.schema));
         let grants = target.grants().await?.statements_for(&[Duty::AnalyzeTables], &databases);
@@ -41,11 +42,13 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
                 .about(&denied),
         );
     }
+
     let summary = match (allowed.len(), denied.len()) {
         (0, 0) => "The statistics of all tables are current.".to_owned(),
         (0, n_denied) => format!("The statistics of {} are stale.", plural(n_denied, "table")),
         (n_allowed, _) => format!("The cutover analyses {} first.", plural(n_allowed, "table")),
     };
+
     Ok(Item::new(Topic::Statistics, summary, findings))
 }
 
@@ -59,6 +62,7 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
     let mut target = migration.connect_target().await?;
     let deadline =
         tokio::time::Instant::now() + Duration::from_millis(migration.options.timeout_ms);
+
     // In the binlog it would look like the statement of another writer. TiDB has no binlog.
     let modifier = if target.facts().is_tidb { "" } else { "NO_WRITE_TO_BINLOG " };
     for table in stale_tables(&mut target, inventory).await?.0 {
@@ -77,6 +81,7 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
             Err(_) => Some("`--timeout` has passed".to_owned()),
         };
         let Some(reason) = reason else { continue };
+
         // The table at which the time runs out differs between attempts, so only the reason
         // identifies the finding.
         let finding = ChecklistProblem::NotAnalyzed { table, reason: reason.clone() }
@@ -85,10 +90,12 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
         if !finding.is_among(&migration.options.accepted) {
             return Err(Failure(vec![finding]));
         }
+
         if tokio::time::Instant::now() >= deadline {
             break;
         }
     }
+
     Ok(())
 }
 
@@ -102,6 +109,7 @@ async fn stale_tables(
     } else {
         current_in_innodb(target, inventory).await?
     };
+
     let current: BTreeSet<TableName> = current.iter().map(|it| inventory.key(it)).collect();
     let grants = target.grants().await?;
     let stale = inventory
@@ -109,6 +117,7 @@ async fn stale_tables(
         .iter()
         .filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
     let is_allowed = |table: &TableName| grants.allow_on_table(Duty::AnalyzeTables, table);
+
     Ok(stale.map(|(_, table)| table.name.clone()).partition(is_allowed))
 }
 
@@ -128,15 +137,18 @@ async fn current_in_innodb(
     let Some(stored) = unless_denied(target.query::<(String, String, u64)>(&sql).await)? else {
         return Ok(Vec::new());
     };
+
     let mut analysed: BTreeMap<TableName, u64> = BTreeMap::new();
     for (schema, part, n_rows) in stored {
         let table = part.replace("#P#", "#p#").split("#p#").next().unwrap_or_default().to_owned();
         let sum = analysed.entry(TableName::new(schema, table)).or_default();
         *sum = sum.saturating_add(n_rows);
     }
+
     if target.facts().flavor == Flavor::MySql && target.facts().is_at_least(8, 0) {
         target.execute("SET information_schema_stats_expiry = 0").await?;
     }
+
     let sql = format!(
         "SELECT table_schema, table_name, table_rows FROM information_schema.tables \
          WHERE table_schema IN ({schemas})"
@@ -146,6 +158,7 @@ async fn current_in_innodb(
         let n_analysed = *analysed.get(&name)?;
         is_small_change(n_analysed.abs_diff(n_rows?), n_analysed).then_some(name)
     };
+
     Ok(target.query(&sql).await?.into_iter().filter_map(is_current).collect())
 }
 
@@ -163,6 +176,7 @@ async fn current_in_tidb(target: &mut Inspector) -> Result<Vec<TableName>> {
                 n_rows > 0 && is_small_change(n_changed, n_rows)
             });
     }
+
     Ok(is_current.into_iter().filter_map(|(name, is_current)| is_current.then_some(name)).collect())
 }
 

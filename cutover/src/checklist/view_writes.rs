@@ -29,6 +29,7 @@ pub(super) async fn review(
     if !migration.connect_target().await?.facts().is_tidb {
         return Ok(None);
     }
+
     let mut views = BTreeSet::new();
     for (source, routes) in migration.sources.iter().zip(&objects.routes) {
         let mut server = source.connect().await?;
@@ -39,9 +40,11 @@ pub(super) async fn review(
             );
         }
     }
+
     // A view that the target cannot take has its own finding.
     let refused = objects.refused_names();
     views.retain(|view| !refused.contains(view) && accounts.may_write_to(view));
     let problem = ChecklistProblem::UnwritableViews { views: short_list(&views) };
+
     Ok((!views.is_empty()).then(|| problem.blocks([]).about(&views)))
 }

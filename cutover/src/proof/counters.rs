@@ -54,6 +54,7 @@ impl Counters {
             let Some(counter) = table.create_sql.as_deref().and_then(Counter::parse) else {
                 continue;
             };
+
             let mut shards = Vec::new();
             let mut first = 0;
             for shard in &table.shards {
@@ -65,6 +66,7 @@ impl Counters {
                     first = first.max(next);
                 }
             }
+
             let forceable_sql =
                 table.create_sql.clone().filter(|sql| needs_force(sql, NumberedBy::Source));
             let name = table.name.clone();
@@ -78,12 +80,14 @@ impl Counters {
                 floor: 0,
             });
         }
+
         let mut sources =
             try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let mut target = migration.connect_target().await?;
         for server in sources.iter_mut().chain([&mut target]) {
             bypass_cache(server).await?;
         }
+
         let sequences = inventory.sequences.iter().map(|it| (it.clone(), None)).collect();
         Ok(Self { tables, sequences, sources, target })
     }
@@ -96,12 +100,14 @@ impl Counters {
                 tables.iter().flat_map(|it| &it.shards).filter(move |(idx, _)| *idx == source_idx);
             read(server, shards.map(|(_, name)| name).collect())
         });
+
         let found = try_join_all(reads).await?;
         for table in &mut self.tables {
             let counters =
                 table.shards.iter().filter_map(|(source_idx, name)| found[*source_idx].get(name));
             table.wanted = counters.copied().fold(table.wanted, u64::max);
         }
+
         for (source_idx, server) in self.sources.iter_mut().enumerate() {
             let mut own: Vec<_> =
                 self.sequences.iter_mut().filter(|(it, _)| it.source_idx == source_idx).collect();
@@ -118,6 +124,7 @@ impl Counters {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -139,6 +146,7 @@ impl Counters {
                 session.execute(&table.statement(&mut self.target, table.floor).await?).await?;
             }
         }
+
         Ok(())
     }
 
@@ -154,19 +162,23 @@ impl Counters {
             None => "the sequences in the target".to_owned(),
         };
         migration.say_held_up(wait, Blockers::Target);
+
         let mut statements = Vec::new();
         for table in due {
             statements.push(table.statement(&mut self.target, table.wanted).await?);
         }
+
         // SETVAL never moves a sequence back.
         let of_sequences = self
             .sequences
             .iter()
             .filter_map(|(it, value)| Some(format!("DO SETVAL({}, {})", it.target, (*value)?)));
         statements.extend(of_sequences);
+
         for packet in statements.chunks(STATEMENTS_PER_PACKET) {
             session.execute(&packet.join(";")).await?;
         }
+
         Ok(())
     }
 
@@ -178,6 +190,7 @@ impl Counters {
         let is_tidb = self.target.facts().is_tidb;
         let is_due =
             |table: &Table| table.wanted > table.floor || (is_tidb && table.shards.is_empty());
+
         if !is_tidb {
             let found = read(
                 &mut self.target,
@@ -188,6 +201,7 @@ impl Counters {
                 table.floor = table.floor.max(found.get(&table.name).copied().unwrap_or_default());
             }
         }
+
         Ok((0..self.tables.len()).filter(|idx| is_due(&self.tables[*idx])).collect())
     }
 }
@@ -207,6 +221,7 @@ impl Table {
                 sql = force(&self.name, next.max(highest.saturating_add(1)));
             }
         }
+
         Ok(format!("{MARK} {sql}"))
     }
 }
@@ -231,6 +246,7 @@ pub(crate) async fn read(
     if tables.is_empty() {
         return Ok(BTreeMap::new());
     }
+
     let ignores_case = server.facts().lower_case_table_names != 0;
     let fold = |name: &str| if ignores_case { name.to_lowercase() } else { name.to_owned() };
     let literals = |part: fn(&TableName) -> &String| {
@@ -243,6 +259,7 @@ pub(crate) async fn read(
         literals(|it| &it.schema),
         literals(|it| &it.table)
     );
+
     let rows: Vec<(String, String, u64)> = server.query(&sql).await?;
     let found: BTreeMap<_, _> = rows
         .into_iter()
@@ -251,5 +268,6 @@ pub(crate) async fn read(
     let next = |name: &TableName| {
         Some((name.clone(), *found.get(&(fold(&name.schema), fold(&name.table)))?))
     };
+
     Ok(tables.into_iter().filter_map(next).collect())
 }

@@ -65,6 +65,7 @@ pub async fn check(
     let mut proof = Box::pin(Proof::connect(migration)).await?;
     let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
     migration.say("the stored results of validation");
+
     let compared = results::read(migration, inventory, &mut proof.validators).await?;
     if findings.is_empty() {
         // The validator has not listed these tables yet, or has discarded their results a moment
@@ -74,6 +75,7 @@ pub async fn check(
         findings
             .extend(missing.map(|tables| ProofProblem::Incomplete { tables }.to_finding(severity)));
     }
+
     if findings.is_empty() && !migration.options.recompares {
         let patience = match effort {
             Effort::Stored => STORED_PATIENCE,
@@ -86,6 +88,7 @@ pub async fn check(
             (inventory, &compared.tables),
             Instant::now() + patience,
         );
+
         let (names, is_confirmed) = Box::pin(found).await?;
         let severity = if is_confirmed || effort == Effort::Compare {
             Severity::Fatal
@@ -96,12 +99,14 @@ pub async fn check(
             list(names).map(|tables| ProofProblem::Emptied { tables }.to_finding(severity));
         findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
     }
+
     findings.extend(results::findings(migration, &compared, &proof.validators));
     let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
     let oldest_scan = statuses.iter().filter_map(|it| it.oldest_comparison).min();
     let unwatched = oldest_scan.and_then(|oldest| unwatched(inventory, &statuses, oldest));
     let is_watched =
         unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
+
     findings.extend(
         unwatched.map(|it| {
             it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))
@@ -117,6 +122,7 @@ pub async fn check(
         equal().count(),
         tables.len()
     );
+
     let task = cluster.status().await;
     if let Some(idle) =
         list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(Source::side))
@@ -127,10 +133,12 @@ pub async fn check(
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
     }
+
     let mut item = Item::new(Topic::Data, summary + ".", findings);
     if let Some(oldest) = oldest_scan {
         item = item.with_evidence(format!("compared {} ago", human::seconds(age_seconds(oldest))));
     }
+
     Ok(Data { item, tables })
 }
 
@@ -151,6 +159,7 @@ async fn unfinished(
         // The reads that follow fail, too, if a server is the cause.
         Err(failure) => return Ok(failure.0),
     };
+
     let task = cluster.status().await;
     let has_caught_up = problems.is_empty();
     for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
@@ -167,12 +176,14 @@ async fn unfinished(
             cluster.compare_idle(source).await?;
             validator.refresh(migration).await?;
         }
+
         if effort == Effort::Stored || (has_caught_up && is_idle) {
             let error = || validator.status.error.as_ref().map(|it| it.message.clone());
             let missing = validator.missing_scans(is_idle).or_else(error);
             problems.extend(missing.map(|missing| not_validated(source, validator, missing)));
         }
     }
+
     let finding = |problem: &ProofProblem| {
         if let ProofProblem::Paused { .. } = problem {
             let resume = format!("dmctl resume-task {}", shell_word(migration.task.as_str()));
@@ -180,6 +191,7 @@ async fn unfinished(
         }
         problem.to_finding(severity)
     };
+
     Ok(problems.iter().map(finding).collect())
 }
 
@@ -196,12 +208,14 @@ fn unwatched(
         TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
         TargetWatch::On | TargetWatch::Off => None,
     });
+
     let reason = of_validator.or_else(|| {
         let is_exempt = |sql: &String| NON_TRANSACTIONAL.iter().any(|engine| sql.contains(engine));
         let exempt =
             inventory.tables.values().filter(|it| it.create_sql.as_ref().is_some_and(is_exempt));
         Some(format!("tables are not transactional ({})", list(exempt.map(|it| &it.name))?))
     })?;
+
     Some(ProofProblem::Unwatched { reason, age: SignedDuration::from_secs(age_seconds(oldest)) })
 }
 
@@ -213,35 +227,42 @@ fn age_seconds(time: UnixMillis) -> i64 {
 async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
     let mut duplicates = Vec::new();
     let mut kept = BTreeMap::new();
+
     // The status names only some tables with duplicates, and none once a finished task has lost its
     // worker.
     for source in &migration.sources {
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
         let mut conn = Box::pin(target.connector().connect()).await?;
         let chunks = chunk::load(&mut conn, &target).await?;
+
         for table in kept_rows::load(&mut conn, &source.config).await? {
             kept.insert(table.clone(), kept_rows::delete_sql(&source.config, &table));
         }
+
         let _closed = conn.disconnect().await;
         let of_source = ChunkRow::duplicates(&chunks).into_iter();
         duplicates.extend(
             of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in {}", source.side())),
         );
     }
+
     let problems = [
         list(duplicates).map(|tables| ProofProblem::Duplicates { tables }),
         list(&inventory.ignored_columns).map(|columns| ProofProblem::IgnoredColumns { columns }),
         list(&inventory.foreign_tables).map(|tables| ProofProblem::ForeignTables { tables }),
         list(&inventory.tool_tables).map(|tables| ProofProblem::ToolTables { tables }),
     ];
+
     // An entry outlives its table. As in validation, it applies to every spelling of the name.
     let fold = |name: &TableName| name.to_string().to_lowercase();
     let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
     kept.retain(|name, _| migrated.contains(&fold(name)));
+
     let kept_rows = list(kept.keys())
         .map(|tables| ProofProblem::KeptRows { tables }.to_finding(Severity::Warning));
     let kept_rows =
         kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
+
     Ok(problems
         .iter()
         .flatten()

@@ -62,11 +62,13 @@ impl Drain {
                 cluster.compare_idle(source).await?;
             }
         }
+
         migration.say("the AUTO_INCREMENT counters of all tables");
         let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
         counters.read_sources().await?;
         catch_up(&mut proof, migration, cluster).await?;
         counters.raise_in_advance(migration, target).await?;
+
         let mut shortest = Duration::MAX;
         let mut n_setbacks = 0;
         while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
@@ -75,7 +77,9 @@ impl Drain {
             n_setbacks += u32::from(began.elapsed() >= shortest);
             shortest = shortest.min(began.elapsed());
         }
+
         require_equal(&mut proof, migration, inventory).await?;
+
         Ok(Self { proof, counters })
     }
 
@@ -101,6 +105,7 @@ impl Drain {
             };
             ordered.push(ends.get(source.id()).ok_or_else(unmarked)?.clone());
         }
+
         let proof = &mut self.proof;
         let validated = async {
             require_none(&proof.wait(migration, cluster, &ordered, Goal::Drained).await?)?;
@@ -108,6 +113,7 @@ impl Drain {
             require_equal(proof, migration, inventory).await
         };
         tokio::try_join!(Box::pin(validated), Box::pin(self.counters.read_sources()))?;
+
         self.counters.finish(migration, target).await
     }
 }
@@ -134,6 +140,7 @@ async fn complete_idle(
         if validator.missing_scans(true).is_none() && has_validated(&validator.status, end) {
             continue;
         }
+
         migration.say(format!(
             "the comparison of all rows of {}, which is not replicating",
             source.side()
@@ -141,10 +148,12 @@ async fn complete_idle(
         validator.store.request_pass().await?;
         cluster.compare_idle(source).await?;
         validator.refresh(migration).await?;
+
         if let Some(missing) = validator.missing_scans(true) {
             return Err(not_validated(source, validator, missing).into());
         }
     }
+
     Ok(())
 }
 
@@ -162,6 +171,7 @@ async fn require_equal(
     if proof.validators.iter().all(|it| is_clean(&it.status)) {
         return Ok(());
     }
+
     let compared = results::read(migration, inventory, &mut proof.validators).await?;
     let mut findings = results::findings(migration, &compared, &proof.validators);
     findings.retain(|it| !it.is_among(&migration.options.accepted));

@@ -76,13 +76,16 @@ impl Proof {
         let mut n_rows = 0;
         let mut undecided: Vec<lag::Undecided> =
             ends.iter().map(|_| lag::Undecided::default()).collect();
+
         loop {
             // Under the write block, no prepared XA transaction may remain.
             if goal == Goal::Drained {
                 undecided.fill_with(lag::Undecided::default);
             }
+
             try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration)))
                 .await?;
+
             let task = cluster.status().await;
             let mut problems = Vec::new();
             let sources = migration.sources.iter().zip(&self.validators).zip(ends);
@@ -93,21 +96,25 @@ impl Proof {
                         .or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
                     Some(not_validated(source, validator, missing))
                 };
+
                 let problem =
                     lag::of(source, &end.1, &task, validator.replicated_past(end), undecided);
                 let needs_results =
                     !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }
+
             let n_scanned = self.validators.iter().map(|it| it.status.n_rows_compared).sum();
             if std::mem::replace(&mut n_rows, n_scanned) != n_scanned {
                 advanced_at = Instant::now();
             }
+
             let is_late = match goal {
                 Goal::Applied(deadline) => Instant::now() >= deadline,
                 Goal::Validated => advanced_at.elapsed() >= patience,
                 Goal::Drained => false,
             };
+
             match problems.first() {
                 Some(_) if is_late && goal == Goal::Validated => {
                     if let Some(
@@ -141,6 +148,7 @@ impl Proof {
                 }
                 Some(_) | None => return Ok(problems),
             }
+
             sleep((began.elapsed() / POLLS_PER_WAIT).clamp(MIN_POLL, MAX_POLL)).await;
         }
     }
@@ -150,6 +158,7 @@ impl Proof {
         if self.target.facts().is_tidb || !self.target.facts().log_bin {
             return Ok(None);
         }
+
         let end = match self.target.binlog_end().await {
             Err(error)
                 if error.number() == Some(dm_mysql::error_number::SPECIFIC_ACCESS_DENIED) =>
@@ -158,6 +167,7 @@ impl Proof {
             }
             end => end?,
         };
+
         Ok(end.map(|end| TargetPosition {
             server_uuid: self.target.facts().server_uuid.clone(),
             position: end.position,

@@ -52,6 +52,7 @@ pub(crate) fn of(
             missing: format!("its status is not known ({})", task.msg),
         });
     };
+
     let missing = match &subtask.status {
         _ if subtask.phase() == State::Finished => return None,
         Some(Status::Sync(sync)) => unfinished_work(sync).or_else(|| match replicated {
@@ -66,6 +67,7 @@ pub(crate) fn of(
         Some(Status::Dump(_) | Status::Load(_)) => "the full copy is not complete".to_owned(),
         Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
     };
+
     let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
     Some(if needs_operator {
         ProofProblem::Paused { side, missing }
@@ -90,10 +92,12 @@ pub async fn wait_until_applied(
         else {
             return false;
         };
+
         let is_applied = of(source, end, &task, None, &mut undecided).is_none();
         if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
             return is_applied;
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -112,9 +116,11 @@ fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
             first.table, first.reason
         ));
     }
+
     if sync.pending_table_commands > 0 {
         return Some("a command about a table is not carried out yet".to_owned());
     }
+
     sync.blocking_dd_ls.first().map(|ddl| format!("a DDL is under way: {ddl}"))
 }
 
@@ -134,11 +140,13 @@ fn distance(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> O
         }
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
     };
+
     if sync.remaining_seconds > 0 {
         let size = human::bytes(sync.remaining_bytes);
         let time = human::seconds(sync.remaining_seconds);
         text.push_str(&format!("; {size} are left, about {time}"));
     }
+
     Some(text)
 }
 
@@ -164,6 +172,7 @@ mod tests {
             syncer_binlog_gtid: "0-1-7".into(),
             ..pb::SyncStatus::default()
         };
+
         for (offset, gtids, has_all) in [
             (500, "", true),
             (501, "", false),

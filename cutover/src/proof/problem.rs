@@ -119,6 +119,7 @@ impl Coded for ProofProblem {
                  add `--recompare`, and repair the differences.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -37,23 +37,27 @@ pub(crate) async fn read(
         let tables = store.tables().await?;
         let open = store.tables_with(&DifferenceState::OPEN).await?;
         let ignored = store.tables_with(&[DifferenceState::Ignored]).await?;
+
         for mut table in tables {
             if open.contains(&table.source) {
                 let task = shell_word(migration.task.as_str());
                 table.state =
                     TableState::Different(format!("see `dmctl validation show-error {task}`"));
             }
+
             if ignored.contains(&table.source) {
                 table.notes.push(IGNORED.to_owned());
             }
             records.insert((source_idx, table.source.clone()), table);
         }
     }
+
     let mut pending = BTreeSet::new();
     let results = inventory.tables.values().map(|table| {
         let mut compared =
             ComparedTable { table: table.name.to_string(), ..ComparedTable::default() };
         compared.set_result(TableResult::Equal);
+
         let mut is_pending = false;
         for shard in &table.shards {
             let record = records.get(&(shard.source_idx, shard.name.clone()));
@@ -64,6 +68,7 @@ pub(crate) async fn read(
             ));
             compared.source_rows += record.map_or(0, |it| it.n_rows);
             compared.notes.extend(record.into_iter().flat_map(|it| it.notes.clone()));
+
             let (result, reason) = match record.filter(|it| !it.is_outdated()).map(|it| &it.state) {
                 _ if migration.skips(&table.name) => {
                     (TableResult::NotCompared, Some("left out by --skip"))
@@ -77,6 +82,7 @@ pub(crate) async fn read(
                 }
                 Some(TableState::Pending) | None => (TableResult::NotCompared, None),
             };
+
             // An acceptance must not pass a shard without a result because another one cannot be
             // compared.
             if result == TableResult::Different
@@ -87,11 +93,14 @@ pub(crate) async fn read(
                 reason.unwrap_or(NO_RESULT).clone_into(&mut compared.msg);
             }
         }
+
         pending.extend(is_pending.then(|| compared.table.clone()));
         compared.notes.sort();
         compared.notes.dedup();
+
         compared
     });
+
     let tables = results.collect();
     Ok(Results { tables, pending })
 }
@@ -118,6 +127,7 @@ pub(crate) fn findings(
             format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
         if is_cut_over { finding } else { finding.with_command(repair) }
     });
+
     let reasons =
         || having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg));
     let incomplete = list(reasons()).map(|tables| {

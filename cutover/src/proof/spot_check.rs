@@ -29,18 +29,21 @@ pub(crate) async fn one_sided<'a>(
 ) -> Result<(Vec<&'a str>, bool)> {
     let mut suspects: Vec<Suspect<'_>> = inventory.tables.values().zip(results).collect();
     suspects.retain(|(_, compared)| compared.result() == TableResult::Equal);
+
     let mut is_confirmed = true;
     for _ in 0..N_PROBES {
         suspects = probe(proof, suspects).await?;
         if suspects.is_empty() {
             break;
         }
+
         let ends = proof.ends().await?;
         if !proof.wait(migration, cluster, &ends, Goal::Applied(deadline)).await?.is_empty() {
             is_confirmed = false;
             break;
         }
     }
+
     Ok((suspects.into_iter().map(|(_, compared)| compared.table.as_str()).collect(), is_confirmed))
 }
 
@@ -55,16 +58,20 @@ async fn probe<'a>(proof: &mut Proof, suspects: Vec<Suspect<'a>>) -> Result<Vec<
                 names.push(&shard.name);
             }
         }
+
         for (idx, has_rows) in idxs.into_iter().zip(server.have_rows(&names).await?) {
             in_source[idx] |= has_rows;
         }
     }
+
     let names: Vec<_> = suspects.iter().map(|(table, _)| &table.name).collect();
     let sides = in_source.into_iter().zip(proof.target.have_rows(&names).await?);
+
     // A table that keeps extra rows on purpose has a note.
     let found =
         suspects.into_iter().zip(sides).filter(|((_, compared), (in_source, in_target))| {
             in_source != in_target && (*in_source || compared.notes.is_empty())
         });
+
     Ok(found.map(|(suspect, _)| suspect).collect())
 }

@@ -27,6 +27,7 @@ pub async fn keep_urgent(migration: &Migration) -> Infallible {
                 tracing::warn!(error = %Chain(&error), "cannot lift the validation budget");
             }
         }
+
         sleep(RENEWAL).await;
     }
 }

@@ -38,6 +38,7 @@ impl Validator {
         let settings = store.settings().await?;
         let min_pass = settings.min_pass;
         let is_cut_over = settings.is_cut_over;
+
         Ok(Self {
             store,
             status: Status::default(),
@@ -54,14 +55,17 @@ impl Validator {
         let Status { tables: Some(counts), n_outdated, .. } = &mut self.status else {
             return Ok(());
         };
+
         let skips_pending = counts.n_pending > 0 && !migration.options.skipped.is_empty();
         if !skips_pending && *n_outdated == 0 {
             return Ok(());
         }
+
         // The tables' records are at least as new as the status.
         let tables = self.store.tables().await?;
         let mut n_pending = 0;
         let mut n_stale = 0;
+
         for table in tables.iter().filter(|it| it.state == TableState::Pending || it.is_outdated())
         {
             match table.state {
@@ -78,9 +82,11 @@ impl Validator {
                 }
             }
         }
+
         (counts.n_pending, *n_outdated) = (n_pending, n_stale);
         let written =
             self.outdated_scans.iter().filter(|(_, scans)| scans.len() >= MAX_OUTDATED_SCANS);
+
         list(written.map(|(table, _)| table))
             .map_or(Ok(()), |tables| Err(ProofProblem::OtherWriter { tables }.into()))
     }
@@ -101,6 +107,7 @@ impl Validator {
         let Some(counts) = status.tables.filter(|_| status.min_pass >= self.min_pass) else {
             return Some("the comparison has not begun".to_owned());
         };
+
         if counts.n_pending > 0 {
             let n_tables = counts.n_pending;
             let n_rows = status.n_pass_rows;
@@ -109,6 +116,7 @@ impl Validator {
                 "tables are pending ({n_tables}), {n_rows} of about {n_all} rows are compared"
             ));
         }
+
         let n_tables = status.n_outdated;
         (n_tables > 0).then(|| {
             format!("tables may have changed in the target since their last scan ({n_tables})")
@@ -126,6 +134,7 @@ pub(crate) fn missing_changes(
     if !has_validated(status, end) {
         return Some(format!("changes up to {} are still to be compared", end.1.position));
     }
+
     let target_end =
         target_end.filter(|_| matches!(status.target_watch, TargetWatch::On | TargetWatch::Off))?;
     let is_watched = status.target_watch == TargetWatch::On
@@ -133,6 +142,7 @@ pub(crate) fn missing_changes(
             watched.server_uuid == target_end.server_uuid
                 && watched.position.has_reached(&target_end.position)
         });
+
     (!is_watched)
         .then(|| format!("the target's binlog up to {} is still to be read", target_end.position))
 }
@@ -166,6 +176,7 @@ mod tests {
             watched: Some(in_target("t", 700)),
             ..Status::default()
         };
+
         let is_complete = |status: &Status, source: &str, offset, target_end| {
             missing_changes(
                 status,
@@ -174,11 +185,13 @@ mod tests {
             )
             .is_none()
         };
+
         assert!(is_complete(&status, "s", 500, in_target("t", 700)));
         assert!(!is_complete(&status, "s", 501, in_target("t", 700)));
         assert!(!is_complete(&status, "other", 500, in_target("t", 700)));
         assert!(!is_complete(&status, "s", 500, in_target("t", 701)));
         assert!(!is_complete(&status, "s", 500, in_target("other", 700)));
+
         let with = |target_watch| Status { target_watch, ..status.clone() };
         assert!(!is_complete(&with(TargetWatch::Off), "s", 500, in_target("t", 700)));
         assert!(is_complete(&with(TargetWatch::Denied), "s", 500, in_target("t", 701)));

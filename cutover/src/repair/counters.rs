@@ -27,10 +27,12 @@ pub(super) async fn raise(
     let mut counted = Vec::new();
     let mut source_names = Vec::new();
     let mut target_names = Vec::new();
+
     for table in inventory.tables.values() {
         let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else {
             continue;
         };
+
         let in_target = table.create_sql.as_deref().and_then(Counter::parse);
         if let (Some(counter), Some(Counter::Increment { column, .. })) =
             (Counter::parse(&shard.create_sql), in_target)
@@ -41,9 +43,11 @@ pub(super) async fn raise(
             target_names.push(&table.name);
         }
     }
+
     let mut target = migration.connect_target().await?;
     counters::bypass_cache(&mut target).await?;
     counters::bypass_cache(session).await?;
+
     let used = counters::read(&mut target, target_names).await?;
     let own = counters::read(session, source_names).await?;
     for (shard, table, counter) in counted {
@@ -56,12 +60,14 @@ pub(super) async fn raise(
             session.execute(&format!("{MARK} {}", counter.raise(name, next))).await?;
         }
     }
+
     for sequence in &inventory.sequences {
         if let Some(value) = first_uncached(&mut target, &sequence.target).await? {
             // SETVAL never moves a sequence back.
             session.execute(&format!("DO SETVAL({}, {value}, 0)", sequence.name)).await?;
         }
     }
+
     Ok(())
 }
 
@@ -88,8 +94,10 @@ async fn first_uncached(target: &mut Inspector, sequence: &TableName) -> Result<
             .await?
             .pop());
     }
+
     let sql = format!("SHOW TABLE {sequence} NEXT_ROW_ID");
     let allocators: Vec<(String, String, Option<String>, i128, String)> =
         target.query(&sql).await?;
+
     Ok(allocators.into_iter().find(|(.., kind)| kind == "SEQUENCE").map(|(.., next, _)| next))
 }

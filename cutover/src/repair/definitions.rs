@@ -69,6 +69,7 @@ impl Definitions {
         for (key, table) in &inventory.tables {
             origins.extend(table.shards.first().map(|shard| (key, &shard.name)));
         }
+
         let comparison = Comparison {
             source,
             inventory,
@@ -76,23 +77,28 @@ impl Definitions {
             dialects: checklist::dialects(&target_facts, &source_facts),
             origins,
         };
+
         let mut tables = Vec::new();
         let mut differences = Box::pin(comparison.created(migration)).await?;
+
         for table in inventory.tables.values() {
             let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else {
                 continue;
             };
+
             let pair = TablePair { source: shard.name.clone(), target: table.name.clone() };
             let Some(sql) = &table.create_sql else {
                 differences.push(Difference::Dropped(pair));
                 continue;
             };
+
             let unparsed = || vec![Difference::Unparsed { table: table.name.clone() }];
             differences
                 .extend(comparison.alterations(shard, &table.name, sql).unwrap_or_else(unparsed));
             tables.push(pair);
             tokio::task::yield_now().await;
         }
+
         let ends_in_2038 = comparison.translator.servers.target_lacks(Feature::LateTimestamp);
         Ok(Self { tables, differences, ends_in_2038 })
     }
@@ -122,8 +128,10 @@ impl Definitions {
             let statements = statements.into_iter().map(|sql| format!("{sql};"));
             Finding::new(severity, &problem).with_command(address.script(statements))
         };
+
         let mut findings = Vec::new();
         let mut altered: BTreeMap<&TableName, (Severity, Vec<SchemaDifference>)> = BTreeMap::new();
+
         for difference in &self.differences {
             let (problem, statements) = match difference {
                 // The rows of such a table cannot be compared, however old that is.
@@ -154,6 +162,7 @@ impl Definitions {
             };
             findings.push(finding(Severity::Fatal, problem, statements));
         }
+
         for (table, (severity, changes)) in altered {
             let texts: Vec<String> = changes.iter().map(|change| change.text.clone()).collect();
             let problem =
@@ -161,6 +170,7 @@ impl Definitions {
             let found = finding(severity, problem, Vec::from_iter(schema::repair(table, &changes)));
             findings.push(found.about(texts.into_iter().chain([table.to_string()])));
         }
+
         findings
     }
 }
@@ -183,6 +193,7 @@ impl Comparison<'_> {
         let mut databases: Vec<String> =
             self.source.connect().await?.query("SHOW DATABASES").await?;
         databases.retain(|database| self.source.has_schema(database));
+
         let mut target = migration.connect_target().await?;
         let mut found = Vec::new();
         for entry in target.table_names().await? {
@@ -192,6 +203,7 @@ impl Comparison<'_> {
             }
             let Some(origin) = self.origin_of(&entry.name, &databases) else { continue };
             let Some(sql) = target.create_table(&entry.name).await? else { continue };
+
             let mut statements = Vec::new();
             if let Ok((piece, _)) =
                 self.translator.translate_create(&without_counter(&sql), &origin.schema)
@@ -202,12 +214,14 @@ impl Comparison<'_> {
                 }
                 statements.extend([format!("USE {database}"), piece.text().replace('\n', " ")]);
             }
+
             // The `mysql` client reads these differently from the server.
             if statements.iter().any(|sql| sql.contains(char::is_control) || sql.contains("\\`")) {
                 statements.clear();
             }
             found.push(Difference::Created { table: entry.name, statements });
         }
+
         Ok(found)
     }
 
@@ -236,6 +250,7 @@ impl Comparison<'_> {
         let route = |parent: TableName| {
             self.origins.get(&self.inventory.key(&parent)).map_or(parent, |it| (*it).clone())
         };
+
         let migrated = self.source.rules.ignored_columns.create_sql(&shard.name, own_sql).ok()?;
         let former =
             ShownTable::parse(&migrated, &shard.name, &servers.target, |parent| parent).ok()?;
@@ -243,6 +258,7 @@ impl Comparison<'_> {
         let mut current =
             [Shard { table, translation: None, dialects: self.dialects, extracted: Vec::new() }];
         let mut changes = schema::differences(&current, &former);
+
         // Most tables are equal, and a translation costs more than the comparison.
         if !changes.is_empty()
             && let Ok((piece, _)) = self.translator.translate_create(sql, &name.schema)
@@ -267,6 +283,7 @@ impl Comparison<'_> {
                 .map(|column| quote_identifier(&column.name))
                 .collect()
         };
+
         let added = only_in(&in_target, &in_source);
         let altered =
             |change, severity| Difference::Altered { table: shard.name.clone(), change, severity };
@@ -275,11 +292,13 @@ impl Comparison<'_> {
             let is_added = added.iter().any(|column| change.text == schema::lacks_column(column));
             found.push(altered(change, if is_added { Severity::Fatal } else { Severity::Blocks }));
         }
+
         for column in only_in(&in_source, &in_target) {
             let text = format!("still has the column {column}");
             let repair = vec![format!("DROP COLUMN {column}")];
             found.push(altered(SchemaDifference { text, repair }, Severity::Blocks));
         }
+
         Some(found)
     }
 }

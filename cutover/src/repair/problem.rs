@@ -131,6 +131,7 @@ impl Coded for RepairProblem {
                  after the rollback.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
@@ -139,6 +140,7 @@ impl Coded for RepairProblem {
 pub(super) fn of_worker(report: Report) -> Failure {
     let Report { code, message, raw_cause, workaround, .. } = report;
     let text = if raw_cause.is_empty() { message } else { format!("{message}: {raw_cause}") };
+
     Failure(vec![Finding {
         severity: Severity::Fatal,
         code,

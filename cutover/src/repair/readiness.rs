@@ -59,12 +59,14 @@ pub(super) fn of_tables(
             ));
             continue;
         }
+
         if baseline.contains(&unproven_line(&table.name.to_string())) {
             findings.push(Finding::of_loss(
                 &RepairProblem::Unproven { table: table.name.clone() },
                 consented,
             ));
         }
+
         for shard in table.shards.iter().filter(|shard| !shard.projection.keeps_all()) {
             let Some(def) = definitions::parse(&shard.create_sql) else { continue };
             let is_ignored = |column: &&Column| {
@@ -75,14 +77,17 @@ pub(super) fn of_tables(
                 let problem = RepairProblem::IgnoredWithoutKey { table: shard.name.clone() };
                 findings.push(Finding::of_loss(&problem, consented));
             }
+
             let is_required = |column: &&Column| {
                 !column.nullable && column.default.is_none() && !column.auto_increment
             };
+
             for column in ignored.into_iter().filter(is_required) {
                 let problem = RepairProblem::NoDefault {
                     table: shard.name.clone(),
                     column: quote_identifier(&column.name),
                 };
+
                 let optional = print::column(&Column { nullable: true, ..column.clone() });
                 let sql = format!("ALTER TABLE {} MODIFY {optional};", shard.name);
                 let command = migration.sources[shard.source_idx].address().script([sql]);
@@ -90,6 +95,7 @@ pub(super) fn of_tables(
             }
         }
     }
+
     findings
 }
 
@@ -104,9 +110,11 @@ pub(super) async fn of_server(
     let mut findings = Vec::new();
     let mut databases = Databases::default().with_meta_schema(&source.config.meta_schema);
     databases.names.extend(tables.iter().map(|table| table.source.schema.clone()));
+
     let mut duties =
         vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
     duties.extend(server.facts().read_only.then_some(Duty::OverrideReadOnly));
+
     let grants = server.grants().await?.statements_for(&duties, &databases);
     if !grants.is_empty() {
         let problem = RepairProblem::Unprivileged { server: source.side() };
@@ -114,6 +122,7 @@ pub(super) async fn of_server(
             Finding::new(Severity::Fatal, &problem).with_command(source.address().script(grants)),
         );
     }
+
     if server.replica_channels().await?.is_some_and(|channels| !channels.is_empty()) {
         findings
             .push(Finding::new(Severity::Fatal, &RepairProblem::Replica { server: source.side() }));
@@ -130,6 +139,7 @@ pub(super) async fn of_server(
             unknown.push(trigger);
         }
     }
+
     if !unknown.is_empty() {
         let command = source
             .address()
@@ -137,6 +147,7 @@ pub(super) async fn of_server(
         let problem = RepairProblem::Triggers { triggers: short_list(&unknown) };
         findings.push(Finding::new(Severity::Fatal, &problem).with_command(command));
     }
+
     Ok(findings)
 }
 

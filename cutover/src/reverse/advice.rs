@@ -49,6 +49,7 @@ pub fn changefeed_advice(migration: &Migration, point: &CommitPoint) -> Option<S
             "`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`"
         )
     };
+
     Some(format!(
         "To keep the former source current instead, create a TiCDC changefeed within \
          `tidb_gc_life_time` (by default 10 minutes): {}. Its filter must list only the migrated \
@@ -73,16 +74,19 @@ pub async fn possible_loss(
             Err(error) => error.number().map(|_| None),
         }
     });
+
     let (is_target_alive, end) = end.await.ok().flatten().map_or((false, None), |end| (true, end));
     let source = match reverse {
         Some((config, status)) => of_reverse_task(config.id.task.as_str(), status),
         None => without_task(point),
     };
+
     let target = match end {
         Some(end) => format!("The target is running, and its binlog ends at {}.", end.position),
         None if is_target_alive => "The target is running.".to_owned(),
         None => "The target does not answer, so its last writes cannot be determined.".to_owned(),
     };
+
     Loss { text: format!("{source} {target}"), is_target_alive }
 }
 
@@ -108,23 +112,27 @@ fn of_reverse_task(name: &str, status: &pb::SubTaskStatus) -> String {
             );
         }
     };
+
     let mut text =
         format!("Task {name} has applied the target's binlog up to {}", sync.syncer_binlog);
     if !sync.syncer_binlog_gtid.is_empty() {
         text += &format!(" (GTIDs {})", sync.syncer_binlog_gtid);
     }
     text += ". Later writes are lost.";
+
     if sync.remaining_bytes > 0 {
         text += &format!(
             " At its last contact, {} bytes of binlog were not applied.",
             sync.remaining_bytes
         );
     }
+
     if sync.detached_table_count > 0 {
         text += &format!(
             " Lagging tables, which lack earlier writes too: {}.",
             sync.detached_table_count
         );
     }
+
     text
 }

@@ -19,6 +19,7 @@ pub fn task_file(task: &ReverseTask, start: &Location) -> String {
         "binlog-pos": start.position.offset,
         "binlog-gtid": gtid,
     });
+
     format!("{}    meta: {meta}\n", task.task_file)
 }
 
@@ -31,12 +32,14 @@ pub(crate) fn reverse_task(
 ) -> Result<ReverseTask, String> {
     let source_id = SourceId::parse(reverse_source_id(task.id.task.as_str()))
         .map_err(|error| error.to_string())?;
+
     // Session variables stay with their server, except for this one, which configures how a task
     // writes.
     let mut from = task.target.clone();
     let mut to = task.from.clone();
     to.session.remove("foreign_key_checks");
     to.session.extend(from.session.remove_entry("foreign_key_checks"));
+
     let source_file = json!({
         "source-id": source_id.as_str(),
         "enable-gtid": has_gtid,
@@ -44,6 +47,7 @@ pub(crate) fn reverse_task(
     });
 
     let routes = numbered("route", inverse.coverage.routes.iter().map(|route| json!(route)));
+
     // The task's own filters are not inherited: the former source must follow every change of the
     // covered tables.
     let guard = |name: &String| {
@@ -53,6 +57,7 @@ pub(crate) fn reverse_task(
             "action": "Error",
         })
     };
+
     let filters = numbered("keep-other-tables", inverse.partial_databases.iter().map(guard));
     let instance = [
         ("block-allow-list", json!("back")),
@@ -78,12 +83,14 @@ pub(crate) fn reverse_task(
         ("filters", filters.into()),
         ("validators", json!({"back": {"mode": "full"}})),
     ];
+
     let task_file = format!(
         "{HEADER}\n{}mysql-instances:\n  - source-id: {}\n{}",
         lines("", &settings),
         json!(source_id.as_str()),
         lines("    ", &instance)
     );
+
     Ok(ReverseTask { source_id, source_file: source_file.to_string(), task_file })
 }
 
@@ -108,18 +115,21 @@ fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
         "user": server.user,
         "password": password,
     });
+
     if let Some((key, value)) = server.external_password.as_ref().map(|it| it.setting()) {
         login[key] = value.into();
     }
     if server.enable_cleartext_plugin {
         login["enable-cleartext-plugin"] = true.into();
     }
+
     if server.accept_invoker_functions {
         login["accept-invoker-functions"] = true.into();
     }
     if !server.session.is_empty() {
         login["session"] = json!(server.session);
     }
+
     if let Some(tls) = &server.tls {
         login["security"] = json!({
             "ssl-ca-bytes": tls.ca_pem,
@@ -130,5 +140,6 @@ fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
             "ssl-skip-verify": tls.skip_verify,
         });
     }
+
     login
 }

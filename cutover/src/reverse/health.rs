@@ -48,15 +48,18 @@ impl Trouble {
             | State::Replicating
             | State::Finished => false,
         };
+
         let Some(state) = [status.condition(), status.phase()].into_iter().find(is_broken) else {
             return (lag_seconds > CAUGHT_UP_SECONDS).then_some(Self::Behind { task, lag_seconds });
         };
+
         let errors = status
             .result
             .iter()
             .flat_map(|result| &result.errors)
             .map(|error| error.message.clone());
         let reason = errors.chain(status.failed_tables().map(|table| table.reason.clone())).next();
+
         Some(Self::Broken {
             task,
             reason: reason.unwrap_or_else(|| format!("its state is {}", state.as_str())),
@@ -88,6 +91,7 @@ impl Coded for Trouble {
                  and the loss of the target would lose the latest writes.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -61,10 +61,12 @@ pub async fn plan(
     if way.task.is_some() && migration.options.reverse != Reverse::Never {
         return Ok(way);
     }
+
     let is_comparable = Box::pin(incomparability(migration, inventory, key)).await?.is_none();
     let source = migration.sources.first().filter(|_| is_comparable);
     way.item.summary =
         format!("{} {}", way.item.summary, if is_comparable { COMPARE } else { DISCARD });
+
     // The fix of a finding that blocks brings the reverse task back, so the comparison may never be
     // needed.
     if let Some(source) = source.filter(|_| way.item.severity() <= Some(Severity::Warning)) {
@@ -73,6 +75,7 @@ pub async fn plan(
             .findings
             .extend(lacking.into_iter().map(|obstacle| finding(Severity::Warning, obstacle)));
     }
+
     Ok(way)
 }
 
@@ -89,12 +92,14 @@ async fn plan_task(
     if target.facts().is_tidb {
         return refused(ReverseProblem::TiDb);
     }
+
     let [source] = migration.sources.as_slice() else {
         return refused(ReverseProblem::SeveralSources { n_sources: migration.sources.len() });
     };
     if let Some(problem) = omission(source, inventory) {
         return refused(problem);
     }
+
     let mut server = source.connect().await?;
     let config = &source.config;
     let inverse = match inverse_of(source, &mut server, &mut target).await? {
@@ -108,10 +113,12 @@ async fn plan_task(
     {
         return Ok(RollbackPlan::refused(migration, vec![obstacle]));
     }
+
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
         Ok(task) => task,
         Err(reason) => return refused(ReverseProblem::Precheck { reason }),
     };
+
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     if !irreversible.is_empty() {
         obstacles.push((
@@ -119,6 +126,7 @@ async fn plan_task(
             String::new(),
         ));
     }
+
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
         let do_dbs = &inverse.coverage.list.do_dbs;
@@ -127,6 +135,7 @@ async fn plan_task(
                 .await?;
         obstacles.extend(privileges.for_task);
         warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
+
         if obstacles.is_empty() {
             obstacles = match Candidate::parse(&task.task_file, &task.source_file, key) {
                 Ok(candidate) => Box::pin(candidate.precheck_with_tables()).await?,
@@ -134,9 +143,11 @@ async fn plan_task(
             };
         }
     }
+
     if !obstacles.is_empty() {
         return Ok(RollbackPlan::refused(migration, obstacles));
     }
+
     Ok(RollbackPlan {
         item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings),
         task: Some(task),
@@ -174,11 +185,13 @@ pub async fn swap_sides(
             ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into()
         ));
     };
+
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
     let task = inverse_of(source, &mut server, &mut target).await?.and_then(|inverse| {
         let task = files::reverse_task(&source.config, &inverse, target.facts().has_gtid(), key);
         task.map_err(|reason| ReverseProblem::Precheck { reason })
     });
+
     Ok(task.map_err(Failure::from))
 }
 
@@ -196,15 +209,18 @@ pub async fn check_late_start(
     let [source] = migration.sources.as_slice() else {
         return Err(ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into());
     };
+
     let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
+
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let do_dbs = &candidate.subtask.block_allow_list.do_dbs;
     let privileges =
         Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
     obstacles.extend(privileges.for_task);
     obstacles.extend(readiness::of_engines(source, &inventory));
+
     if obstacles.is_empty() {
         // The precheck would notice it, too, but the task may have switched that off.
         if !readiness::has_binlog(&mut target, start).await? {
@@ -212,6 +228,7 @@ pub async fn check_late_start(
         }
         obstacles = Box::pin(candidate.precheck()).await?;
     }
+
     Failure::unless_empty(obstacles.into_iter().map(|it| finding(Severity::Fatal, it)).collect())
 }
 
@@ -222,6 +239,7 @@ impl RollbackPlan {
         if self.task.is_none() || migration.options.reverse == Reverse::Never {
             return self;
         }
+
         let name = reverse_name(migration.task.as_str());
         let command = format!("dmctl stop-task {}", shell_word(&name));
         let mut way = Self::refused(migration, vec![(ReverseProblem::NameTaken { name }, command)]);
@@ -236,12 +254,14 @@ impl RollbackPlan {
             Reverse::IfPossible => Some(Severity::Blocks),
             Reverse::Required => Some(Severity::Fatal),
         };
+
         let findings =
             obstacles.into_iter().filter_map(|it| Some(finding(severity(&it.0)?, it))).collect();
         let summary = match migration.options.reverse {
             Reverse::Never => "No reverse task, as requested, and it cannot be added later.",
             Reverse::IfPossible | Reverse::Required => "No reverse task.",
         };
+
         Self { item: Item::new(Topic::Rollback, summary, findings), task: None }
     }
 }
@@ -259,6 +279,7 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
         return "No reverse task, as requested. `dmctl cutover reverse TASK` can add it later."
             .to_owned();
     }
+
     let name = reverse_name(migration.task.as_str());
     let mut text = format!(
         "A rollback will use the method `reverse`: task {name} replicates the target's changes \
@@ -270,6 +291,7 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
             short_list(&inverse.foreign)
         );
     }
+
     text
 }
 
@@ -283,9 +305,11 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
     if let Some(column) = inventory.ignored_columns.first() {
         return Some(ReverseProblem::IgnoredColumns { column: column.clone() });
     }
+
     let mut tables =
         inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
     let filtered = tables.find(|table| source.omits_rows(table));
+
     filtered.map(|table| ReverseProblem::FilteredRows { table: table.clone() })
 }
 
@@ -303,6 +327,7 @@ async fn inverse_of(
         routes: config.routes.clone(),
         case: config.case,
     };
+
     Ok(invert(&task, &catalog(server, source).await?, &in_target).map_err(ReverseProblem::from))
 }
 
@@ -311,6 +336,7 @@ async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {
     let databases: Vec<String> =
         server.query("SELECT schema_name FROM information_schema.schemata").await?;
     let tables = server.tables().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
+
     Ok(Catalog {
         databases: databases.into_iter().filter(|it| is_data(it)).collect(),
         tables: tables

@@ -144,6 +144,7 @@ impl Coded for ReverseProblem {
                 (61581, "`dmctl rollback TASK` works without the binlog: it compares all rows.")
             }
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -46,11 +46,13 @@ pub(crate) fn of_engines(source: &Source, inventory: &Inventory) -> Option<Obsta
             .and_then(|(.., table_def)| table_def.engine);
         engine.as_deref().is_some_and(is_not_transactional)
     };
+
     let shards = inventory.tables.values().flat_map(|table| &table.shards);
     let tables: Vec<_> =
         shards.filter(|shard| is_refused(&shard.create_sql)).map(|shard| &shard.name).collect();
     let statements =
         tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE=InnoDB;")).collect();
+
     obstacle(
         ReverseProblem::NoTransactions { tables: short_list(&tables) },
         &source.address(),
@@ -67,21 +69,25 @@ pub(crate) async fn of_comparison(
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
     let writer = server.grants().await?;
     let blocker = target.grants().await?;
+
     let mut in_source = Databases::default().with_meta_schema(&source.config.meta_schema);
     let mut in_target = Databases::default();
     for table in inventory.tables.values() {
         in_target.names.insert(table.name.schema.clone());
         in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
     }
+
     let mut to_write =
         vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
     to_write.extend(
         (migration.options.block == Some(BlockKind::Server)).then_some(Duty::OverrideReadOnly),
     );
+
     let mut to_block = Vec::new();
     if migration.options.block != Some(BlockKind::External) {
         to_block.extend(Duty::to_block_accounts(blocker.platform()));
     }
+
     let lacking = [
         (source.address(), writer.statements_for(&to_write, &in_source)),
         (migration.target_address(), blocker.statements_for(&to_block, &in_target)),
@@ -93,6 +99,7 @@ pub(crate) async fn of_comparison(
             grants,
         )
     };
+
     Ok(lacking.into_iter().filter_map(unprivileged).collect())
 }
 
@@ -133,21 +140,26 @@ impl Privileges {
         let target_address = migration.target_address();
         let mut in_source = Databases::default().with_meta_schema(&config.meta_schema);
         let mut in_target = in_source.clone();
+
         in_source.patterns.extend(
             config.block_allow_list.do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)),
         );
         in_target.patterns.extend(do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
+
         // A foreign database that the target's user cannot see would be replicated back.
         in_target.is_all =
             do_dbs.is_empty() || do_dbs.iter().any(|pattern| grant_pattern(pattern).is_none());
+
         for table in inventory.tables.values() {
             in_target.names.insert(table.name.schema.clone());
             in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
         }
+
         let is_read_only =
             source.facts().read_only || migration.options.block == Some(BlockKind::Server);
         let mut duties = Duty::APPLY.to_vec();
         duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
+
         let writer = source.grants().await?;
         let reader = target.grants().await?;
         let unprivileged =
@@ -161,6 +173,7 @@ impl Privileges {
                     grants,
                 )
             };
+
         let for_task = [
             unprivileged(
                 "the source",
@@ -175,15 +188,18 @@ impl Privileges {
                 reader.statements_for(Duty::REPLICATE, &in_target),
             ),
         ];
+
         let mut later = Duty::READ_OBJECTS.to_vec();
         if migration.options.block != Some(BlockKind::External) {
             later.extend(Duty::to_block_accounts(reader.platform()));
         }
+
         let for_going_back = obstacle(
             ReverseProblem::UnprivilegedLater,
             &target_address,
             reader.statements_for(&later, &in_target),
         );
+
         Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }
@@ -227,16 +243,19 @@ impl Candidate {
     pub(crate) async fn precheck_with_tables(&self) -> Result<Vec<Obstacle>> {
         let mut findings = self.findings(&self.task).await?;
         let mut obstacles = failures(&findings);
+
         // `ignore-checking-items` switches the precheck off, but not the worker's refusals.
         if !self.task.ignore_checking_items.is_empty() {
             let mut task = self.task.clone();
             task.ignore_checking_items.clear();
             findings = self.findings(&task).await?;
         }
+
         let refusals = findings.into_iter().filter(|finding| finding.code.stops_replication());
         obstacles.extend(refusals.map(|finding| {
             (ReverseProblem::WouldStop { reason: finding.short_error }, String::new())
         }));
+
         Ok(obstacles)
     }
 
@@ -254,6 +273,7 @@ impl Candidate {
             &NoDump,
         );
         let result = Box::pin(checked).await.map_err(|unreachable| unreachable.error)?;
+
         Ok(result.checks().iter().flat_map(|check| check.findings.clone()).collect())
     }
 }

@@ -29,6 +29,7 @@ const CLUSTER_PATIENCE: Duration = Duration::from_secs(15);
 /// In TiDB, SHOW PROCESSLIST has only the sessions of one tidb-server.
 const TIDB_SESSIONS: &str = "SELECT id, user, host, db, command, time, state, LEFT(info, 100) \
                              FROM information_schema.cluster_processlist";
+
 /// The columns of the query of `innodb_trx`. TiDB's own transactions have no user.
 const TIDB_TRANSACTIONS: &str = "SELECT id, session_id, mem_buffer_keys, IF(state = 'LockWaiting', \
                                  'LOCK WAIT', '') FROM information_schema.cluster_tidb_trx \
@@ -48,11 +49,13 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ser
             statement,
         })
     };
+
     let listed = if server.facts().is_tidb {
         ask_all_tidb_servers(rows(server, TIDB_SESSIONS)).await?
     } else {
         rows(server, "SHOW PROCESSLIST").await?
     };
+
     Ok(listed.into_iter().filter_map(session).collect())
 }
 
@@ -81,6 +84,7 @@ pub(crate) async fn identify(
 ) -> dm_mysql::Result<()> {
     let start = Instant::now();
     doubtful.retain(|it| may_show_definer(it));
+
     while !doubtful.is_empty() && start.elapsed() < PATIENCE {
         sleep(POLL).await;
         let now = sessions(server).await?;
@@ -92,6 +96,7 @@ pub(crate) async fn identify(
             may_show_definer(now)
         });
     }
+
     Ok(())
 }
 
@@ -105,9 +110,11 @@ pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec
     else {
         return Ok(Vec::new());
     };
+
     if let Some(transactions) = Transaction::parse_all(&status) {
         return Ok(transactions);
     }
+
     // The status is cut at 1 MB. This table is complete, but is refreshed only after 100 ms without
     // a reader.
     sleep(Duration::from_millis(110)).await;
@@ -156,9 +163,11 @@ pub(crate) async fn await_end(
                 BlockProblem::Prepared { side: side.clone() },
             ),
         };
+
         if start.elapsed() >= PATIENCE {
             return Ok(Some(problem));
         }
+
         migration.say(format!("{what} in {side}"));
         sleep(POLL).await;
         open = transactions(server)
@@ -167,6 +176,7 @@ pub(crate) async fn await_end(
             .filter(|now| open.iter().any(|it| it.id == now.id))
             .collect();
     }
+
     Ok(None)
 }
 
@@ -174,6 +184,7 @@ pub(crate) async fn await_end(
 /// [`PATIENCE`].
 pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Result<()> {
     let start = Instant::now();
+
     // It shows its former state for a moment after it wakes.
     sleep(POLL).await;
     while start.elapsed() < PATIENCE
@@ -181,6 +192,7 @@ pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Re
     {
         sleep(POLL).await;
     }
+
     Ok(())
 }
 
@@ -190,6 +202,7 @@ pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Resul
     if server.facts().is_tidb {
         return Ok(false);
     }
+
     let sql = replica_status::statement(server.facts());
     let channels: Vec<[String; 64]> = rows_if_allowed(server, sql).await?.unwrap_or_default();
     let is_of_group =
@@ -198,5 +211,6 @@ pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Resul
         && channels.iter().all(is_of_group)
         && !server.facts().read_only
         && server.is_on("group_replication_single_primary_mode").await?;
+
     Ok((!channels.is_empty() && !is_only_primary) || server.is_on("wsrep_on").await?)
 }

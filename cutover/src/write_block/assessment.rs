@@ -89,11 +89,13 @@ pub async fn assess(
     let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
     let mut servers = connect_all(migration).await?;
     let censuses = Census::take(migration, &mut servers, &tables).await?;
+
     let mut blocks = Vec::<WriteBlock>::new();
     let mut summaries = Vec::new();
     let mut findings = Vec::new();
     let mut suspects = Vec::new();
     let mut doomed = BTreeSet::new();
+
     for ((source, server), census) in migration.sources.iter().zip(&mut servers).zip(&censuses) {
         // The first source on a server carries the block of all.
         if let Some(first) = census.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
@@ -102,6 +104,7 @@ pub async fn assess(
             blocks.push(WriteBlock { source, kind, restrictions: Vec::new(), writers: Vec::new() });
             continue;
         }
+
         let sessions = sessions(server, census).await?;
         let state = State::read(server, &[], &[]).await?;
         let user = User::read(server, source.address(), census.grants.clone()).await?;
@@ -114,6 +117,7 @@ pub async fn assess(
             keeps_super_read_only: state.super_read_only.is_some() && !starts_reverse,
             has_account_locks: grant_tables::has_account_locks(server.facts()),
         };
+
         let events = Events::plan(migration, source, server, census, &user).await?;
         let has_other_primary = activity::has_other_primary(server).await?;
         let site =
@@ -123,6 +127,7 @@ pub async fn assess(
             None => BlockOption::plan(&site, BlockKind::Accounts)
                 .or_better(BlockOption::plan(&site, BlockKind::Server)),
         };
+
         summaries.push(option.summary(&site));
         doomed.extend(sessions.iter().filter(|it| option.ends(&site, it)).map(|it| it.id));
         suspects.extend(Box::pin(Suspects::find(&site, &option, server)).await?);
@@ -130,6 +135,7 @@ pub async fn assess(
         findings.extend(lasting_problems(migration, source, server).await?);
         blocks.push(option.block);
     }
+
     findings.extend(Suspects::findings(suspects, migration, &censuses));
     let is_unknown =
         |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
@@ -140,6 +146,7 @@ pub async fn assess(
                 .then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)),
         );
     }
+
     Ok(Assessment {
         item: Item::new(Topic::Writers, summaries.join(" "), findings),
         blocks,
@@ -161,6 +168,7 @@ pub async fn assess_target(
     let state = State::read(&mut target, &inherited, &[]).await?;
     inherited.retain(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
     inherited.extend([Restriction::ReadOnly, Restriction::SuperReadOnly]);
+
     // An event may be hidden from DM's user, or not be scheduled in spite of its status.
     inherited.retain(|it| match it {
         Restriction::DisabledEvent { .. } => true,
@@ -168,6 +176,7 @@ pub async fn assess_target(
             state.needs(Change::Lift, it)
         }
     });
+
     let mut logins = Vec::new();
     if locked_accounts(&inherited).next().is_some() {
         logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(
@@ -176,6 +185,7 @@ pub async fn assess_target(
             &[],
         );
     }
+
     let grants = target.grants().await?;
     let user = User::read(&mut target, migration.target_address(), grants).await?;
     let missing = user.missing_for(&inherited, &logins);
@@ -184,6 +194,7 @@ pub async fn assess_target(
         migration.target_side().to_string(),
         "let the application write".to_owned(),
     );
+
     Ok((inherited, Vec::from_iter(finding)))
 }
 
@@ -198,6 +209,7 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
         it.uses(&census.footprint)
             && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
     };
+
     let mut sessions = activity::sessions(server).await?;
     let is_application = |it: &ServerSession| {
         it.writers(census.logins()).iter().any(|it| it.class == Class::Application)
@@ -207,6 +219,7 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
         .filter(|it| it.uses(&census.footprint) && !is_application(it))
         .collect();
     activity::identify(server, doubtful).await?;
+
     if census.is_target {
         sessions.retain(|it| !is_own(it));
     } else if sessions.iter().any(is_own) {
@@ -214,6 +227,7 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
         let later = activity::sessions(server).await?;
         sessions.retain(|it| !is_own(it) || later.iter().any(|later| later.id == it.id));
     }
+
     Ok(sessions)
 }
 
@@ -228,11 +242,14 @@ async fn lasting_problems(
     let mut problems = Vec::from_iter(
         no_binlog.map(|violation| BlockProblem::Setting { side: side(), violation }),
     );
+
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
     problems.extend(stuck.map(|lag| BlockProblem::Lagging { side: side(), lag }));
+
     let prepared =
         activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
     problems.extend(activity::await_end(migration, source, server, prepared).await?);
+
     Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
 }

@@ -37,6 +37,7 @@ impl Cursor {
         let no_binlog =
             || BlockProblem::Setting { side: source.side(), violation: Violation::BinlogOff };
         let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
+
         Ok(Self {
             server_uuid: server.facts().server_uuid.clone(),
             location,
@@ -67,12 +68,14 @@ impl Cursor {
             files = rows::<1>(server, "SHOW BINARY LOGS").await?.concat();
             files = files.into_iter().skip_while(|file| *file != from.file).collect();
         }
+
         if server.facts().server_uuid != self.server_uuid
             || files.is_empty()
             || !end.position.has_reached(&from)
         {
             return Ok(Err(BlockProblem::OtherBinlog { side: source.side() }));
         }
+
         let mut write = None;
         for file in files {
             let offset = if file == from.file { from.offset } else { BinlogPosition::FIRST_OFFSET };
@@ -80,11 +83,14 @@ impl Cursor {
                 .read_file(source, server, BinlogPosition::new(file, offset), &end.position)
                 .await?
                 .or(write);
+
             if write.is_some() && !self.wants_last {
                 break;
             }
         }
+
         self.location = end;
+
         Ok(Ok(write))
     }
 
@@ -99,6 +105,7 @@ impl Cursor {
         let mut start = at.offset;
         let mut n_events = PAGE_EVENTS;
         let mut write = None;
+
         while at.is_before(end) {
             let sql = format!(
                 "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}",
@@ -107,10 +114,12 @@ impl Cursor {
             );
             let mut page: Vec<EventLine> = server.query(&sql).await?;
             page.retain(|(_, offset, ..)| at.file != end.file || *offset < end.offset);
+
             for (_, offset, event_type, _, _, info) in &page {
                 if event_type.ends_with("Gtid") {
                     start = *offset;
                 }
+
                 let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
                 if let Some(what) = self.scan.next(event_type, &info, flavor, source) {
                     write =
@@ -120,14 +129,17 @@ impl Cursor {
                     }
                 }
             }
+
             if page.len() < n_events {
                 break;
             }
+
             match next_page(&page).filter(|offset| *offset > at.offset) {
                 Some(offset) => (at.offset, n_events) = (offset, PAGE_EVENTS),
                 None => n_events *= 2,
             }
         }
+
         Ok(write)
     }
 }

@@ -67,30 +67,36 @@ impl Census {
         let target = migration.connect_target().await?.facts().identity();
         let identities: Vec<_> = servers.iter().map(|it| it.facts().identity()).collect();
         let mut all = Vec::new();
+
         for (server, identity) in servers.iter_mut().zip(&identities) {
             let source_idxs: Vec<usize> =
                 (0..identities.len()).filter(|idx| identities[*idx] == *identity).collect();
             let sources: Vec<&Source> =
                 source_idxs.iter().filter_map(|idx| migration.sources.get(*idx)).collect();
+
             let is_target = *identity == target;
             let code = code(server).await?;
             let tables =
                 tables.iter().filter(|(idx, _)| source_idxs.contains(idx)).map(|(_, name)| *name);
             let footprint = Footprint::new(tables, &code);
+
             let grants = server.grants().await?;
             let mut others = databases(server, &grants).await?;
             others.retain(|name| {
                 let is_meta = sources.iter().any(|it| is_meta_schema(name, &it.config.meta_schema));
                 !(footprint.has_schema(name) || is_system_schema(name) || is_meta)
             });
+
             let mut own_users: Vec<&str> =
                 sources.iter().map(|it| it.config.from.user.as_str()).collect();
             own_users.extend(is_target.then_some(migration.target.user.as_str()));
+
             let logins = grant_tables::read(server)
                 .await?
                 .map(|it| it.logins(&footprint, &others, &own_users));
             all.push(Self { source_idxs, is_target, footprint, others, logins, grants });
         }
+
         Ok(all)
     }
 
@@ -106,14 +112,17 @@ impl Census {
             definer,
             body,
         };
+
         let sql = "SELECT db, name, definer, body_utf8 FROM mysql.event WHERE status = 'ENABLED'";
         if server.facts().flavor == Flavor::MariaDb
             && let Some(found) = rows_if_allowed(server, sql).await?
         {
             return Ok((found.into_iter().map(event).collect(), true));
         }
+
         let sql = "SELECT event_schema, event_name, definer, event_definition \
                    FROM information_schema.events WHERE status = 'ENABLED'";
+
         Ok((
             rows(server, sql).await?.into_iter().map(event).collect(),
             self.grants.allow(Duty::ReadEvents),
@@ -137,6 +146,7 @@ pub(crate) async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
             body,
         }));
     }
+
     Ok(code)
 }
 

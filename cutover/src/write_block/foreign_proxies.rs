@@ -35,11 +35,13 @@ pub async fn foreign_proxies(
         .iter()
         .filter_map(|[mark]| mark.split_once(' '))
         .filter(|(uuid, _)| !own.contains(*uuid));
+
     // Any client can send the attribute.
     let unknown =
         marks.map(|(_, address)| format!("{address:.100}").replace(char::is_control, "?"));
     let addresses: BTreeSet<String> = unknown.chain(of_other_tasks).collect();
     let problem =
         BlockProblem::ForeignProxies { side: source.side(), addresses: short_list(&addresses) };
+
     Ok((!addresses.is_empty()).then(|| problem.to_finding(Severity::Blocks).about(&addresses)))
 }

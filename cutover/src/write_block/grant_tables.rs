@@ -20,6 +20,7 @@ const LEVELS: [&str; 4] = [
     "SELECT user, host, db, routine_name, 0, FIND_IN_SET('Execute', proc_priv) > 0, 0 \
      FROM mysql.procs_priv",
 ];
+
 const ADMINISTRATORS: &str =
     "SELECT user, host FROM mysql.user WHERE create_user_priv = 'Y' AND grant_priv = 'Y'";
 const MYSQL_ROLES: &str = "SELECT to_user, to_host, from_user, from_host FROM mysql.role_edges";
@@ -39,6 +40,7 @@ const MYSQL_HOLDERS: [(Privilege, &str); 4] = [
         "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
     ),
 ];
+
 const MARIADB_HOLDERS: [(Privilege, &str); 2] = [
     (Privilege::Administer, ADMINISTRATORS),
     // Bit 33 is READ_ONLY ADMIN. SUPER, bit 15, implies it if it was granted before 10.11.
@@ -55,10 +57,12 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
     let Some(mut accounts) = accounts(server).await? else { return Ok(None) };
     accounts.sort();
     let mut tables = GrantTables { accounts, ..GrantTables::default() };
+
     // TiDB has no routines, and no table of their privileges.
     let is_tidb = server.facts().is_tidb;
     for sql in LEVELS.into_iter().filter(|sql| !(is_tidb && sql.ends_with("procs_priv"))) {
         let Some(found) = rows_if_allowed(server, sql).await? else { return Ok(None) };
+
         for [user, host, schema, object, flags @ ..] in
             found.into_iter().map(|row: [String; 7]| row)
         {
@@ -71,6 +75,7 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
             tables.privileges.extend(held.map(|privilege| (account.clone(), privilege)));
         }
     }
+
     let (holders, roles) = match server.facts().flavor {
         Flavor::MySql => (&MYSQL_HOLDERS[..], MYSQL_ROLES),
         Flavor::MariaDb if has_account_locks(server.facts()) => {
@@ -79,6 +84,7 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
         // `mysql.global_priv` is as new as the locks.
         Flavor::MariaDb => (&MYSQL_HOLDERS[..], MARIADB_ROLES),
     };
+
     // MySQL 5.7 has neither dynamic privileges nor roles.
     for (privilege, sql) in holders {
         let found = rows_if_allowed(server, sql).await?.into_iter().flatten();
@@ -86,6 +92,7 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
             .privileges
             .extend(found.map(|[user, host]| (Account { user, host }, privilege.clone())));
     }
+
     for sql in [roles, PROXIES] {
         for [user, host, role, role_host] in rows_if_allowed(server, sql).await?.unwrap_or_default()
         {
@@ -94,7 +101,9 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
                 .push((Account { user, host }, Account { user: role, host: role_host }));
         }
     }
+
     tables.public_roles = public_roles(server).await?;
+
     Ok(Some(tables))
 }
 
@@ -111,9 +120,11 @@ pub(crate) async fn accounts(server: &mut Inspector) -> Result<Option<Vec<(Accou
              WHERE host <> '' OR JSON_EXTRACT(priv, '$.is_role') IS NULL"
         }
     };
+
     let account = |[user, host, locked]: [String; 3]| {
         (Account { user, host }, locked == "Y" || locked == "true")
     };
+
     Ok(rows_if_allowed(server, sql).await?.map(|found| found.into_iter().map(account).collect()))
 }
 
@@ -129,8 +140,10 @@ async fn public_roles(server: &mut Inspector) -> Result<Vec<Account>> {
     if server.facts().flavor == Flavor::MariaDb {
         return Ok(vec![Account { user: "PUBLIC".to_owned(), host: String::new() }]);
     }
+
     let found = rows(server, "SHOW GLOBAL VARIABLES LIKE 'mandatory_roles'").await?;
     let names = found.iter().flat_map(|[_, names]| names.split(','));
+
     Ok(names
         .map(|name| {
             crate::write_block::query::parse_account(name.replace(['`', '\'', '"'], "").trim())

@@ -70,11 +70,13 @@ pub async fn impose(
     this.stop_events(session).await?;
     migration.say(format!("the account locks in {}", source.side()));
     this.state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
+
     let grace_end = Instant::now() + GRACE;
     let mut killed = Killed::new();
     if block.kind == BlockKind::Server {
         let wait = format!("`read_only` in {}, which running statements hold up", source.side());
         migration.say_held_up(wait, Blockers::Sources);
+
         tokio::select! {
             biased;
             outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => {
@@ -83,17 +85,21 @@ pub async fn impose(
             Err(failure) = this.clear_way(grace_end, &mut killed) => return Err(failure),
         }
     }
+
     killed.extend(this.end_sessions(session, grace_end).await?);
     if block.kind == BlockKind::External {
         this.await_quiet(session).await?;
     }
+
     let prepared =
         activity::transactions(session).await?.into_iter().filter(activity::is_detached).collect();
     if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
         return Err(problem.into());
     }
+
     let bypassed =
         BlockProblem::Bypassed { side: source.side(), sessions: short_list(killed.values()) };
+
     Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 
@@ -109,12 +115,15 @@ impl Imposition<'_> {
                 None
             }
         });
+
         let definers: BTreeSet<&String> = definers.collect();
         if definers.is_empty() {
             return Ok(());
         }
+
         self.migration.say(format!("ALTER EVENT in {side}"));
         self.state.disable_events(session, restrictions).await?;
+
         let mut running = activity::sessions(session).await?;
         loop {
             running.retain(|it| definers.iter().any(|definer| it.runs_event_of(definer)));
@@ -133,6 +142,7 @@ impl Imposition<'_> {
         sleep(POLL).await;
         let mut server = self.source.connect().await?;
         sleep_until(grace_end).await;
+
         loop {
             let transactions = activity::transactions(&mut server).await?;
             let mut sessions = activity::sessions(&mut server).await?;
@@ -142,6 +152,7 @@ impl Imposition<'_> {
                     && (self.must_end(it, transaction)
                         || transaction.is_some_and(|it| it.waits_for_lock))
             });
+
             killed.extend(sessions.iter().map(|it| (it.id, it.clone())));
             kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>())
                 .await?;
@@ -155,14 +166,17 @@ impl Imposition<'_> {
         if self.block.writers.is_empty() {
             return Ok(Killed::new());
         }
+
         let start = Instant::now();
         let mut killed = Killed::new();
         let mut sessions = activity::sessions(server).await?;
         let mut is_first_look = true;
+
         loop {
             let transactions = activity::transactions(server).await?;
             let mut doomed = Vec::new();
             let mut remaining = Vec::new();
+
             for session in &sessions {
                 let transaction = transaction_of(session, &transactions);
                 if killed.contains_key(&session.id) {
@@ -184,13 +198,16 @@ impl Imposition<'_> {
                     remaining.extend((is_first_look || is_writing).then_some(session));
                 }
             }
+
             is_first_look = false;
             let Some(first) = remaining.first() else { return Ok(killed) };
+
             self.migration.say(format!("the end of {first} in {}", self.source.side()));
             kill::connections(server, &doomed).await?;
             killed.extend(
                 sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())),
             );
+
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
             sleep(POLL).await;
             sessions = activity::sessions(server).await?;
@@ -204,6 +221,7 @@ impl Imposition<'_> {
         if self.held.is_some_and(|held| held.contains(&session.id)) {
             return false;
         }
+
         let is_shared = self.migration.sources.iter().any(|it| it.config.from.user == session.user);
         self.state.accounts_of(session).any(|(account, _)| {
             self.block.writers.contains(account)
@@ -220,22 +238,27 @@ impl Imposition<'_> {
         let quiet_ms = self.migration.options.quiet_ms;
         let quiet = Duration::from_millis(quiet_ms);
         let start = Instant::now();
+
         // TiDB has no binlog in which DM could see a write.
         if server.facts().is_tidb {
             sleep(quiet).await;
             return Ok(());
         }
+
         let mut cursor = Cursor::at_end(self.source, server).await?;
         let mut since = start;
         self.migration
             .say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
+
         loop {
             sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;
             let is_over = since.elapsed() >= quiet;
+
             // First, so that the look includes what a replica applies meanwhile.
             if is_over && let Some(lag) = server.replica_lag().await? {
                 return Err(BlockProblem::Lagging { side, lag }.into());
             }
+
             match cursor.look(self.source, server).await?? {
                 Some(Write { what, position }) if start.elapsed() >= quiet => {
                     return Err(BlockProblem::Written { side, what, position }.into());

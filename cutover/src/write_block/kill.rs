@@ -21,15 +21,18 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
         if error.number() != Some(UNKNOWN_THREAD) {
             return Err(BlockProblem::refused("end the application's sessions")(error).into());
         }
+
         // The server has skipped the rest of the packet.
         let n_before = ids.len();
         let alive = activity::sessions(server).await?;
         ids.retain(|id| alive.iter().any(|it| it.id == *id));
+
         if ids.len() == n_before {
             // That thread is exiting, and still listed.
             tokio::time::sleep(activity::POLL).await;
         }
     }
+
     Ok(())
 }
 

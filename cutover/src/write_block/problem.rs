@@ -282,6 +282,7 @@ impl Coded for BlockProblem {
                  `--block external`.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -45,6 +45,7 @@ pub async fn readers(
                 "DM does not list the TiCDC changefeeds of TiDB. They will get no more changes.";
             return Ok(Item::new(Topic::Readers, summary, Vec::new()));
         }
+
         let grants = server.grants().await?;
         let user = User::read(&mut server, source.address(), grants).await?;
         let missing = user.missing(&[Duty::ListSessions]);
@@ -53,16 +54,19 @@ pub async fn readers(
             findings
                 .push(problem.to_finding(Severity::NotChecked).with_command(user.grant(&missing)));
         }
+
         let mut found = clients(source, &mut server).await?;
         let tasks =
             other_tasks.iter().filter(|other| is_reader(other, source, source_idx, inventory));
         found.extend(tasks.map(|other| format!("task {}", other.id.task)));
+
         if !found.is_empty() && !starts_reverse {
             let problem = BlockProblem::Readers { side: source.side(), readers: list(&found) };
             findings.push(problem.to_finding(Severity::Warning));
         }
         all.extend(found);
     }
+
     let summary = if all.is_empty() {
         "DM has found no replica and no other client that reads the source's binlog.".to_owned()
     } else if starts_reverse {
@@ -73,6 +77,7 @@ pub async fn readers(
     } else {
         "The source has replicas or other clients that read its binlog.".to_owned()
     };
+
     Ok(Item::new(Topic::Readers, summary, findings))
 }
 
@@ -108,6 +113,7 @@ fn is_reader(
     let is_same_server =
         other.id.source == *source.id() || other.from.address() == source.config.from.address();
     let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
+
     is_same_server
         && other.mode.has_sync()
         && other.rules().is_ok_and(|rules| {
@@ -126,11 +132,13 @@ impl Registry {
         let Some(rows) = rows_if_allowed::<3>(server, sql).await? else { return Ok(None) };
         let (workers, replicas): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|[_, _, port]| port == "0");
+
         // MySQL shows a host only if the replica has `report_host`.
         let describe = |[server_id, host, port]: [String; 3]| match host.as_str() {
             "" => format!("the replica with server_id {server_id}"),
             host => format!("the replica {host}:{port} with server_id {server_id}"),
         };
+
         Ok(Some(Self {
             replicas: replicas.into_iter().map(describe).collect(),
             n_workers: workers.len(),

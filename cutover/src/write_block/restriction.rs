@@ -53,10 +53,13 @@ pub async fn lift(session: &mut Inspector, restrictions: &[Restriction]) -> Resu
     if restrictions.is_empty() {
         return Ok(());
     }
+
     let mut state = State::read(session, restrictions, &[]).await?;
+
     // The variables first: `super_read_only` forbids the other changes, and an event would fail
     // under `read_only`.
     state.switch_variables(session, restrictions, Change::Lift).await?;
+
     // Switching `read_only` off does the same to `super_read_only`.
     let was_super_read_only = state.is_super_read_only();
     if restrictions
@@ -65,13 +68,16 @@ pub async fn lift(session: &mut Inspector, restrictions: &[Restriction]) -> Resu
     {
         state.super_read_only = None;
     }
+
     state.switch_accounts(session, restrictions, Change::Lift).await?;
     state.switch_events(session, restrictions, Change::Lift).await?;
+
     if restrictions.contains(&Restriction::SuperReadOnly)
         || (was_super_read_only && !state.is_super_read_only())
     {
         restart_scheduler(session).await?;
     }
+
     Ok(())
 }
 
@@ -107,6 +113,7 @@ pub async fn admit_reverse(
         );
         let passing =
             logins.iter().filter(|it| it.passes_read_only && !it.is_locked).map(|it| &it.account);
+
         let is_planned = |account: &Account| {
             block.restrictions.contains(&Restriction::LockedAccount(account.clone()))
         };
@@ -116,14 +123,17 @@ pub async fn admit_reverse(
             return Err(BlockProblem::Readmitted { accounts }.into());
         }
     }
+
     if state.is_super_read_only() || block.restrictions.contains(&Restriction::SuperReadOnly) {
         state.switch_variables(session, &[Restriction::SuperReadOnly], Change::Lift).await?;
         state.super_read_only = Some(false);
         restart_scheduler(session).await?;
     }
+
     // If `super_read_only` was on before the block, these changes were not possible until now.
     state.disable_events(session, &block.restrictions).await?;
     state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
+
     let locked: Vec<&Account> = locked_accounts(&block.restrictions).collect();
     if !locked.is_empty() {
         let mut sessions = activity::sessions(session).await?;
@@ -134,6 +144,7 @@ pub async fn admit_reverse(
         });
         kill::connections(session, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
     }
+
     Ok(())
 }
 
@@ -161,6 +172,7 @@ impl State {
             super_read_only: is_on("super_read_only"),
             ..Self::default()
         };
+
         if locked_accounts(restrictions).chain(writers).next().is_some() {
             state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| {
                 BlockProblem::Unprivileged {
@@ -170,6 +182,7 @@ impl State {
                 }
             })?;
         }
+
         if restrictions.iter().any(|it| matches!(it, Restriction::DisabledEvent { .. })) {
             let sql = "SELECT event_schema, event_name, status, character_set_client, \
                        collation_connection FROM information_schema.events";
@@ -178,6 +191,7 @@ impl State {
                 state.events.insert(TableName::new(schema, name), event);
             }
         }
+
         Ok(state)
     }
 
@@ -209,6 +223,7 @@ impl State {
                 self.events.get(name).map(|it| !it.is_enabled)
             }
         };
+
         is_in_force == Some(change == Change::Lift)
     }
 
@@ -235,6 +250,7 @@ impl State {
                 session.execute(&sql).await.map_err(BlockProblem::refused("change `read_only`"))?;
             }
         }
+
         Ok(())
     }
 
@@ -249,8 +265,10 @@ impl State {
         if accounts.is_empty() {
             return Ok(());
         }
+
         let verb = if change == Change::Impose { "LOCK" } else { "UNLOCK" };
         let sql = format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", accounts.join(", "));
+
         Ok(execute_unlogged(session, &[sql])
             .await
             .map_err(BlockProblem::refused("change the lock of an account"))?)
@@ -270,8 +288,10 @@ impl State {
         if !events.iter().any(|it| self.needs(Change::Impose, it)) {
             return Ok(());
         }
+
         self.switch_events(session, &events, Change::Impose).await?;
         activity::await_idle_scheduler(session).await?;
+
         Self::read(session, &events, &[])
             .await?
             .switch_events(session, &events, Change::Impose)
@@ -294,6 +314,7 @@ impl State {
                     "ALTER DEFINER = {} EVENT {name} {verb}",
                     quote_account(&parse_account(definer))
                 );
+
                 // ALTER EVENT stores the session's charset and collation in the event. Only ASCII
                 // reads the same in all.
                 let charset = literal(if sql.is_ascii() { &event.charset } else { "utf8mb4" });
@@ -304,9 +325,11 @@ impl State {
                 statements.push(sql);
             }
         }
+
         if statements.is_empty() {
             return Ok(());
         }
+
         let outcome = execute_unlogged(session, &statements).await;
         let restored = session.execute("SET NAMES utf8mb4").await;
         Ok(outcome.and(restored).map_err(BlockProblem::refused("change the status of an event"))?)
@@ -333,6 +356,7 @@ async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_
             break;
         }
     }
+
     if is_unlogged {
         outcome.and(session.execute("SET sql_log_bin = @dm_log_bin").await)
     } else {

@@ -35,6 +35,7 @@ pub async fn shared_locks(
                 continue;
             }
             let Some(mut server) = connect_if_same(source, other_source).await? else { continue };
+
             let accounts = short_list(locked_writers(other_source, &mut server, shared).await?);
             if !accounts.is_empty() {
                 let side = source.side();
@@ -45,6 +46,7 @@ pub async fn shared_locks(
             }
         }
     }
+
     Ok(findings)
 }
 
@@ -82,8 +84,10 @@ async fn locked_writers<'a>(
         .iter()
         .filter(|table| table.is_table() && source.rules.block_allow.allows_table(&table.name));
     let logins = grants.logins(&Footprint::new(migrated.map(|table| &table.name), &code), &[], &[]);
+
     accounts.retain(|account| {
         logins.iter().any(|login| login.account == **account && login.is_locked && login.writes)
     });
+
     Ok(accounts)
 }

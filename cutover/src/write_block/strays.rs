@@ -53,7 +53,9 @@ impl StrayWrites {
         if let Ok(last) = self.cursor.look(source, &mut server).await? {
             return Ok(Strays { last, has_gap: false });
         }
+
         let Cursor { server_uuid, mut location, .. } = Cursor::at_end(source, &mut server).await?;
+
         // Another server's binlog may begin before the cutover.
         if server_uuid == self.cursor.server_uuid
             && let Some([oldest]) =
@@ -61,8 +63,10 @@ impl StrayWrites {
         {
             location.position = BinlogPosition::new(oldest, BinlogPosition::FIRST_OFFSET);
         }
+
         self.cursor = Cursor::for_last_write(server_uuid, location, self.scan.clone());
         let last = self.cursor.look(source, &mut server).await??;
+
         Ok(Strays { last, has_gap: true })
     }
 }

@@ -49,6 +49,7 @@ impl User {
             login.map_or(account.user == "root", |login| login.is_protected)
         };
         let mut missing = Missing::default();
+
         for restriction in restrictions {
             missing.merge(match restriction {
                 Restriction::ReadOnly | Restriction::SuperReadOnly => {
@@ -67,10 +68,12 @@ impl User {
                     duties.extend((definer != self.account).then_some(Duty::KeepDefiners));
                     duties.extend(is_orphan.then_some(Duty::KeepOrphanDefiners));
                     duties.extend(is_system_user(&definer).then_some(Duty::ActOnSystemUsers));
+
                     self.grants.missing(&duties, &Databases::named([&name.schema]))
                 }
             });
         }
+
         missing
     }
 

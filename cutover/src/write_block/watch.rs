@@ -66,6 +66,7 @@ impl Watch {
                 .filter(|it| it.is_table() && source.has_table(&it.name));
             tables.extend(migrated.map(|it| (idx, it.name)));
         }
+
         let tables: Vec<_> = tables.iter().map(|(idx, name)| (*idx, name)).collect();
         let censuses = Census::take(migration, &mut servers, &tables).await?;
         let post = |(server, census)| Post {
@@ -74,6 +75,7 @@ impl Watch {
             census: Some(census),
             held: BTreeSet::new(),
         };
+
         Ok(Self(servers.into_iter().zip(censuses).map(post).collect()))
     }
 
@@ -125,6 +127,7 @@ impl Watch {
         } else {
             Scan::after_commit()
         };
+
         let cursor = |source: &Source| {
             let (server_uuid, location) = point.sources.get(source.id())?.clone();
             Some(Cursor::for_first_write(server_uuid, location, scan.clone()))
@@ -135,6 +138,7 @@ impl Watch {
             census: None,
             held: BTreeSet::new(),
         };
+
         Ok(Self(migration.sources.iter().map(post).collect()))
     }
 
@@ -150,6 +154,7 @@ impl Watch {
         let looks = join_all(looks).await;
         let mut findings = Vec::new();
         let mut failure = None;
+
         for (post, look) in self.0.iter_mut().zip(looks) {
             match look {
                 Ok(None) => {}
@@ -160,6 +165,7 @@ impl Watch {
                 Err(error) => failure = Some(error),
             }
         }
+
         failure.filter(|_| findings.is_empty()).map_or(Ok(findings), Err)
     }
 }
@@ -171,6 +177,7 @@ impl Post {
             self.cursor = Some(Cursor::at_end(source, &mut server).await?);
         }
         self.connection = Some(server);
+
         Ok(self
             .cursor
             .as_ref()
@@ -193,10 +200,12 @@ impl Post {
             }
             .into());
         };
+
         let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
         if let Some(lifted) = block.restrictions.iter().find(|it| state.needs(Change::Impose, it)) {
             return Err(BlockProblem::Lifted { side, restriction: describe(lifted) }.into());
         }
+
         // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
         let mut open = activity::transactions(&mut server).await?;
         let sessions = activity::sessions(&mut server).await?;
@@ -210,9 +219,11 @@ impl Post {
                 }
             }
         });
+
         if let Some(problem) = activity::await_end(migration, source, &mut server, open).await? {
             return Err(problem.into());
         }
+
         if block.kind != BlockKind::External {
             let is_intruder = |it: &ServerSession| {
                 !self.held.contains(&it.id) && passes(census, block, &state, it)
@@ -221,6 +232,7 @@ impl Post {
         } else if let Some(lag) = server.replica_lag().await? {
             return Err(BlockProblem::Lagging { side, lag }.into());
         }
+
         // A write stays ahead of the cursor, so that a repeated call fails again.
         if let Some(cursor) = &mut self.cursor {
             let marked = cursor.location.clone();
@@ -229,7 +241,9 @@ impl Post {
                 return Err(BlockProblem::Written { side, what, position }.into());
             }
         }
+
         self.connection = Some(server);
+
         Ok(())
     }
 
@@ -237,6 +251,7 @@ impl Post {
         if self.cursor.is_none() {
             return Ok(None);
         }
+
         let mut server = self.take_connection(source).await?;
         let Some(cursor) = &mut self.cursor else { return Ok(None) };
         let before = cursor.location.clone();
@@ -252,6 +267,7 @@ impl Post {
             }
             Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
         };
+
         self.connection = Some(server);
         Ok(finding)
     }
@@ -280,9 +296,11 @@ fn passes(census: &Census, block: &WriteBlock, state: &State, session: &ServerSe
         |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
     let is_suspect =
         |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
+
     if session.is_orphan(census.logins(), &census.footprint) {
         return !state.is_super_read_only();
     }
+
     session.is_client()
         && session
             .writers(census.logins())
@@ -298,6 +316,7 @@ async fn require_no_intruder(
 ) -> Result<()> {
     let start = Instant::now();
     sessions.retain(is_intruder);
+
     while !sessions.is_empty() {
         if start.elapsed() >= LINGER {
             return Err(Failure(vec![kill::intruders(
@@ -306,9 +325,11 @@ async fn require_no_intruder(
                 &Vec::from_iter(&sessions),
             )]));
         }
+
         sleep(POLL).await;
         let now = activity::sessions(server).await?;
         sessions.retain(|it| now.iter().any(|now| now.id == it.id && now.is_client()));
     }
+
     Ok(())
 }

@@ -99,6 +99,7 @@ impl Commands {
         let Ok(status) = tokio::time::timeout(self.timeout, shell.wait()).await else {
             return Err(Error::TimedOut { command, timeout: self.timeout, output: shell.output() });
         };
+
         let status = status.map_err(spawn_error)?;
         if status.success() {
             Ok(())
@@ -142,8 +143,10 @@ impl Endpoints {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
             (host.trim_matches(['[', ']']), port)
         }
+
         let source = split(&self.source);
         let target = split(&self.target);
+
         [
             ("DM_TASK", &self.task),
             ("DM_SOURCE_HOST", source.0),
@@ -159,6 +162,7 @@ impl Coded for Error {
         let code = |number, workaround| {
             Code::new(number, Class::Functional, Scope::NotSet, Level::High, workaround)
         };
+
         match self {
             Self::Missing { .. } => code(
                 61590,

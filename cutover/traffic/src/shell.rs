@@ -38,6 +38,7 @@ impl Shell {
         let sender = sender.into_blocking_fd()?;
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(text).envs(variables).process_group(0);
+
         let child =
             shell.stdin(Stdio::null()).stdout(sender.try_clone()?).stderr(sender).spawn()?;
         Ok(Self { child, pipe, output: Vec::new() })

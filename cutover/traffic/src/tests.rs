@@ -45,6 +45,7 @@ async fn dropping_a_run_kills_the_children_of_the_shell() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("fifo");
     nix::unistd::mkfifo(&path, Mode::S_IRWXU).unwrap();
+
     let text = format!("(sleep 5; echo survived) > {} & wait", path.display());
     let mut fifo = tokio::select! {
         result = switch(&text, DEFAULT_TIMEOUT) => panic!("{result:?}"),

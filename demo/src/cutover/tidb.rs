@@ -80,9 +80,11 @@ async fn migrate(env: &mut Environment) -> Result<()> {
         format!("{}/{TASK}", url(env.source(&SHOPS[0])?)),
         url(env.target()),
     ];
+
     let passwords = ["DM_SOURCE_PASSWORD", "DM_TARGET_PASSWORD"]
         .map(|name| (name.to_owned(), Server::DM_PASSWORD.to_owned()));
     let process = Process::start(env.folder(), "migrate", "dmctl", &args, &passwords)?;
+
     wait_until_synced(env)
         .await
         .with_context(|| format!("dmctl migrate has printed:\n{}", process.log_tail(20)))

@@ -56,6 +56,7 @@ pub(crate) fn apply(
     let mut keyless = Keyless::default();
     let mut found: BTreeMap<(TableId, Key), Net> = BTreeMap::new();
     ground.verdict.n_target_changes += changes.len() as u64;
+
     for step in changes {
         match step.key {
             None => keyless.target.push(step),
@@ -64,6 +65,7 @@ pub(crate) fn apply(
                 let transaction =
                     ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
                 ground.rows.follow(&step, transaction);
+
                 match found.entry((step.table, key)) {
                     std::collections::btree_map::Entry::Vacant(slot) => {
                         slot.insert(Net { before: step.before, after: step.after });
@@ -75,6 +77,7 @@ pub(crate) fn apply(
             }
         }
     }
+
     let mut wanted: BTreeMap<(TableId, Key), Vec<ExpectedChange>> = BTreeMap::new();
     for mut change in due {
         let table = change.step.table;
@@ -84,19 +87,23 @@ pub(crate) fn apply(
             ground.verdict.n_skipped_changes += 1;
             continue;
         }
+
         if let Some(mapping) = mapping(subtask, &change, ground) {
             mapping.convert(&mut change.step.before, net.and_then(|net| net.before.as_ref()));
             mapping.convert(&mut change.step.after, net.and_then(|net| net.after.as_ref()));
             keyless.absent.extend(mapping.absent().map(|column| (table, column)));
         }
+
         match key {
             Some(key) => wanted.entry((table, key)).or_default().push(change),
             None => keyless.source.push(change.step),
         }
     }
+
     for (key, wanted) in &wanted {
         compare(subtask, *key, wanted, found.remove(key).as_ref(), ground);
     }
+
     for ((table, _), net) in found.iter().filter(|(_, net)| net.before != net.after) {
         let image =
             net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
@@ -111,6 +118,7 @@ pub(crate) fn apply(
             )
         });
     }
+
     for ((table, _), (source, target, image)) in
         keyless.count().iter().filter(|(_, (source, target, _))| source != target)
     {
@@ -133,6 +141,7 @@ fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) 
     let table = ground.tables.name(change.step.table);
     let target = ground.tables.columns.of(table).filter(|target| target != shard)?;
     ground.verdict.n_other_columns += 1;
+
     let at = ground.at;
     let name = &subtask.name;
     let number = change.transaction;
@@ -141,6 +150,7 @@ fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) 
             format!("{at}: {name}: {table} lacks the column {column} of transaction {number}")
         });
     };
+
     Mapping::new(shard, &target).inspect_err(lacks).ok()
 }
 
@@ -169,6 +179,7 @@ impl Keyless {
                 *(if is_source { source } else { target }) += n;
             }
         }
+
         bag
     }
 }
@@ -182,6 +193,7 @@ pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
         (KnownRow::Absent, None) | (KnownRow::Present, Some(_)) => true,
         (KnownRow::Is(_) | KnownRow::Present, None) | (KnownRow::Absent, Some(_)) => false,
     };
+
     if !is_so {
         let image =
             step.before.as_ref().or(step.after.as_ref()).map(Vec::as_slice).unwrap_or_default();
@@ -204,6 +216,7 @@ fn compare(
     let entry = ground.rows.get(key.0, key.1);
     let at = ground.at;
     let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else { return };
+
     let fits = match net {
         Some(net) => {
             net.after == last.step.after && (ground.is_safe || net.before == first.step.before)
@@ -213,6 +226,7 @@ fn compare(
         }
         None => first.step.before == last.step.after,
     };
+
     if let Some(entry) = entry
         && entry.transaction >> 48 == subtask.index
         && entry.transaction > mark(subtask, first.transaction)
@@ -226,6 +240,7 @@ fn compare(
             )
         });
     }
+
     if !fits {
         let before = net.and_then(|net| net.before.as_ref());
         let after = net.and_then(|net| net.after.as_ref());
@@ -237,12 +252,14 @@ fn compare(
             }
             Some(_) => format!("before {}", difference(first.step.before.as_ref(), before)),
         };
+
         let transactions: Vec<u64> = wanted
             .iter()
             .map(|wanted| wanted.transaction)
             .collect::<BTreeSet<u64>>()
             .into_iter()
             .collect();
+
         let name = &subtask.name;
         let end = &last.end;
         ground.verdict.violation(|| {
@@ -252,6 +269,7 @@ fn compare(
             )
         });
     }
+
     let row = entry.map_or(KnownRow::Absent, |entry| entry.row);
     ground.rows.put(key.0, key.1, Entry { row, transaction: mark(subtask, last.transaction) });
 }
@@ -270,6 +288,7 @@ pub(crate) fn is_covered(
 ) -> bool {
     let table = subtask.source.table(change.source_table);
     let step = &change.step;
+
     subtask
         .ranges
         .covers(table, &ground.tables.facts(step.table).key, image_of(step))

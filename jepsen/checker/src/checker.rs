@@ -113,6 +113,7 @@ impl Checker {
             let name = format!("{}/{}", subtask.task, subtask.source);
             ((subtask.task, subtask.source), Subtask::new(name, index, source))
         });
+
         Self {
             meta_schema: config.meta_schema,
             tail: config.tail,
@@ -144,15 +145,18 @@ impl Checker {
                 }
             }
         }
+
         self.finish()
     }
 
     fn statement(&mut self, sql: &str) {
         let is_ours = self.subtasks.values().any(|subtask| subtask.epoch > 0);
         let at = self.reader.position().clone();
+
         if self.is_sharded {
             self.tables.columns.follow(sql, self.reader.schema(), self.reader.flavor());
         }
+
         let Self { ddls, tables, rows, verdict, meta_schema, .. } = self;
         ddls.statement(sql, &at, is_ours, meta_schema, tables, rows, verdict);
     }
@@ -169,6 +173,7 @@ impl Checker {
                 format!("{at}: {task}/{source}: a table changes its stream without a fence")
             });
         }
+
         if sorted.fences.is_empty() {
             // A step of a DDL that writes rows commits with its intent, and not with a fence.
             let is_row_step =
@@ -179,6 +184,7 @@ impl Checker {
                 }
                 self.rows.follow(step, 0);
             }
+
             for intent in sorted
                 .intents
                 .iter()
@@ -189,19 +195,23 @@ impl Checker {
                     format!("{at}: {name}: a DDL intent is completed without a fence")
                 });
             }
+
             return Ok(());
         }
+
         self.verdict.n_fenced += 1;
         let Transaction { fences, checkpoints, mut moves, mut steps, .. } = sorted;
         let mut owners: BTreeMap<(String, String), Vec<Fence>> = BTreeMap::new();
         for (key, fence) in fences {
             owners.entry(key).or_default().push(fence);
         }
+
         if owners.len() > 1 {
             self.verdict.violation(|| {
                 format!("{at}: one transaction changes progress rows of several subtasks")
             });
         }
+
         for (key, fences) in owners {
             let moves = moves.remove(&key).unwrap_or_default();
             let transactions: Vec<u64> =
@@ -209,12 +219,15 @@ impl Checker {
             let reached = || fences.iter().filter_map(|it| Some((it.stream, it.reached.as_ref()?)));
             let Self { subtasks, tables, rows, verdict, is_safe, ours, .. } = self;
             let Some(subtask) = subtasks.get_mut(&key) else { continue };
+
             let mut ground = Ground { tables, rows, is_safe: *is_safe, at: &at, verdict };
             for (stream, (low_watermark, position)) in reached() {
                 locate(subtask, stream, *low_watermark, position, &mut ground)?;
             }
+
             let steps = std::mem::take(&mut steps);
             ours.extend(steps.iter().map(|step| step.table).filter(|_| !transactions.is_empty()));
+
             if fences.iter().any(|it| it.is_claim) {
                 ground.verdict.n_takeovers += 1;
                 if !steps.is_empty() || checkpoints.contains_key(&key) || !moves.is_empty() {
@@ -231,17 +244,20 @@ impl Checker {
                         )
                     });
                 }
+
                 if checkpoints.get(&key).is_some_and(|it| it.advanced().next().is_some()) {
                     ground.verdict.violation(|| {
                         format!("{at}: {}: a stream extends covered ranges", subtask.name)
                     });
                 }
+
                 let mut changes = Vec::new();
                 for (stream, number) in
                     fences.iter().flat_map(|it| it.transactions.iter().map(|n| (it.stream, *n)))
                 {
                     changes.extend(due::commit(subtask, stream, number, &moves, &mut ground)?);
                 }
+
                 apply::apply(subtask, &transactions, changes, steps, &mut ground);
             } else if let Some(checkpoints) =
                 checkpoints.get(&key).filter(|it| it.advanced().next().is_some())
@@ -256,14 +272,17 @@ impl Checker {
             } else {
                 copy::empty(subtask, fences.first().map(|it| it.stream), &steps, &mut ground);
             }
+
             if let Some(checkpoints) = checkpoints.get(&key) {
                 checkpoints.count(subtask, ground.verdict);
             }
+
             due::move_tables(subtask, &moves, &mut ground)?;
             for (stream, (low_watermark, _)) in reached() {
                 due::cover(subtask, stream, *low_watermark, &mut ground)?;
             }
         }
+
         Ok(())
     }
 
@@ -277,6 +296,7 @@ impl Checker {
                 self.tables.steps(table, row.before, row.after, &mut sorted.steps);
                 continue;
             }
+
             match name.table.as_str() {
                 "dm_applier_progress" => self.applier(&row, at, &mut sorted),
                 "dm_snapshot_chunk" => self.chunk(&row, at, &mut sorted),
@@ -290,6 +310,7 @@ impl Checker {
                                 self.subtasks
                                     .contains_key(&(intent.task.clone(), intent.source.clone()))
                             };
+
                             // When a table is suspended, its intents only get another stream.
                             let before = row.before.as_ref().and_then(|image| meta::intent(image));
                             let detached = before
@@ -306,8 +327,10 @@ impl Checker {
                 _ => {}
             }
         }
+
         for (key, fence) in &sorted.fences {
             let Some(subtask) = self.subtasks.get(key) else { continue };
+
             for checkpoint in sorted
                 .checkpoints
                 .get(key)
@@ -325,6 +348,7 @@ impl Checker {
                 }
             }
         }
+
         let bare = sorted.checkpoints.iter().filter(|(key, checkpoints)| {
             checkpoints.advanced().next().is_some()
                 && !sorted.fences.iter().any(|(fenced, _)| fenced == *key)
@@ -334,6 +358,7 @@ impl Checker {
                 format!("{at}: {task}/{source}: a chunk's checkpoint changes without a fence")
             });
         }
+
         sorted
     }
 
@@ -347,6 +372,7 @@ impl Checker {
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
             return self.unreadable(at, "a progress row");
         }
+
         let before = before.flatten();
         let after = after.flatten();
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
@@ -355,6 +381,7 @@ impl Checker {
             sorted.is_others = true;
             return;
         };
+
         let n_before = subtask.appliers.len();
         let first = sorted.fences.first().map(|(_, fence)| fence.stream);
         if let Some(fence) =
@@ -362,6 +389,7 @@ impl Checker {
         {
             sorted.fences.push((key, fence));
         }
+
         self.verdict.n_appliers += subtask.appliers.len().saturating_sub(n_before) as u64;
     }
 
@@ -370,6 +398,7 @@ impl Checker {
         let Some((key, table, written)) = image.and_then(|image| meta::table_stream(image)) else {
             return self.unreadable(at, "the stream of a table");
         };
+
         if self.subtasks.contains_key(&key) {
             sorted
                 .moves
@@ -385,16 +414,19 @@ impl Checker {
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
             return self.unreadable(at, "a chunk's checkpoint");
         }
+
         let before = before.flatten();
         let after = after.flatten();
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
         let key = (any.task.clone(), any.source.clone());
         let Some(subtask) = self.subtasks.get_mut(&key) else { return };
+
         let checkpoints = sorted.checkpoints.entry(key).or_default();
         if let Some(before) = before {
             subtask.ranges.remove(&before);
             checkpoints.before.insert((before.table.clone(), before.chunk), before);
         }
+
         if let Some(after) = after {
             subtask.ranges.put(after.clone());
             checkpoints.written.push(after);
@@ -408,6 +440,7 @@ impl Checker {
             let name = self.tables.name(*table);
             self.verdict.violation(|| format!("{position}: {name} is written without a fence"));
         }
+
         let Self { subtasks, tables, rows, verdict, is_safe, tail, .. } = self;
         for subtask in subtasks.values_mut() {
             if subtask.appliers.is_empty() {
@@ -416,20 +449,24 @@ impl Checker {
                 });
                 continue;
             }
+
             if subtask.n_changes == 0 && !subtask.is_copied {
                 verdict.violation(|| {
                     format!("{}: no row change was seen, so nothing is proven", subtask.name)
                 });
             }
+
             if *tail == Tail::Open || !subtask.source.is_numbered() {
                 continue;
             }
+
             subtask.source.finish(tables)?;
             let mut ground = Ground { tables, rows, is_safe: *is_safe, at: &at, verdict };
             let left = subtask.source.take_changes(0..=u64::MAX, |_, _| true);
             due::missing(subtask, left, "the target is said to have it all", &mut ground);
             last_rows(subtask, &mut ground);
         }
+
         Ok(())
     }
 }
@@ -448,9 +485,11 @@ fn locate(
         subtask.streams.advance(stream, low_watermark);
         return subtask.source.begin(low_watermark, position, ground.tables);
     }
+
     if low_watermark < subtask.streams.low_watermark(stream) {
         return Ok(());
     }
+
     if subtask.source.is_end_of(low_watermark, position, ground.tables)? == Some(false) {
         let at = ground.at;
         let name = &subtask.name;
@@ -461,6 +500,7 @@ fn locate(
             )
         });
     }
+
     Ok(())
 }
 
@@ -472,6 +512,7 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
         if ground.rows.is_foggy(table) || subtask.source.rows.is_foggy(table) {
             continue;
         }
+
         let there = ground.rows.get(table, key).map(|entry| entry.row);
         let is_same = match (entry.row, there) {
             (KnownRow::Is(a), Some(KnownRow::Is(b))) => a == b || other_columns.contains(&table),
@@ -481,11 +522,13 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
             (KnownRow::Is(_) | KnownRow::Present, Some(KnownRow::Absent) | None)
             | (KnownRow::Absent, Some(KnownRow::Is(_) | KnownRow::Present)) => false,
         };
+
         ground.verdict.n_final_rows += 1;
         if !is_same {
             *differing.entry(table).or_default() += 1;
         }
     }
+
     for (table, n) in differing {
         let at = ground.at;
         let name = ground.tables.name(table).clone();

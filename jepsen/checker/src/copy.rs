@@ -55,6 +55,7 @@ impl Checkpoints {
         let mut tables = Vec::from_iter(
             self.written.iter().filter(|it| is_done(it) && !was_done(it)).map(|it| &it.table),
         );
+
         verdict.n_chunks += tables.len() as u64;
         tables.retain(|table| {
             subtask.streams.of(table) != Some(StreamId::MAIN) && subtask.ranges.is_finished(table)
@@ -74,6 +75,7 @@ pub(crate) fn copy(
     let mut n_counted = 0;
     let mut by_target = BTreeMap::<_, Vec<&ChunkImage>>::new();
     subtask.is_copied = true;
+
     for (chunk, before) in checkpoints.advanced() {
         if before.is_some_and(|before| before.state == ChunkState::Done) {
             ground.verdict.violation(|| {
@@ -83,6 +85,7 @@ pub(crate) fn copy(
                 )
             });
         }
+
         n_counted +=
             i128::from(chunk.n_rows) - before.map_or(0, |before| i128::from(before.n_rows));
         check_view(subtask, chunk, ground)?;
@@ -91,6 +94,7 @@ pub(crate) fn copy(
             .or_default()
             .push(chunk);
     }
+
     for target in steps.iter().map(|step| step.table).collect::<BTreeSet<_>>() {
         let steps: Vec<&Step> = steps.iter().filter(|step| step.table == target).collect();
         match by_target.get(&Some(target)) {
@@ -103,8 +107,10 @@ pub(crate) fn copy(
             }
         }
     }
+
     let n_rows = steps.iter().filter(|step| step.after.is_some()).count() as u64;
     ground.verdict.n_copied += n_rows;
+
     if i128::from(n_rows) != n_counted {
         ground.verdict.violation(|| {
             format!(
@@ -113,6 +119,7 @@ pub(crate) fn copy(
             )
         });
     }
+
     Ok(())
 }
 
@@ -127,10 +134,12 @@ fn check_view(
     if !subtask.source.is_numbered() {
         return subtask.source.follow_to(&view, ground.tables);
     }
+
     let is_at_view = match subtask.streams.exact_progress(table) {
         Some(number) => subtask.source.is_end_of(number, &view, ground.tables)? != Some(false),
         None => false,
     };
+
     if !is_at_view {
         let at = ground.at;
         let name = &subtask.name;
@@ -141,7 +150,9 @@ fn check_view(
             )
         });
     }
+
     ground.verdict.n_later_rounds += u64::from(subtask.views.insert(view));
+
     Ok(())
 }
 
@@ -170,20 +181,25 @@ fn check_rows(
     let row_at_view = subtask
         .source
         .rows_at(&view, target, |table| chunks.iter().any(|chunk| chunk.table == *table));
+
     let has_other_columns = subtask.source.differing_targets(ground.tables).contains(&target);
     let may_overwrite = chunks.iter().any(|chunk| chunk.is_replicated);
     let overwritten: BTreeSet<_> =
         steps.iter().filter(|it| may_overwrite && it.after.is_some()).map(|it| it.key).collect();
+
     for step in steps {
         if let Some(image) = step.before.as_ref().filter(|_| !overwritten.contains(&step.key)) {
             ground.verdict.violation(|| {
                 format!("{who}: a chunk removes {}", ground.tables.describe(target, image))
             });
         }
+
         let Some(key) = step.key else { continue };
         observe(step, ground);
         ground.rows.follow(step, ground.rows.get(target, key).map_or(0, |entry| entry.transaction));
+
         let Some(image) = &step.after else { continue };
+
         match row_at_view(key) {
             Some(KnownRow::Is(_)) if has_other_columns => {}
             Some(KnownRow::Is(known)) if known == hash(image) => ground.verdict.n_confirmed += 1,
@@ -218,6 +234,7 @@ pub(crate) fn empty(
             })
             .chain(subtask.streams.suspended().filter(|_| stream == Some(StreamId::TABLE_COPY)))
             .any(|table| subtask.source.target_of(table, ground.tables) == Some(target));
+
         if !is_emptied || steps.iter().any(|step| step.table == target && step.after.is_some()) {
             let at = ground.at;
             let name = &subtask.name;
@@ -227,6 +244,7 @@ pub(crate) fn empty(
             });
         }
     }
+
     for step in steps {
         observe(step, ground);
         ground.rows.follow(step, 0);

@@ -95,6 +95,7 @@ impl Ddls {
                 let n_executed = self.open.remove(&key).map_or(0, |open| open.n_executed);
                 verdict.n_ddls += 1;
                 verdict.n_ddls_repeated += n_executed.saturating_sub(1);
+
                 let is_there = first_word(&intent.statement).eq_ignore_ascii_case("CREATE");
                 if n_executed == 0 && !is_there && !self.executed.contains(&intent.statement) {
                     verdict.violation(|| {
@@ -129,6 +130,7 @@ impl Ddls {
         if !is_ddl(sql) || names(sql, meta_schema) {
             return;
         }
+
         let verb = first_word(sql);
         let is_it = |open: &Open| open.intent.statement.trim() == sql.trim();
         let is_like_it = |open: &Open| {
@@ -136,6 +138,7 @@ impl Ddls {
             let name = if target.table.is_empty() { &target.schema } else { &target.table };
             first_word(&open.intent.statement).eq_ignore_ascii_case(verb) && names(sql, name)
         };
+
         let exact =
             self.open.values_mut().filter(|open| is_it(open)).min_by_key(|open| open.is_over);
         let is_exact = exact.is_some();
@@ -143,9 +146,11 @@ impl Ddls {
             Some(open) => Some(open),
             None => self.open.values_mut().find(|open| is_like_it(open)),
         };
+
         match announced {
             Some(open) => {
                 let Open { intent, n_executed, is_over } = open;
+
                 // An object that exists is not created again: the server refuses it, or the
                 // statement has IF NOT EXISTS.
                 if is_exact && *is_over && !verb.eq_ignore_ascii_case("CREATE") {
@@ -157,6 +162,7 @@ impl Ddls {
                         )
                     });
                 }
+
                 if intent.stream == StreamId::CONTROL && *n_executed == 0 {
                     verdict.n_merged_ddls += 1;
                     let last =
@@ -170,6 +176,7 @@ impl Ddls {
                         });
                     }
                 }
+
                 *n_executed += 1;
                 *is_over |= intent.effect != DdlEffect::Repeatable;
                 self.executed.insert(intent.statement.clone());
@@ -183,6 +190,7 @@ impl Ddls {
                 }
             }
         }
+
         for (table, name) in tables.known() {
             match effect(sql) {
                 Effect::TableDef if names(sql, &name.table) => rows.forget(table),

@@ -28,22 +28,27 @@ pub(crate) fn commit(
 ) -> Result<Vec<ExpectedChange>, text::Error> {
     let at = ground.at;
     ground.verdict.n_transactions += u64::from(stream == StreamId::MAIN);
+
     if !subtask.source.reach(number, ground.tables)? {
         ground.verdict.violation(|| {
             format!("{at}: {}: transaction {number} is not in the source's binlog", subtask.name)
         });
         return Ok(Vec::new());
     }
+
     if subtask.is_committed(stream, number) {
         ground.verdict.violation(|| {
             format!("{at}: {}: transaction {number} is committed twice", subtask.name)
         });
         return Ok(Vec::new());
     }
+
     subtask.streams.commit(stream, number);
+
     // Changes behind a DDL that will restart their table's copy are skipped before its marker is
     // committed. They are judged when the watermark covers them.
     let restarts = open_ddls_of_unfinished(subtask, stream, number);
+
     // A batch may contain the DDL at which a table leaves, and transactions from before and after
     // it.
     let due = subtask.source.take_changes(number..=number, |_, table| {
@@ -51,14 +56,17 @@ pub(crate) fn commit(
             && !restarts.iter().any(|ddl| ddl.names(table))
             && moves.get(table).is_none_or(|it| it.to == Some(stream) || number < it.since)
     });
+
     for change in &due {
         subtask.streams.note_change(subtask.source.table(change.source_table), number);
     }
+
     subtask.n_changes += due.len() as u64;
     ground.verdict.n_changes += due.len() as u64;
     if stream != StreamId::MAIN {
         ground.verdict.n_caught_up += due.len() as u64;
     }
+
     Ok(due)
 }
 
@@ -83,17 +91,20 @@ pub(crate) fn move_tables(
 ) -> Result<(), text::Error> {
     let Some(newest) = moves.values().map(|it| it.since).max() else { return Ok(()) };
     subtask.source.reach(newest.saturating_sub(1), ground.tables)?;
+
     let passed = subtask.source.take_changes(0..=u64::MAX, |number, table| {
         // A suspended table may still be copied, so it is checked when it gets a stream.
         let Some(Move { to: Some(stream), since }) = moves.get(table) else { return false };
         number < *since || subtask.streams.has_passed(*stream, number)
     });
     missing(subtask, passed, "its table moves to a place after it", ground);
+
     for (table, it) in moves {
         ground.verdict.n_returns +=
             u64::from(it.to == Some(StreamId::MAIN) && subtask.streams.of(table) != it.to);
         subtask.streams.assign(table.clone(), *it);
     }
+
     Ok(())
 }
 
@@ -106,6 +117,7 @@ pub(crate) fn cover(
 ) -> Result<(), text::Error> {
     let at = ground.at;
     let before = subtask.streams.low_watermark(stream);
+
     if !subtask.source.reach(low_watermark, ground.tables)? {
         ground.verdict.violation(|| {
             format!(
@@ -114,6 +126,7 @@ pub(crate) fn cover(
             )
         });
     }
+
     if low_watermark > before {
         let covered = subtask.source.take_changes(before + 1..=low_watermark, |_, table| {
             subtask.streams.of(table) == Some(stream)
@@ -121,6 +134,7 @@ pub(crate) fn cover(
         missing(subtask, covered, "low_watermark covers it", ground);
         subtask.streams.advance(stream, low_watermark);
     }
+
     Ok(())
 }
 
@@ -139,6 +153,7 @@ pub(crate) fn missing(
             ground.verdict.n_skipped_changes += 1;
         }
     }
+
     for (number, ExpectedChange { step, end, .. }) in lost {
         let at = ground.at;
         let name = &subtask.name;

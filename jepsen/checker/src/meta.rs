@@ -137,6 +137,7 @@ pub(crate) fn applier(image: &[u8]) -> Option<ProgressImage> {
         Some(row_crc) => columns(&fields)?.is_as_written(Some(u32::try_from(row_crc).ok()?)),
         None => true,
     };
+
     Some(ProgressImage {
         task: fields.text(1)?,
         source: fields.text(2)?,
@@ -180,6 +181,7 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
         3 => ChunkState::Done,
         _ => return None,
     };
+
     Some(ChunkImage {
         task: fields.text(1)?,
         source: fields.text(2)?,
@@ -200,6 +202,7 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
 pub(crate) fn table_stream(image: &[u8]) -> Option<((String, String), TableName, Move)> {
     let fields = Fields::new(image);
     let to = fields.optional(5, |raw| u32::try_from(unsigned(raw)?).ok().map(StreamId))?;
+
     // The stream that prepares a table copy is not stored as the table's stream.
     let is_replayed = String::from_utf8_lossy(image).contains(r#""rows":"Replaying""#);
     let to = to.or(is_replayed.then_some(StreamId::TABLE_COPY));
@@ -216,6 +219,7 @@ pub(crate) fn intent(image: &[u8]) -> Option<IntentImage> {
         4 => IntentState::Skipped,
         _ => return None,
     };
+
     Some(IntentImage {
         task: fields.text(1)?,
         source: fields.text(2)?,
@@ -260,6 +264,7 @@ mod tests {
             consistency: "transaction".to_owned(),
             slice_rows: 20_000,
         };
+
         let row_crc = format!("\n{}", columns.checksum());
         assert!(applier(&image(5, &row_crc)).unwrap().is_as_written);
         assert!(!applier(&image(6, &row_crc)).unwrap().is_as_written);

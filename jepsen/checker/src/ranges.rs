@@ -45,11 +45,13 @@ impl Ranges {
         if self.is_finished(table) {
             return Some(true);
         }
+
         let key: Vec<&[u8]> = key_columns
             .iter()
             .filter_map(|at| image.split(|byte| *byte == b'\n').nth(*at))
             .collect();
         let mut answer = Some(false);
+
         for chunk in self.of(table).filter(|_| !key.is_empty()) {
             let Some(end) = chunk.covered_end() else { continue };
             let is_after_start =
@@ -60,6 +62,7 @@ impl Ranges {
                 (None, _) | (_, None) => answer = None,
             }
         }
+
         answer
     }
 
@@ -89,6 +92,7 @@ impl ChunkImage {
 fn is_above(key: &[&[u8]], bound: &Bound) -> Option<bool> {
     let integer = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<i128>().ok();
     let key: Vec<i128> = key.iter().map(|value| integer(value)).collect::<Option<_>>()?;
+
     // Each literal follows its length, which has four bytes.
     let mut values = Vec::new();
     let mut rest = bound.as_slice();
@@ -97,5 +101,6 @@ fn is_above(key: &[&[u8]], bound: &Bound) -> Option<bool> {
         values.push(integer(literal)?);
         rest = after;
     }
+
     (key.len() == values.len()).then(|| key > values)
 }

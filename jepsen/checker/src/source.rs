@@ -191,11 +191,14 @@ impl Source {
                     step,
                 });
             }
+
             emptied.extend(steps.is_empty().then_some(*number));
         }
+
         for number in emptied {
             self.pending.remove(&number);
         }
+
         due
     }
 
@@ -222,6 +225,7 @@ impl Source {
         for Change { step, .. } in later.filter(|it| is_copied(self.table(it.source_table))) {
             changed.entry(step.key).or_insert_with(|| KnownRow::of(step.before.as_deref()));
         }
+
         let is_known = self.last_ddls.get(&target).is_none_or(|ddl| ddl <= view);
         move |key| {
             changed
@@ -281,6 +285,7 @@ impl Source {
         if !self.reach(low_watermark, tables)? {
             return Ok(Some(false));
         }
+
         let next = match self.ends.get(&(low_watermark + 1)) {
             Some(end) => Some(end.clone()),
             None if self.next == Some(low_watermark + 1) => {
@@ -288,6 +293,7 @@ impl Source {
             }
             None => return Ok(None),
         };
+
         let ends_before = self.ends.get(&low_watermark).is_none_or(|end| end <= position);
         Ok(Some(ends_before && next.is_none_or(|end| end > *position)))
     }
@@ -298,6 +304,7 @@ impl Source {
         {
             self.ends.pop_first();
         }
+
         self.ddls.extend(transaction.ddl.clone().map(|ddl| (number, ddl)));
         self.pending.insert(number, transaction);
         self.next = Some(number + 1);
@@ -311,6 +318,7 @@ impl Source {
     fn take(&mut self, tables: &mut Tables) -> Result<Option<Transaction>, text::Error> {
         self.fill(tables)?;
         let Some(transaction) = self.ahead.pop_front() else { return Ok(None) };
+
         if self.is_recording {
             for Change { step, .. } in &transaction.steps {
                 self.rows.follow(step, 0);
@@ -319,6 +327,7 @@ impl Source {
                 self.forget(ddl, &transaction.end);
             }
         }
+
         Ok(Some(transaction))
     }
 
@@ -334,6 +343,7 @@ impl Source {
                 Effect::Schema if names(&ddl.sql, &name.schema) => self.rows.lose(route.table),
                 Effect::TableDef | Effect::Rows | Effect::Schema => continue,
             }
+
             self.last_ddls.insert(route.table, end.clone());
         }
     }
@@ -341,6 +351,7 @@ impl Source {
     fn fill(&mut self, tables: &mut Tables) -> Result<(), text::Error> {
         while self.ahead.is_empty() {
             let Some(event) = self.reader.next_event()? else { return Ok(()) };
+
             match event {
                 Event::File => self.drop_open(Phase::Between),
                 Event::Announced => self.drop_open(Phase::Announced),
@@ -351,6 +362,7 @@ impl Source {
                     if is_full || self.n_raw_bytes >= self.slice_bytes {
                         self.cut(None);
                     }
+
                     self.n_raw_rows += 1;
                     self.n_raw_bytes += row.n_bytes;
                     self.row(row, tables);
@@ -383,6 +395,7 @@ impl Source {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -417,10 +430,12 @@ impl Source {
         if self.routes.len() <= row.table {
             self.routes.resize(row.table + 1, None);
         }
+
         let name = self.reader.table(row.table);
         if self.routes[row.table].is_none() {
             self.routes[row.table] = Some(self.route(name, tables));
         }
+
         let Some(Some(route)) = &self.routes[row.table] else { return };
         let kind = match (&row.before, &row.after) {
             (None, _) => EventName::Insert,
@@ -430,12 +445,14 @@ impl Source {
         if matches!(self.rules.event_filter.evaluate_dml(name, kind), FilterDecision::Drop) {
             return;
         }
+
         let extend = |image: Option<text::Image>| {
             image.map(|mut image| {
                 image.extend_from_slice(&route.extracted);
                 image
             })
         };
+
         let mut steps = Vec::with_capacity(2);
         tables.steps(route.table, extend(row.before), extend(row.after), &mut steps);
         self.steps.extend(steps.into_iter().map(|step| Change {
@@ -449,6 +466,7 @@ impl Source {
         if !self.rules.block_allow.allows_table(table) {
             return None;
         }
+
         // An ambiguous route stops the subtask, so nothing is replicated.
         let target = self.rules.router.route_table(table, &self.id).ok()?;
         let mut extracted = Vec::new();
@@ -457,6 +475,7 @@ impl Source {
             extracted.extend_from_slice(value.as_bytes());
             extracted.push(b'\'');
         }
+
         let added = target.extracted.iter().map(|(name, _)| name.to_lowercase());
         let columns = self.columns.of(table).map(|own| own.into_iter().chain(added).collect());
         Some(Route { table: tables.id(&target.table), extracted, columns })
@@ -476,6 +495,7 @@ mod tests {
         let mut text = header(100, "Start: binlog v 4, server v 9.7.0")
             + &header(200, "GTID\tlast_committed=0");
         text += &(header(300, "Query\tthread_id=1") + "BEGIN\n/*!*/;\n");
+
         for length in lengths {
             text += "### INSERT INTO `s`.`t`\n### SET\n\
                      ###   @1=1 /* INT meta=0 nullable=0 is_null=0 */\n";
@@ -484,6 +504,7 @@ mod tests {
                 "\\n".repeat(*length)
             );
         }
+
         text += &header(900, "Xid = 1");
         Log::new([LogFile::new("b.000001", std::io::Cursor::new(text.into_bytes()))])
     }
@@ -517,11 +538,13 @@ mod tests {
                  /*M!100001 SET @@session.gtid_seq_no=1*//*!*/;\n"
             )
         };
+
         let alter = |end: u64| {
             let query = header(end, "Query\tthread_id=5\texec_time=0\terror_code=0\txid=0");
             query + "SET TIMESTAMP=1797558064/*!*/;\n### ALTER TABLE t\n  ADD COLUMN w INT\n"
         };
         let mut text = header(100, "Start: binlog v 4, server v 10.11.19-MariaDB");
+
         for (n, phase) in
             (1..).zip(["START ALTER", "START ALTER", "COMMIT ALTER id= 1", "ROLLBACK ALTER id= 2"])
         {
@@ -532,11 +555,13 @@ mod tests {
                 text += &format!("# at {}\n", 200 * n + 100);
             }
         }
+
         text += "DELIMITER ;\n# End of log file\n";
         let log = Log::new([LogFile::new("b.000001", std::io::Cursor::new(text.into_bytes()))]);
         let mut source = Source::new("one".to_owned(), Rules::default(), log);
         source.next = Some(1);
         source.finish(&mut Tables::default()).unwrap();
+
         let found: Vec<Option<&str>> = source
             .pending
             .values()

@@ -44,9 +44,11 @@ pub(crate) fn effect(sql: &str) -> Effect {
     {
         return Effect::Schema;
     }
+
     let rest = sql.to_ascii_uppercase().replace("RENAME COLUMN ", "");
     let renames =
         first.eq_ignore_ascii_case("ALTER") && (names(&rest, "RENAME") || names(sql, "PARTITION"));
+
     // The log does not have the rows that ALTER IGNORE deletes.
     let deletes = second_word(sql).eq_ignore_ascii_case("IGNORE");
     if renames
@@ -56,6 +58,7 @@ pub(crate) fn effect(sql: &str) -> Effect {
         let is_index = second_word(sql).eq_ignore_ascii_case("INDEX");
         return if is_index { Effect::TableDef } else { Effect::Rows };
     }
+
     Effect::TableDef
 }
 
@@ -75,6 +78,7 @@ pub(crate) fn first_word(sql: &str) -> &str {
     {
         rest = after.trim_start();
     }
+
     rest.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default()
 }
 

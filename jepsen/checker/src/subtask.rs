@@ -80,10 +80,12 @@ impl Subtask {
             }
             return None;
         };
+
         let stream = after.stream;
         let epoch = after.epoch;
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
         let reached = after.position.clone().map(|position| (after.low_watermark, position));
+
         let may_reset = match first {
             // Each table copy begins with a reset of its stream, and resets it again to its own
             // start.
@@ -92,22 +94,26 @@ impl Subtask {
             }
             _ => first == Some(stream) && stream == StreamId::TABLE_COPY,
         };
+
         let is_reset = may_reset && after.done.is_empty();
         if is_reset {
             self.streams.reset(stream, after.low_watermark);
         }
+
         if after.slice_rows > 0 {
             self.source.slice_rows = after.slice_rows;
         }
         if !after.is_as_written {
             verdict.violation(|| format!("{at}: {who}: the row's checksum is that of another row"));
         }
+
         let known = self.appliers.insert((after.stream, after.applier), after.clone());
         let Some(before) = before else {
             if known.is_some() {
                 verdict
                     .violation(|| format!("{at}: {who}: the row is inserted though it is there"));
             }
+
             if after.epoch < self.epoch {
                 verdict.violation(|| {
                     format!(
@@ -116,6 +122,7 @@ impl Subtask {
                     )
                 });
             }
+
             self.epoch = self.epoch.max(after.epoch);
             return Some(Fence {
                 stream,
@@ -125,6 +132,7 @@ impl Subtask {
                 reached,
             });
         };
+
         if known.as_ref().is_some_and(|known| known != before) {
             verdict.violation(|| {
                 let (row_version, epoch) =
@@ -136,9 +144,11 @@ impl Subtask {
                 )
             });
         }
+
         if known.is_none() && stream == StreamId::MAIN {
             self.earlier.extend(before.done.iter().map(|transaction| transaction.0));
         }
+
         if after.row_version != before.row_version + 1 {
             verdict.violation(|| {
                 format!(
@@ -147,6 +157,7 @@ impl Subtask {
                 )
             });
         }
+
         if after.epoch < before.epoch {
             verdict.violation(|| {
                 format!("{at}: {who}: epoch falls from {} to {}", before.epoch, after.epoch)
@@ -159,6 +170,7 @@ impl Subtask {
                 )
             });
         }
+
         self.epoch = self.epoch.max(after.epoch);
         if is_reset && epoch == before.epoch {
             return Some(Fence {
@@ -169,6 +181,7 @@ impl Subtask {
                 reached,
             });
         }
+
         Some(self.progress(before, after, &format!("{at}: {who}"), verdict))
     }
 
@@ -188,8 +201,10 @@ impl Subtask {
                 )
             });
         }
+
         let mut lost = before.done.minus(&after.done);
         lost.drop_up_to(SequenceNumber(after.low_watermark));
+
         if !lost.is_empty() {
             verdict.violation(|| {
                 format!(
@@ -199,6 +214,7 @@ impl Subtask {
                 )
             });
         }
+
         // A row also lists transactions that other appliers had committed before.
         let transactions: Vec<u64> = after
             .done
@@ -211,6 +227,7 @@ impl Subtask {
         if is_claim && (after.done != before.done || after.low_watermark != before.low_watermark) {
             verdict.violation(|| format!("{who}: a takeover changes what is committed"));
         }
+
         let is_new =
             (after.low_watermark, &after.position) != (before.low_watermark, &before.position);
         let reached = after
@@ -218,6 +235,7 @@ impl Subtask {
             .clone()
             .filter(|_| is_new)
             .map(|position| (after.low_watermark, position));
+
         Fence { stream: after.stream, epoch: after.epoch, transactions, is_claim, reached }
     }
 

@@ -64,11 +64,13 @@ impl Tables {
         if let Some(id) = self.by_name.get(name) {
             return *id;
         }
+
         // Nobody has four billion tables.
         let id = TableId::try_from(self.names.len()).unwrap_or(TableId::MAX);
         self.names.push(name.clone());
         self.facts.push(TableFacts::default());
         self.by_name.insert(name.clone(), id);
+
         id
     }
 
@@ -98,6 +100,7 @@ impl Tables {
             into.push(Step { table, key: None, before, after });
             return;
         }
+
         let key = |image: &Option<Image>| image.as_ref().map(|image| key_of(image, columns));
         match (key(&before), key(&after)) {
             (None, None) => {}
@@ -124,6 +127,7 @@ impl Tables {
                 .map(|value| show(value))
                 .collect()
         };
+
         format!("row ({}) of {}", shown.join(", "), self.name(table))
     }
 }
@@ -144,11 +148,13 @@ fn key_of(image: &[u8], columns: &[usize]) -> Key {
         hasher.write(image.split(|byte| *byte == b'\n').nth(*first).unwrap_or_default());
         return Key(hasher.finish());
     }
+
     let values: Vec<&[u8]> = image.split(|byte| *byte == b'\n').collect();
     for column in columns {
         hasher.write(values.get(*column).copied().unwrap_or_default());
         hasher.write_u8(b'\n');
     }
+
     Key(hasher.finish())
 }
 
@@ -165,15 +171,18 @@ pub(crate) fn difference(source: Option<&Image>, target: Option<&Image>) -> Stri
         let say = |image: Option<&Image>| if image.is_some() { "a row" } else { "no row" };
         return format!("{} at the source, {} in the target", say(source), say(target));
     };
+
     let a: Vec<&[u8]> = source.split(|byte| *byte == b'\n').collect();
     let b: Vec<&[u8]> = target.split(|byte| *byte == b'\n').collect();
     if a.len() != b.len() {
         return format!("{} columns at the source, {} in the target", a.len(), b.len());
     }
+
     let differing = a.iter().zip(&b).zip(1..).filter(|((a, b), _)| a != b);
     let shown: Vec<String> = differing
         .take(3)
         .map(|((a, b), n)| format!("@{n} is {} at the source, {} in the target", show(a), show(b)))
         .collect();
+
     shown.join("; ")
 }

@@ -148,13 +148,17 @@ impl Reader {
                 if let Some(open) = self.open_row.take() {
                     return Ok(Some(Event::Row(open.row)));
                 }
+
                 self.statement = None;
                 let Some(file) = self.log.next_file() else { return Ok(None) };
+
                 self.position = LogPosition::new(file.name, 4);
                 self.n_lines = 0;
                 self.file = Some(OpenFile(file.text));
+
                 return Ok(Some(Event::File));
             }
+
             if let Some(event) = self.read_line()? {
                 return Ok(Some(event));
             }
@@ -167,6 +171,7 @@ impl Reader {
             return Ok(true);
         }
         let Some(OpenFile(text)) = &mut self.file else { return Ok(false) };
+
         self.line.clear();
         let n_bytes = text
             .read_until(b'\n', &mut self.line)
@@ -175,10 +180,12 @@ impl Reader {
             self.file = None;
             return Ok(false);
         }
+
         self.n_lines += 1;
         if self.line.last() == Some(&b'\n') {
             self.line.pop();
         }
+
         Ok(true)
     }
 
@@ -190,6 +197,7 @@ impl Reader {
         if let Some(event) = self.end_of_alter() {
             return Ok(Some(event));
         }
+
         if let Some(sql) = &mut self.statement {
             return Ok(match self.line.strip_suffix(b"/*!*/;") {
                 Some(b"") => {
@@ -215,12 +223,14 @@ impl Reader {
                 }
             });
         }
+
         if let Some(rest) = self.line.strip_prefix(b"### ") {
             if rest.starts_with(b"  @") {
                 return self.value().map(|()| None);
             }
             return self.row_line();
         }
+
         if let Some(open) = self.open_row.take() {
             self.is_kept = true;
             return Ok(Some(Event::Row(open.row)));
@@ -228,6 +238,7 @@ impl Reader {
         if self.line.first() == Some(&b'#') {
             return self.header();
         }
+
         Ok((self.line == b"START TRANSACTION").then_some(Event::Begin))
     }
 
@@ -239,6 +250,7 @@ impl Reader {
             || self.line == b"DELIMITER ;";
         let sql = self.statement.take_if(|_| is_over)?;
         self.alter = None;
+
         Some(match alter {
             Alter::Done => query(sql.strip_prefix(b"### ").unwrap_or(&sql)),
             Alter::Deferred => Event::Query(String::new()),
@@ -253,19 +265,24 @@ impl Reader {
             let Some(open) = &mut self.open_row else {
                 return Err(self.error("values without a row"));
             };
+
             open.is_before = is_before;
             let image = if is_before { &mut open.row.before } else { &mut open.row.after };
             *image = Some(Image::with_capacity(128));
+
             return Ok(None);
         }
+
         if let Some(open) = self.open_row.take() {
             self.is_kept = true;
             return Ok(Some(Event::Row(open.row)));
         }
+
         let name = [&b"INSERT INTO "[..], b"UPDATE ", b"DELETE FROM "]
             .iter()
             .find_map(|verb| rest.strip_prefix(*verb));
         let Some(name) = name else { return Err(self.error("a row of no kind")) };
+
         let table = match self.by_text.get(name) {
             Some(table) => *table,
             None => {
@@ -278,10 +295,12 @@ impl Reader {
                 self.tables.len() - 1
             }
         };
+
         self.open_row = Some(OpenRow {
             row: Row { table, before: None, after: None, n_bytes: 0 },
             is_before: false,
         });
+
         Ok(None)
     }
 
@@ -291,6 +310,7 @@ impl Reader {
         let Some(open) = &mut self.open_row else {
             return Err(self.error("a value without a row"));
         };
+
         let image = if open.is_before { &mut open.row.before } else { &mut open.row.after };
         let text = self.line.get(7..).unwrap_or_default();
         let equals = text.iter().position(|byte| *byte == b'=');
@@ -300,16 +320,19 @@ impl Reader {
         let Some((value, kind)) = value::without_type(&text[equals + 1..]) else {
             return Err(self.error("a value without its type; the tool wants -vv"));
         };
+
         let number =
             std::str::from_utf8(&text[..equals]).ok().and_then(|number| number.parse::<u64>().ok());
         if number != Some(1) {
             image.push(b'\n');
         }
+
         // One byte says for eight columns which of them are NULL.
         open.row.n_bytes += number.map_or(0, |number| u64::from(number % 8 == 1));
         let begin = image.len();
         value::push(image, value, is_mysql);
         open.row.n_bytes += size::of_value(kind, &image[begin..]);
+
         Ok(())
     }
 
@@ -317,6 +340,7 @@ impl Reader {
     /// ignored.
     fn header(&mut self) -> Result<Option<Event>, Error> {
         const END: &[u8] = b"end_log_pos ";
+
         let line = &self.line;
         let is_dated = line.len() > 30 && line[1..7].iter().all(u8::is_ascii_digit);
         let Some(at) = find(line, END)
@@ -324,11 +348,13 @@ impl Reader {
         else {
             return Ok(None);
         };
+
         let rest = &line[at + END.len()..];
         let n_digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let offset =
             std::str::from_utf8(&rest[..n_digits]).ok().and_then(|text| text.parse::<u64>().ok());
         let Some(offset) = offset else { return Err(self.error("an event without an end")) };
+
         let kind = rest
             .iter()
             .position(|byte| *byte == b'\t')
@@ -337,6 +363,7 @@ impl Reader {
         if kind.starts_with(b"Start: binlog") {
             self.is_mysql = find(kind, b"MariaDB").is_none();
         }
+
         let event = if kind.starts_with(b"GTID") || kind.starts_with(b"Anonymous_GTID") {
             self.alter = if find(kind, b" COMMIT ALTER").is_some() {
                 Some(Alter::Done)
@@ -352,12 +379,15 @@ impl Reader {
             }
             None
         };
+
         if kind.starts_with(b"XA_prepare") || kind.starts_with(b"XA PREPARE") {
             return Err(self.error("an XA transaction, which the checker does not follow"));
         }
+
         if offset > 0 {
             self.position.offset = offset;
         }
+
         Ok(event)
     }
 }

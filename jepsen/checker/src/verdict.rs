@@ -83,6 +83,7 @@ impl fmt::Display for ProofResult {
             self.n_changes,
             self.n_ddls
         )?;
+
         if self.n_chunks > 0 {
             write!(
                 f,
@@ -90,6 +91,7 @@ impl fmt::Display for ProofResult {
                 self.n_copied, self.n_chunks, self.n_confirmed
             )?;
         }
+
         if self.n_later_rounds > 0 {
             write!(
                 f,
@@ -97,6 +99,7 @@ impl fmt::Display for ProofResult {
                 self.n_later_rounds, self.n_skipped_changes
             )?;
         }
+
         if self.n_returns > 0 {
             write!(
                 f,
@@ -104,12 +107,15 @@ impl fmt::Display for ProofResult {
                 self.n_caught_up, self.n_returns
             )?;
         }
+
         if self.n_violations > 0 {
             write!(f, "; {} violations", self.n_violations)?;
         }
+
         for text in &self.violations {
             write!(f, "\n  {text}")?;
         }
+
         Ok(())
     }
 }

@@ -31,6 +31,7 @@ fn judge(run: &Run, tail: Tail) -> ProofResult {
         target_schema: "there".into(),
         ..Default::default()
     };
+
     let router = route::Router::compile(&[rule], CaseSensitivity::Insensitive).unwrap();
     let subtask = SubtaskLog {
         task: "t".into(),
@@ -38,6 +39,7 @@ fn judge(run: &Run, tail: Tail) -> ProofResult {
         rules: Rules { router, ..Default::default() },
         log: log(&run.source),
     };
+
     let key = TableFacts { key: vec![0] };
     let config = Config {
         meta_schema: "dm_meta".into(),
@@ -46,6 +48,7 @@ fn judge(run: &Run, tail: Tail) -> ProofResult {
         tail,
         is_safe: false,
     };
+
     check(config, log(&run.target)).unwrap()
 }
 
@@ -60,6 +63,7 @@ fn blocks(text: &str) -> Vec<String> {
         }
         blocks.last_mut().unwrap().push_str(line);
     }
+
     blocks
 }
 
@@ -79,6 +83,7 @@ fn notices(reason: &str, change: impl Fn(&mut Vec<String>)) {
         change(&mut parts);
         let changed = parts.concat();
         assert_ne!(changed, target, "the mutant differs");
+
         let verdict = judge(&Run { source: source.into(), target: changed }, Tail::Settled);
         assert!(!verdict.is_proven());
         assert!(
@@ -111,6 +116,7 @@ fn what_really_happened_is_proven() {
     for (source, target) in RUNS {
         let verdict = judge(&Run { source: source.into(), target: target.into() }, Tail::Settled);
         assert!(verdict.is_proven(), "{verdict}");
+
         let counts = (
             verdict.n_appliers,
             verdict.n_takeovers,
@@ -398,6 +404,7 @@ fn a_text_that_is_no_binlogs_is_an_error() {
         .replacen("###   @1=0 /* LONGINT meta=0 nullable=0 is_null=0 */", "###   @1=0", 1)
         .replacen(" /* INT meta=0 nullable=0 is_null=0 */", "", 1);
     assert_ne!(broken, target);
+
     let rules = Rules::default();
     let subtasks =
         vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: log(source) }];
@@ -408,6 +415,7 @@ fn a_text_that_is_no_binlogs_is_an_error() {
         tail: Tail::Open,
         is_safe: false,
     };
+
     let error = check(config, log(&broken)).unwrap_err().to_string();
     assert!(error.contains("mysql-bin.000001 is not understood"), "{error}");
 }

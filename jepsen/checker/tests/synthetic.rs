@@ -64,6 +64,7 @@ fn quoted(bytes: &[u8]) -> Vec<u8> {
             text.extend_from_slice(hex.as_bytes());
         }
     }
+
     text.push(b'\'');
     text
 }
@@ -77,6 +78,7 @@ fn number(value: u64) -> Vec<u8> {
 fn applier(row_version: u64, low_watermark: (u64, u64), done: &CommittedAbove) -> Vec<Vec<u8>> {
     let file = if low_watermark.1 == 0 { "''".to_owned() } else { format!("'{SOURCE}'") };
     let null = || b"NULL".to_vec();
+
     vec![
         b"'t'".to_vec(),
         b"'one'".to_vec(),
@@ -111,6 +113,7 @@ fn rules() -> Rules {
         target_table: target.into(),
         ..Default::default()
     };
+
     let rules = [route("s1", "m"), route("s2", "m")];
     let router = route::Router::compile(&rules, CaseSensitivity::Insensitive).unwrap();
     Rules { router, ..Default::default() }

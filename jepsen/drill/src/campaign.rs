@@ -49,6 +49,7 @@ pub async fn play(request: &Request, say: &(dyn Fn(&str) + Sync)) -> Result<bool
     for line in cleanup::sweep() {
         say(&format!("removed: {line}"));
     }
+
     let ground = if request.loopback { Ground::Loopback } else { Ground::Namespaces };
     match ground {
         Ground::Namespaces => net::probe().context(
@@ -57,6 +58,7 @@ pub async fn play(request: &Request, say: &(dyn Fn(&str) + Sync)) -> Result<bool
         )?,
         Ground::Loopback => say("REDUCED: all on loopback, no network is cut"),
     }
+
     tokio::select! {
         all = play_all(request, ground, say) => all,
         // Dropping the run ends its processes and removes its network.
@@ -73,6 +75,7 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
                 if is_hopeless(&ends) {
                     bail!("{MAX_BROKEN_OFF} runs in a row broke off");
                 }
+
                 let plan = generate(*profile, number, seed, Setup { ground, ..*setup });
                 if plan.has_proxies && plan.round_trips.is_empty() {
                     say(
@@ -92,12 +95,14 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
             }
         }
     }
+
     let n_passed = ends.iter().filter(|end| **end == End::Passed).count();
     say(&format!(
         "{n_passed} of {} runs passed, {:.0} s in all",
         ends.len(),
         begun.elapsed().as_secs_f64()
     ));
+
     Ok(n_passed == ends.len() && n_passed > 0)
 }
 
@@ -128,13 +133,16 @@ async fn play_one(
     if out.exists() {
         std::fs::remove_dir_all(&out).with_context(|| format!("empty {}", out.display()))?;
     }
+
     report::write_plan(&out, &plan)?;
     let n_faults = plan.steps.len() + plan.cutover_faults.len() + plan.round_trips.len();
     say(&format!("{name}: {n_faults} faults; plan in {}", out.join("plan.json").display()));
+
     let network = if request.loopback { Network::loopback() } else { Network::open()? };
     let outcome = Box::pin(run::run(&plan, Options { network, out: &out, say })).await;
     report::write(&out, &outcome)?;
     say(&summary(&outcome, &out));
+
     Ok(match (run::broke_off(&outcome.findings), outcome.is_pass()) {
         (true, _) => End::BrokeOff,
         (false, true) => End::Passed,
@@ -166,6 +174,7 @@ pub fn check_again(folder: &Path, say: &dyn Fn(&str)) -> Result<bool> {
             *old = finding;
         }
     }
+
     report::write(folder, &outcome)?;
     say(&summary(&outcome, folder));
     Ok(outcome.is_pass())

@@ -66,11 +66,13 @@ impl Finding {
             (true, 0) => CheckOutcome::Unknown,
             (true, _) => CheckOutcome::Pass,
         };
+
         if violations.len() > Self::MAX_TEXTS {
             let n_more = violations.len() - Self::MAX_TEXTS;
             violations.truncate(Self::MAX_TEXTS);
             violations.push(format!("and {n_more} more"));
         }
+
         Self { checker: checker.to_owned(), verdict, looked_at, violations }
     }
 

@@ -97,12 +97,14 @@ pub fn statements(k: u64) -> Vec<String> {
         format!("INSERT INTO bank_{k}.tokens VALUES {tokens}"),
         format!("INSERT INTO bank_{k}.ticks VALUES ({k}, 0)"),
     ];
+
     for (_, mode) in TASKS {
         statements.push(format!("CREATE DATABASE {mode}_{k} CHARACTER SET utf8mb4"));
         statements.push(format!(
             "CREATE TABLE {mode}_{k}.totals (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"
         ));
         statements.push(format!("INSERT INTO {mode}_{k}.totals VALUES ({k}, 0)"));
+
         for shard in Shard::all(mode).iter().filter(|shard| shard.k == k) {
             let name = shard.name();
             let id = shard.first_id;
@@ -112,6 +114,7 @@ pub fn statements(k: u64) -> Vec<String> {
             statements.push(format!("INSERT INTO {name} VALUES ({id}, 0, 1, 2)"));
         }
     }
+
     statements.extend(archive::statements(k));
     statements
 }
@@ -141,6 +144,7 @@ pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
             )
         })
         .collect();
+
     let target = config_text::database_at(host, port, "dm");
     format!(
         "name: {task}\nshard-mode: {mode}\ntask-mode: all\nmeta-schema: {META}\n\

@@ -75,6 +75,7 @@ impl Environment {
                     .add_server(FIRST_SOURCE_HOST + u8::try_from(k).context("count sources")?)?,
             );
         }
+
         let target_host = network.add_server(TARGET_HOST)?;
         let start = |server_id: u32, host: Ipv4Addr| {
             let options = ServerOptions::default()
@@ -86,6 +87,7 @@ impl Environment {
                 .with("--max-binlog-size=1M");
             Server::start(Version::from(ServerKind::MariaDb), options)
         };
+
         let target = match plan.target {
             Target::MariaDb => start(TARGET_SERVER_ID, Ipv4Addr::new(127, 0, 0, 2)),
             Target::TiDb => Server::start(Version::TIDB, ServerOptions::default()),
@@ -94,11 +96,13 @@ impl Environment {
             tokio::try_join!(start(11, hosts[0]), start(12, hosts[1]), target)?;
         let proxy =
             LossyProxy::start_at(target_host, target.port()).await.context("start the proxy")?;
+
         let clocks = if plan.needs_clock() {
             Some(Clocks::new(folder.path().join("clocks"))?)
         } else {
             None
         };
+
         let nodes = folder.path().join("nodes");
         let nodes = Nodes::start(&nodes, network, clocks, plan)?;
         let env = Self {
@@ -117,8 +121,10 @@ impl Environment {
             begun: Instant::now(),
             folder,
         };
+
         env.note_leftovers().await?;
         env.begin(plan).await.with_context(|| env.log_tails())?;
+
         Ok(env)
     }
 
@@ -130,6 +136,7 @@ impl Environment {
             }
             conn.disconnect().await?;
         }
+
         self.leader(START_LIMIT).await?;
         let dmctl = self.dmctl();
         wait::until("all workers", START_LIMIT, || async {
@@ -142,16 +149,20 @@ impl Environment {
             Ok((workers == plan.n_workers).then_some(Ok(())))
         })
         .await??;
+
         for k in 1..=N_SOURCES {
             let file = self.write(&format!("source-{k}.yaml"), &self.source_yaml(k)?)?;
             self.insist(&["operate-source", "create", &file], Some("exists already")).await?;
         }
+
         if plan.has_proxies {
             return Ok(());
         }
+
         for (task, mode) in data::TASKS {
             self.start_task(mode, &self.task_yaml(task, mode)).await?;
         }
+
         // On a slow machine a first copy outlasts all faults. So one source is ready for
         // `table copy` when they begin.
         let archive = self.write("archive.yaml", &data::archive::task_yaml(self.target_at))?;
@@ -159,16 +170,19 @@ impl Environment {
             self.insist(&["start-task", "-s", &data::source_id(k), &archive], Some("already exist"))
                 .await
         };
+
         start_archive(data::archive::EARLY_SOURCE).await?;
         wait::until("all subtasks to replicate", START_LIMIT, || async {
             Ok(self.replicates().await?.then_some(()))
         })
         .await?;
+
         wait::until("the archive's first source to replicate", START_LIMIT, || async {
             let status = self.status_of(data::archive::TASK).await?;
             Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
         })
         .await?;
+
         // This subtask starts last, so that the first faults hit its first copy.
         start_archive(data::archive::LATE_SOURCE).await
     }
@@ -211,6 +225,7 @@ impl Environment {
                 })
                 .count();
         }
+
         Ok(n_running == self.sources.len() * data::TASKS.len())
     }
 
@@ -318,6 +333,7 @@ impl Environment {
                     found = Some((term, master.name));
                 }
             }
+
             Ok(found.map(|(_, name)| name))
         })
         .await
@@ -347,6 +363,7 @@ impl Environment {
                 text.push_str(&format!("{pid} {}\n", server.dir().display()));
             }
         }
+
         fs::write(self.folder.path().join(cleanup::LEFTOVERS), text)
             .context("write down the servers' pids")
     }
@@ -361,10 +378,12 @@ impl Environment {
         for (k, server) in (1..).zip(&self.sources) {
             sources.push((self.source_yaml(k)?, server.lock().await));
         }
+
         let sources: Vec<_> =
             sources.iter().map(|(text, server)| (text.as_str(), Since::from(&**server))).collect();
         let [first, second] = data::TASKS.map(|(task, mode)| self.task_yaml(task, mode));
         let tasks = [first, second, data::archive::task_yaml(self.target_at)];
+
         binlog_text::prove_tasks(
             &tasks.each_ref().map(String::as_str),
             &sources,
@@ -398,6 +417,7 @@ impl Environment {
             fs::write(folder.join(format!("{name}.log")), text)
                 .with_context(|| format!("keep the log of {name}"))?;
         }
+
         let files = [
             "optimistic.yaml",
             "pessimistic.yaml",
@@ -410,6 +430,7 @@ impl Environment {
             fs::copy(self.folder.path().join(name), folder.join(name))
                 .with_context(|| format!("keep {name}"))?;
         }
+
         for (name, server) in ["source-1", "source-2", "target"]
             .into_iter()
             .zip(self.sources.iter().chain([&self.target]))
@@ -418,6 +439,7 @@ impl Environment {
             fs::copy(log, folder.join(format!("{name}.error.log")))
                 .with_context(|| format!("keep the log of {name}"))?;
         }
+
         Ok(())
     }
 }

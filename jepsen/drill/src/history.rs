@@ -128,6 +128,7 @@ pub fn count(history: &[Operation]) -> BTreeMap<&'static str, u64> {
         };
         *counts.entry(kind).or_default() += 1;
     }
+
     counts
 }
 
@@ -166,6 +167,7 @@ pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
             ));
         }
     }
+
     for operation in operations {
         let process = operation.process;
         let f = name(&operation.asked);
@@ -175,12 +177,14 @@ pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
             1,
             format!(":type :invoke, :process {process}, :f {f}, :value {asked}"),
         ));
+
         let (kind, seen, error) = match &operation.completion {
             Completion::Ok { read, .. } => (":ok", *read, None),
             Completion::Differs { .. } => (":fail", None, Some("differs")),
             Completion::Fail { error } => (":fail", None, Some(error.as_str())),
             Completion::Info { error } => (":info", None, Some(error.as_str())),
         };
+
         let completion = value(&operation.asked, seen);
         let mut line = format!(":type {kind}, :process {process}, :f {f}, :value {completion}");
         if let Some(error) = error {
@@ -189,6 +193,7 @@ pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
         }
         lines.push((operation.completed, 0, line));
     }
+
     lines.sort_by_key(|(time, half, _)| (*time, *half));
     lines.iter().enumerate().fold(String::new(), |mut text, (index, (time, _, line))| {
         let _ = writeln!(text, "{{:index {index}, :time {time}, {line}}}");
@@ -212,6 +217,7 @@ fn quoted(text: &str) -> String {
             c => quoted.push(c),
         }
     }
+
     quoted.push('"');
     quoted
 }
@@ -305,6 +311,7 @@ mod tests {
             trouble: None,
             disruptions: None,
         };
+
         expect_test::expect![[r#"
             {:index 0, :time 0, :type :info, :process :nemesis, :f :start, :value "kill the leader (master1)"}
             {:index 1, :time 10, :type :invoke, :process 0, :f :write, :value [7 3]}

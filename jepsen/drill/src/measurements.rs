@@ -14,6 +14,7 @@ pub fn longest_gap(moments: &[u64], from: u64, to: u64) -> u64 {
         longest = longest.max(moment.saturating_sub(last));
         last = *moment;
     }
+
     longest
 }
 
@@ -28,6 +29,7 @@ pub fn movements(ticks: &[(u64, Vec<u64>)], source: usize) -> Vec<u64> {
         }
         last = Some(*tick);
     }
+
     moved
 }
 
@@ -55,6 +57,7 @@ pub fn rate(moments: &[u64], step: u64, end: u64) -> Vec<(u64, f64)> {
             *count += 1;
         }
     }
+
     (0..)
         .zip(counts)
         .map(|(at, count): (u64, u64)| (at * step, count as f64 * 1000.0 / step as f64))

@@ -100,6 +100,7 @@ pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) ->
         }
         Fault::Flood => ("all masters".to_owned(), Undo::Flood(flood::begin(env)?)),
     };
+
     Ok(Struck { whom, undo })
 }
 

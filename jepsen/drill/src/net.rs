@@ -73,6 +73,7 @@ impl Network {
             })
             .find(|[a, b, c]| !taken.contains(&format!("{a}.{b}.{c}.")))
             .context("find a free network")?;
+
         let network = Self {
             ground: Ground::Namespaces,
             tag: format!("{TAG}{pid}"),
@@ -80,6 +81,7 @@ impl Network {
             nodes: BTreeMap::new(),
             cuts: Cuts::default(),
         };
+
         let tag = &network.tag;
         let hub = network.namespace("hub");
         sh(&format!(
@@ -94,6 +96,7 @@ impl Network {
             network.host(GATE)
         ))
         .context("make the run's bridge")?;
+
         Ok(network)
     }
 
@@ -147,6 +150,7 @@ impl Network {
         if let Some(address) = self.nodes.get(name) {
             return Ok(*address);
         }
+
         let n = self.nodes.len() + 1;
         let address = self.host(u8::try_from(n).context("count nodes")?);
         if self.ground == Ground::Namespaces {
@@ -166,7 +170,9 @@ RULES",
             ))
             .with_context(|| format!("make the namespace of {name}"))?;
         }
+
         self.nodes.insert(name.to_owned(), address);
+
         Ok(address)
     }
 

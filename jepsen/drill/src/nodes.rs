@@ -72,21 +72,25 @@ impl Nodes {
     ) -> Result<Self> {
         let Plan { n_masters, n_workers, keepalive_ttl_s, is_wan, .. } = *plan;
         fs::create_dir_all(folder).context("make the nodes' folder")?;
+
         let config = format!("[raft]\nprofile = '{}'\n", if is_wan { "wan" } else { "lan" });
         fs::write(folder.join(MASTER_CONFIG), config)
             .context("write the masters' configuration")?;
+
         let mut masters = BTreeMap::new();
         for n in 1..=n_masters {
             let name = format!("master{n}");
             let address = network.add_node(&name)?;
             masters.insert(name, Master { address, disk: 0, has_joined: false, process: None });
         }
+
         let mut workers = BTreeMap::new();
         for n in 1..=n_workers {
             let name = format!("worker{n}");
             network.add_node(&name)?;
             workers.insert(name, None);
         }
+
         let proxies = BTreeMap::new();
         let mut nodes = Self {
             folder: folder.to_owned(),
@@ -97,9 +101,11 @@ impl Nodes {
             masters,
             network,
         };
+
         for name in nodes.master_names().into_iter().chain(nodes.worker_names()) {
             nodes.start_node(&name)?;
         }
+
         Ok(nodes)
     }
 
@@ -137,6 +143,7 @@ impl Nodes {
             .masters
             .iter()
             .filter_map(|(name, master)| Some((name, master, master.process.as_ref()?)));
+
         there
             .map(|(name, master, process)| MasterAt {
                 name: name.clone(),
@@ -187,10 +194,12 @@ impl Nodes {
             format!("--status-addr={address}:{WORKER_PORT}"),
             format!("--master-addr={}", self.api_addrs().join(",")),
         ];
+
         let wrapper = self.network.wrapper(name);
         let env = self.env(name)?;
         let process = Process::start_under(&self.folder, name, &wrapper, "dm-proxy", &args, &env)?;
         self.proxies.insert(name.to_owned(), process);
+
         Ok(())
     }
 
@@ -203,10 +212,12 @@ impl Nodes {
             format!("--join={}", self.api_addrs().join(",")),
             format!("--keepalive-ttl={}", self.keepalive_ttl_s),
         ];
+
         let env = self.env(name)?;
         let wrapper = self.network.wrapper(name);
         let process = Process::start_under(&self.folder, name, &wrapper, "dm-worker", &args, &env)?;
         self.workers.insert(name.to_owned(), Some(process));
+
         Ok(())
     }
 
@@ -227,6 +238,7 @@ impl Nodes {
                 first.map(|(n, m)| format!("{n}=http://{}:{PEER_PORT}", m.address)).collect();
             format!("--initial-cluster={}", initial.join(","))
         };
+
         let args = [
             format!("--name={name}"),
             format!("--master-addr={address}:{API_PORT}"),
@@ -237,12 +249,14 @@ impl Nodes {
             format!("--config={MASTER_CONFIG}"),
             cluster,
         ];
+
         let env = self.env(name)?;
         let wrapper = self.network.wrapper(name);
         let process = Process::start_under(&self.folder, name, &wrapper, "dm-master", &args, &env)?;
         if let Some(master) = self.masters.get_mut(name) {
             master.process = Some(process);
         }
+
         Ok(())
     }
 
@@ -254,6 +268,7 @@ impl Nodes {
         let address = self.network.add_node(name)?;
         let disk = self.masters.get(name).map_or(0, |master| master.disk + 1);
         self.forget_master(name)?;
+
         // From here on, the votes in its log belong to another disk.
         let log = self.folder.join(format!("{name}.log"));
         let log = File::options().create(true).append(true).open(log);
@@ -315,6 +330,7 @@ impl Nodes {
             .masters
             .iter_mut()
             .filter_map(|(name, master)| Some((name, master.process.as_mut()?)));
+
         workers
             .chain(masters)
             .filter_map(|(name, process)| (!process.is_running()).then(|| name.clone()))
@@ -327,6 +343,7 @@ impl Nodes {
             fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
         let logs =
             entries.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+
         logs.map(|path| {
             let name = path
                 .file_stem()

@@ -58,12 +58,14 @@ pub async fn play(
         say(&line(&fault));
         happened.lock().push(fault);
     };
+
     // Each step holds this lock until the cluster has recovered, and a flood holds it exclusively.
     let active = RwLock::new(());
     let groups = Group::ALL.map(|group| play_group(gauges, plan, group, &active, &over));
     let played = futures::future::try_join_all(groups).await.map(|_| ());
     let mut happened = happened.into_inner();
     happened.sort_by_key(|fault| fault.begin_ms);
+
     (happened, played)
 }
 
@@ -77,10 +79,12 @@ async fn play_group(
     let begin_ms = gauges.env.now_ms();
     let elapsed_ms = || gauges.env.now_ms() - begin_ms;
     let max_attempts = if plan.soak_ms.is_some() { MAX_SOAK_ATTEMPTS } else { 1 };
+
     for (number, step) in plan.steps.iter().enumerate().filter(|(_, step)| step.group == group) {
         if step.deadline_ms.is_some_and(|deadline_ms| elapsed_ms() + step.after_ms > deadline_ms) {
             continue;
         }
+
         tokio::time::sleep(Duration::from_millis(step.after_ms)).await;
         let mut random = random::stream(plan.seed, &format!("step {number}"));
         for _ in 0..max_attempts {
@@ -91,18 +95,22 @@ async fn play_group(
                 let _beside_others = active.read().await;
                 play_step(gauges, number, step, &mut random).await
             };
+
             let is_proven = matches!(fault.effect, Effect::Proven(_));
             over(fault);
             undone?;
+
             if is_proven {
                 break;
             }
         }
     }
+
     tokio::time::sleep(Duration::from_millis(
         plan.soak_ms.unwrap_or_default().saturating_sub(elapsed_ms()),
     ))
     .await;
+
     Ok(())
 }
 
@@ -120,6 +128,7 @@ async fn play_flood(
         (Ok(_), Err(error)) => fault.disruptions = Some(vec![format!("{error:#}")]),
         (Err(error), _) => fault.effect = Effect::NotSeen(format!("before the flood: {error:#}")),
     }
+
     (fault, undone)
 }
 
@@ -147,6 +156,7 @@ async fn play_step(
         trouble: None,
         disruptions: None,
     };
+
     let install = Box::pin(nemesis::install(env, &step.fault, random));
     let installed = if step.has_backlog {
         let (installed, n_pending) = backlog::during(env, install).await;
@@ -155,6 +165,7 @@ async fn play_step(
     } else {
         install.await
     };
+
     let struck = match installed {
         Ok(struck) => struck,
         Err(error) => {
@@ -163,10 +174,12 @@ async fn play_step(
             return (fault, Ok(()));
         }
     };
+
     fault.whom.clone_from(&struck.whom);
     tokio::time::sleep(Duration::from_millis(step.hold_ms)).await;
     let undone = Box::pin(nemesis::heal(env, struck)).await;
     fault.heal_ms = env.now_ms();
+
     match undone {
         Ok(effect) => fault.effect = effect,
         Err(error) => {
@@ -175,11 +188,13 @@ async fn play_step(
             return (fault, undone);
         }
     }
+
     match recover(gauges).await {
         Ok(()) => fault.recovered_ms = Some(env.now_ms()),
         Err(error) => fault.trouble = Some(format!("{error:#}; {}", complaints(env).await)),
     }
     measure(gauges, &mut fault);
+
     (fault, Ok(()))
 }
 
@@ -188,6 +203,7 @@ async fn play_step(
 pub(crate) async fn recover(gauges: &Gauges) -> Result<()> {
     let from_ns = gauges.env.now_ms() * 1_000_000;
     let wanted: Vec<u64> = gauges.ticks.iter().map(|ticks| ticks.last() + 1).collect();
+
     wait::until("acknowledged writes and new rows of every source", RECOVERY_LIMIT, || async {
         let found = gauges.samples.ticks_now();
         let n_acks = gauges.acks.n_since(from_ns);
@@ -196,6 +212,7 @@ pub(crate) async fn recover(gauges: &Gauges) -> Result<()> {
         if flows && n_acks >= N_CALM_ACKS {
             return Ok(Some(()));
         }
+
         anyhow::bail!(
             "{n_acks} acknowledged writes; ticks in the target {found:?}, wanted {wanted:?}"
         )
@@ -210,6 +227,7 @@ async fn complaints(env: &Environment) -> String {
             let of = |part: &QueryStatusResponse| {
                 let source = part.source_status.clone().unwrap_or_default();
                 let subtask = part.sub_task_status.first().cloned().unwrap_or_default();
+
                 format!(
                     "{} at {} {:?} {:?}",
                     source.source,
@@ -218,10 +236,12 @@ async fn complaints(env: &Environment) -> String {
                     subtask.result
                 )
             };
+
             status.sources.iter().map(of).collect::<Vec<_>>().join("; ")
         }
         Err(error) => format!("query-status: {error:#}"),
     };
+
     format!("not running: {not_running:?}; {status}")
 }
 
@@ -233,6 +253,7 @@ fn measure(gauges: &Gauges, fault: &mut Happened) {
         end_ms * 1_000_000,
     );
     fault.write_gap_ms = Some(gap as f64 / 1e6);
+
     gauges.samples.with(|seen| {
         for k in 0..N_SOURCES {
             let at = usize::try_from(k).unwrap_or_default();
@@ -240,6 +261,7 @@ fn measure(gauges: &Gauges, fault: &mut Happened) {
             fault
                 .row_gap_ms
                 .push(Some(measurements::longest_gap(&moved, fault.begin_ms, end_ms) as f64));
+
             let source = super::data::source_id(k + 1);
             let epochs: Vec<(u64, u64)> = seen
                 .epochs
@@ -268,6 +290,7 @@ fn line(fault: &Happened) -> String {
         Effect::NotSeen(why) => format!("NOT FELT: {why}"),
         Effect::Skipped(why) => format!("NOT DONE: {why}"),
     };
+
     let ms = |value: &Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.0}"));
     let rows: Vec<String> = fault.row_gap_ms.iter().map(ms).collect();
     let held = fault.heal_ms.saturating_sub(fault.begin_ms);
@@ -279,12 +302,14 @@ fn line(fault: &Happened) -> String {
         ms(&fault.write_gap_ms),
         rows.join("/"),
     );
+
     if let Some(n_pending) = fault.n_pending {
         text.push_str(&format!("; backlog of {n_pending} transactions"));
     }
     if let Some(trouble) = &fault.trouble {
         text.push_str(&format!("; DID NOT RECOVER: {trouble}"));
     }
+
     text
 }
 

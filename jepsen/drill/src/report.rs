@@ -58,8 +58,10 @@ impl Outcome {
                     violation.replace('\n', "\n           ")
                 ));
             }
+
             text
         };
+
         let (passed, others): (Vec<_>, Vec<_>) =
             self.findings.iter().partition(|finding| finding.passed());
         passed.into_iter().chain(others).map(line).collect::<Vec<_>>().join("\n")
@@ -84,6 +86,7 @@ pub fn write(out: &Path, outcome: &Outcome) -> Result<()> {
         .context("write the history")?;
     fs::write(out.join("history.jsonl"), history::to_json_lines(&outcome.history))
         .context("write the history")?;
+
     let run = serde_json::to_string(outcome).context("render the run")?;
     fs::write(out.join("run.json"), run).context("write the run")?;
     fs::write(out.join("index.html"), page(outcome)).context("write the page")

@@ -75,15 +75,18 @@ pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
         Ok(env) => {
             let env = Arc::new(env);
             say(&format!("up after {:.1} s: all subtasks replicate", wall.elapsed().as_secs_f64()));
+
             let mut outcome =
                 drill(plan, &env, out, say).await.unwrap_or_else(|error| broken_off(plan, &error));
             if let Err(error) = env.keep_logs(&out.join("logs")).await {
                 outcome.findings.push(unknown("run: logs are kept", &error));
             }
+
             outcome
         }
     };
     outcome.seconds = wall.elapsed().as_secs_f64();
+
     outcome
 }
 
@@ -114,7 +117,9 @@ async fn drill(
         findings.extend(check_logs(env));
         return Ok(without_data(plan, findings));
     }
+
     let record = Record::new(env.begun(), plan.slowdown());
+
     // Samplers run until everything is replicated. Clients that write have a flag of their own,
     // which stops them earlier.
     let writing = Record::new(env.begun(), plan.slowdown());
@@ -124,17 +129,21 @@ async fn drill(
         writing.stop();
         record.stop();
     })?;
+
     let Faulted { happened, played, mut findings, n_alters } =
         cause_faults(plan, &gauges, say).await;
     if played.is_ok() {
         findings.push(cutover::run(&gauges, plan, say).await);
     }
+
     writing.stop();
     join_all(clients).await;
+
     let settled = match &played {
         Ok(()) => settle(env).await,
         Err(_) => Err(anyhow::anyhow!("the run broke off")),
     };
+
     record.stop();
     join_all(watchers).await;
     say(&match &settled {
@@ -145,9 +154,11 @@ async fn drill(
     let history = writing.operations();
     let seen = samples.with(|seen| seen.clone());
     let end_ms = env.now_ms();
+
     if played.is_ok() {
         findings.push(merged::check(env).await);
     }
+
     if plan.target == Target::MariaDb {
         let proof = env.prove(if settled.is_ok() { Tail::Settled } else { Tail::Open }).await;
         findings.extend(proof.as_ref().ok().map(|proof| coverage::check_shards(n_alters, proof)));
@@ -157,7 +168,9 @@ async fn drill(
             "{n_alters} ALTERs rolled out; TiDB has no binlog, so checker 6 does not run"
         ));
     }
+
     findings.extend([linearizable(history.clone()).await, revision::check(&history)]);
+
     // If the run was not executed to its end, source and target need not be equal.
     if played.is_ok() {
         findings.push(rows(settled));
@@ -171,16 +184,20 @@ async fn drill(
                 .await
                 .unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
         );
+
         // This damages the target, so it comes after all comparisons.
         findings.push(damage::check(env, &samples).await);
     }
+
     findings.push(samples.with(|seen| validation::check_silence(&seen.validation)));
     if played.is_ok() && !plan.round_trips.is_empty() {
         findings.extend(round_trips::run(env, plan, say).await);
     }
+
     findings.extend(plan.has_relay.then(|| relay::check(&seen.relay)));
     findings.push(control::check(&seen.masters, &seen.epochs));
     findings.extend(check_logs(env));
+
     Ok(Outcome {
         plan: plan.clone(),
         seconds: 0.0,
@@ -215,6 +232,7 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     let churn = (plan.move_every_ms > 0)
         .then(|| source_moves::start(env, &record, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
+
     let (happened, played) = play::play(gauges, plan, say).await;
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     record.stop();
@@ -225,10 +243,12 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
         Some(_) => coverage::check_soak_effects(&happened),
         None => coverage::check_effects(plan.steps.len(), &happened),
     });
+
     findings.extend(coverage::check_backlogs(&happened));
     findings.push(coverage::check_recovery(&happened));
     findings.extend(stability::check(&happened));
     findings.push(samples.with(|seen| validation::check_progress(&seen.validation)));
+
     match plan.soak_ms.map(|soak_ms| soak_ms / 2) {
         Some(half_ms) if half_ms >= memory::MIN_PERIOD_MS => {
             let period = env.now_ms().saturating_sub(half_ms)..env.now_ms();
@@ -237,9 +257,11 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
         Some(_) => say("this soak is too short to check memory"),
         None => {}
     }
+
     if let Some(churn) = churn {
         findings.push(coverage::check_churn(churn.await.unwrap_or_default()));
     }
+
     let n_alters: Result<usize> =
         join_all(shard_clients).await.into_iter().map(|ended| ended?).sum();
     findings.extend(
@@ -248,6 +270,7 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     findings.extend(
         copies.await.unwrap_or_else(|error| vec![unknown("run: tables are copied", &error.into())]),
     );
+
     Faulted { happened, played, findings, n_alters: n_alters.unwrap_or_default() }
 }
 
@@ -262,12 +285,14 @@ fn load(
     let (acks, prober) = prober::start(writing, &addrs)?;
     let mut clients = register_clients::start(writing, &addrs, plan.n_clients, plan.seed)?;
     clients.push(prober);
+
     let mut ticks = Vec::new();
     for k in 1..=N_SOURCES {
         let (tick, tasks) = source::start(writing, &env.source_opts(k)?, k, plan);
         ticks.push(tick);
         clients.extend(tasks);
     }
+
     Ok((Gauges { env: Arc::clone(env), samples, acks, ticks }, clients))
 }
 
@@ -294,13 +319,16 @@ async fn settle(env: &Environment) -> Result<Differences> {
                 found.n_doubled,
                 found.samples
             );
+
             Ok(Some(found))
         })
         .await?;
+
     wait::until("all subtasks to run", SETTLE_LIMIT, || async {
         Ok(env.replicates().await?.then_some(()))
     })
     .await?;
+
     Ok(settled)
 }
 
@@ -315,26 +343,32 @@ async fn compare(env: &Environment) -> Result<Differences> {
         let shards = Shard::all(mode).into_iter().map(at).collect::<Result<Vec<_>>>()?;
         found.add(read::keyed(&shards, &target(mode, "items"), "id").await?);
     }
+
     for k in 1..=N_SOURCES {
         let opts = env.source_opts(k)?;
         let schema = format!("bank_{k}");
         let source = |table: &str| TableAt::new(opts.clone(), schema.as_str(), table);
         accounts.push(source("accounts"));
+
         for table in ["tokens", "ticks"] {
             found.add(read::keyed(&[source(table)], &target(&schema, table), "id").await?);
         }
+
         for schema in TASKS.map(|(_, mode)| format!("{mode}_{k}")) {
             let totals = TableAt::new(opts.clone(), schema.as_str(), "totals");
             found.add(read::keyed(&[totals], &target(&schema, "totals"), "id").await?);
         }
         found.add(read::keyless(&[source("entries")], &target(&schema, "entries")).await?);
     }
+
     found.add(read::keyed(&accounts, &target("bank", "accounts"), "id").await?);
+
     Ok(found)
 }
 
 fn rows(settled: Result<Differences>) -> Finding {
     const NAME: &str = "7 rows of sources and target";
+
     match settled {
         Ok(found) => {
             let looked_at = format!(
@@ -360,6 +394,7 @@ fn rows(settled: Result<Differences>) -> Finding {
 /// Checker 6, which includes S1 to S5 and S8.
 fn exactly_once(proof: Result<ProofResult>) -> Finding {
     const NAME: &str = "6 binlog to binlog: exactly once, fence, order";
+
     match proof {
         Ok(verdict) => {
             let n_seen = usize::try_from(verdict.n_fenced).unwrap_or(usize::MAX);
@@ -375,6 +410,7 @@ fn exactly_once(proof: Result<ProofResult>) -> Finding {
                 verdict.n_later_rounds,
                 verdict.n_table_copies
             );
+
             Finding::new(NAME, n_seen, looked_at, verdict.violations)
         }
         Err(error) => unknown(NAME, &error),
@@ -396,6 +432,7 @@ async fn money(env: &Environment, seen: &Seen) -> Result<Finding> {
     for k in 1..=N_SOURCES {
         sources.extend(accounts(env.source_opts(k)?, &format!("bank_{k}")).await?);
     }
+
     let target = accounts(env.target_opts(), "bank").await?;
     Ok(bank::check(&bank::Total { at_ms: 0, n_accounts, money }, &seen.totals, &sources, &target))
 }
@@ -409,6 +446,7 @@ async fn appended(env: &Environment, history: &[Operation]) -> Result<Finding> {
                 .await?,
         );
     }
+
     conn.disconnect().await?;
     Ok(append::check(history, rows))
 }
@@ -421,6 +459,7 @@ fn series(gauges: &Gauges, seen: &Seen, end_ms: u64) -> Series {
         .enumerate()
         .map(|(k, ticks)| measurements::lag(&seen.ticks, &ticks.all(), k))
         .collect();
+
     Series {
         acks: measurements::rate(&acks, 500, end_ms),
         rows: measurements::growth(&seen.rows),

@@ -104,10 +104,12 @@ async fn look_at_memory(env: Arc<Environment>, record: Record, samples: Samples,
 async fn look_at_target(env: Arc<Environment>, record: Record, samples: Samples) {
     let mut pace = tokio::time::interval(record.pace(TICK_PACE));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut conn: Option<Conn> = None;
     let mut n = 0;
     while !record.is_stopped() {
         pace.tick().await;
+
         let mut open = match conn.take() {
             Some(conn) => conn,
             None => match environment::connect(env.target_opts()).await {
@@ -115,6 +117,7 @@ async fn look_at_target(env: Arc<Environment>, record: Record, samples: Samples)
                 Err(_) => continue,
             },
         };
+
         n += 1;
         if let Ok(Ok(())) =
             tokio::time::timeout(LIMIT, look(&mut open, &env, &samples, n % SELDOM == 0)).await
@@ -137,6 +140,7 @@ async fn look(
     let ticks: Vec<u64> = text.split(' ').filter_map(|n| n.parse().ok()).collect();
     let at_ms = env.now_ms();
     samples.with(|seen| seen.ticks.push((at_ms, ticks)));
+
     let sql = format!(
         "SELECT source, MAX(epoch) FROM {META}.dm_applier_progress WHERE task = '{TASK}' \
          GROUP BY source"
@@ -150,15 +154,18 @@ async fn look(
             epoch,
         }));
     });
+
     if !also_seldom {
         return Ok(());
     }
+
     // A single statement is a consistent read.
     let sql = "SELECT COUNT(*), CAST(COALESCE(SUM(balance), 0) AS SIGNED) FROM bank.accounts";
     let (n_accounts, money): (u64, i64) = conn.query_first(sql).await?.context("read the total")?;
     let sql = "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM information_schema.global_status \
                WHERE variable_name IN ('HANDLER_WRITE', 'HANDLER_UPDATE', 'HANDLER_DELETE')";
     let n_rows: Option<Option<u64>> = conn.query_first(sql).await?;
+
     let at_ms = env.now_ms();
     samples.with(|seen| {
         seen.totals.push(Total { at_ms, n_accounts, money });
@@ -166,17 +173,20 @@ async fn look(
             seen.rows.push((at_ms, n_rows));
         }
     });
+
     Ok(())
 }
 
 async fn look_at_masters(env: Arc<Environment>, record: Record, samples: Samples) {
     let mut pace = tokio::time::interval(record.pace(MASTER_PACE));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while !record.is_stopped() {
         pace.tick().await;
         let masters = env.nodes().masters();
         let asked = masters.iter().map(|master| http::get(master.api, "/metrics"));
         let answers = futures::future::join_all(asked).await;
+
         // A process that was started in the meantime may have answered.
         let now = env.nodes().masters();
         let at_ms = env.now_ms();
@@ -185,12 +195,14 @@ async fn look_at_masters(env: Arc<Environment>, record: Record, samples: Samples
             if !now.iter().any(|still| still.name == master.name && still.pid == master.pid) {
                 continue;
             }
+
             let number = |name| answer.metric(name).unwrap_or_default() as u64;
             if number("dm_raft_voters") == 0 {
                 // The process has just started and has not measured anything yet, so its zeros have
                 // no meaning.
                 continue;
             }
+
             let sample = MasterSample {
                 at_ms,
                 master: master.name,

@@ -47,12 +47,15 @@ async fn a_flood_causes_no_election_and_no_lost_lease() -> Result<()> {
         Ok(env.dmctl().members().await?.workers().any(|worker| !worker.is_online()).then_some(()))
     })
     .await?;
+
     env.nodes().start_node(&worker)?;
     let without_lease = observe(&env).await?;
     let found = disruptions(&after, &without_lease);
     assert!(found.iter().any(|text| text.starts_with("lost lease")), "{found:?}");
+
     strike(&env, Fault::Kill { who: Role::Leader }, Duration::ZERO).await?;
     let found = disruptions(&without_lease, &observe(&env).await?);
     assert!(found.iter().any(|text| text.starts_with("election")), "{found:?}");
+
     Ok(())
 }

@@ -29,10 +29,12 @@ fn the_smoke_profile_passes() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dm-jepsen"));
     let seed = std::env::var("DM_SEED").unwrap_or_else(|_| "1".to_owned());
     command.args(["run", "smoke", "--seed", &seed, "--out"]).arg(&out);
+
     if !Uid::effective().is_root() {
         println!("REDUCED: not root, so no namespaces and no cuts in the network");
         command.arg("--loopback");
     }
+
     let begun = Instant::now();
     let mut run = command
         .stdin(Stdio::null())
@@ -40,6 +42,7 @@ fn the_smoke_profile_passes() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("start dm-jepsen");
+
     let (lines, said) = mpsc::channel();
     let pipes: [Option<Box<dyn Read + Send>>; 2] = [
         run.stdout.take().map(|it| Box::new(it) as _),
@@ -51,10 +54,12 @@ fn the_smoke_profile_passes() {
             BufReader::new(pipe).lines().map_while(Result::ok).try_for_each(|line| lines.send(line))
         });
     }
+
     drop(lines);
     let mut deadline = begun + LIMIT;
     let mut is_late = false;
     let mut failures = Vec::new();
+
     loop {
         match said.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(line) => {
@@ -80,6 +85,7 @@ fn the_smoke_profile_passes() {
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
+
     let status = run.wait().expect("wait for dm-jepsen");
     println!("the smoke profile took {:.0} s", begun.elapsed().as_secs_f64());
     assert!(!is_late, "not over after {LIMIT:?}; what it said until then is above");
@@ -89,5 +95,6 @@ fn the_smoke_profile_passes() {
         out.display(),
         failures.join("\n")
     );
+
     std::fs::remove_dir_all(&out).expect("remove the run's folder");
 }

@@ -16,14 +16,17 @@ use crate::{
 pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     let mut paths = json!({});
     let mut schemas = SCHEMAS.clone();
+
     for operation in OPERATIONS {
         paths[operation.path][operation.method.to_lowercase()] = of_operation(operation);
     }
+
     paths["/api/v1/sources/{source-name}"]["get"]["responses"]["404"] =
         json!({"description": "No such source."});
     for route in ROUTES.iter() {
         paths[&route.path][route.method.to_lowercase()] = of_route(route, &mut schemas);
     }
+
     json!({
         "openapi": "3.0.3",
         "info": {
@@ -77,6 +80,7 @@ fn of_operation(operation: &Operation) -> Value {
             },
         })),
     };
+
     let mut described = json!({
         "operationId": operation.id,
         "summary": operation.summary,
@@ -84,11 +88,13 @@ fn of_operation(operation: &Operation) -> Value {
         "parameters": in_path.chain(in_query).collect::<Value>(),
         "responses": responses(operation.status, output),
     });
+
     if let Some(name) = operation.body {
         let is_required = SCHEMAS[name]["required"].is_array();
         described["requestBody"] =
             json!({"required": is_required, "content": content(&reference(name))});
     }
+
     described
 }
 
@@ -100,6 +106,7 @@ fn of_route(route: &Route, schemas: &mut Value) -> Value {
         (is_in_path || !route.has_body())
             .then(|| parameter(name, if is_in_path { "path" } else { "query" }, schema))
     });
+
     let mut described = json!({
         "operationId": format!("{}{}", route.tag, route.rpc.name()),
         "summary": messages::comment(&route.rpc.parent_file(), route.rpc.path()),
@@ -108,9 +115,11 @@ fn of_route(route: &Route, schemas: &mut Value) -> Value {
         "responses": responses(200, Some(output)),
     });
     described["responses"]["404"] = failure("No such path or task.");
+
     if route.has_body() {
         described["requestBody"] = json!({"content": content(&input)});
     }
+
     described
 }
 
@@ -123,6 +132,7 @@ fn responses(status: u16, output: Option<Value>) -> Value {
     if let Some(schema) = output {
         success["content"] = content(&schema);
     }
+
     json!({
         status.to_string(): success,
         "400": failure("The request is invalid, or has failed."),
@@ -155,6 +165,7 @@ mod tests {
                 &DOCUMENT["paths"][format!("/apis/v1alpha1/commands/{rpc}")]["post"]["summary"];
             assert!(summary.as_str().is_some_and(|it| !it.is_empty()), "{rpc}");
         }
+
         for rest in DOCUMENT.to_string().split(r##""$ref":"#"##).skip(1) {
             let pointer = rest.split('"').next().unwrap();
             assert!(DOCUMENT.pointer(pointer).is_some_and(Value::is_object), "{pointer}");

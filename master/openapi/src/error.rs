@@ -49,6 +49,7 @@ impl Coded for Error {
             Code::new(number, class, Scope::Internal, Level::Medium, workaround)
         };
         let api = |number, workaround| of(number, Class::Openapi, workaround);
+
         match self {
             Self::Config(error) => error.code(),
             Self::Invalid(_) => api(49001, "Correct the request; `/api/v1/docs` describes it."),

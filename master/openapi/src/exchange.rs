@@ -27,6 +27,7 @@ impl Request<'_> {
         if self.method != method || self.path.split('/').count() != template.split('/').count() {
             return None;
         }
+
         let mut parameters = Vec::new();
         for (given, expected) in self.path.split('/').zip(template.split('/')) {
             match parameter_name(expected) {
@@ -35,6 +36,7 @@ impl Request<'_> {
                 None => return None,
             }
         }
+
         Some(parameters)
     }
 

@@ -56,6 +56,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         tag: "v1alpha1",
         unknown_fields: UnknownFields::Ignore,
     });
+
     // A backup is a binary file, and `/api/v1` already serves the commands for objects.
     let served = service
         .methods()
@@ -68,6 +69,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         // A misspelled `rehearse` must not start a real cutover.
         unknown_fields: UnknownFields::Refuse,
     });
+
     of_dm.chain(commands).collect()
 });
 
@@ -96,11 +98,13 @@ async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, Rp
         http_status: 404,
         message: request.unknown_operation(),
     })?;
+
     let message = parse(route, request, path).map_err(|message| RpcError {
         grpc_code: INVALID_ARGUMENT,
         http_status: 400,
         message,
     })?;
+
     let bytes = master.call(route.rpc.name(), message.encode_to_vec()).await?;
     let text = json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  ");
     if route.path == "/apis/v1alpha1/members"
@@ -109,6 +113,7 @@ async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, Rp
         keep_dm_member_fields(&mut list);
         return Ok(format!("{list:#}"));
     }
+
     Ok(text)
 }
 
@@ -130,6 +135,7 @@ fn parse(
     let input = route.rpc.input();
     let query = request.query_pairs();
     let mut fields = json!({});
+
     if route.has_body() {
         if route.unknown_fields == UnknownFields::Refuse && !query.is_empty() {
             return Err("a command takes its fields in the body, not in the query".into());
@@ -147,8 +153,10 @@ fn parse(
                 if field.is_list() { given.collect() } else { json!(given.next()) };
         }
     }
+
     for (name, value) in path {
         fields[name] = value.into();
     }
+
     json::parse(&input, &fields, route.unknown_fields)
 }

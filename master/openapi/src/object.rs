@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::{Error, schema};
 
 pub(crate) const MASK: &str = "******";
+
 /// Where source and task objects have secrets, as JSON pointers.
 const SECRETS: [&str; 5] = [
     "/password",
@@ -24,6 +25,7 @@ const SECRETS: [&str; 5] = [
     "/target_config/security/ssl_key_content",
     "/source_config/full_migrate_conf/security/ssl_key_content",
 ];
+
 /// May be an S3 URL with credentials.
 const DATA_DIR: &str = "/source_config/full_migrate_conf/data_dir";
 
@@ -46,9 +48,11 @@ pub fn mask(mut object: Value) -> Value {
             *secret = MASK.into();
         }
     }
+
     if let Some(Value::String(url)) = object.pointer_mut(DATA_DIR) {
         *url = url_credentials(url);
     }
+
     object
 }
 
@@ -63,6 +67,7 @@ pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
         Some(target) => unmask_external(target, &stored["target_config"]),
         None => unmask_external(&mut object, stored),
     }
+
     let is_same_target = is_same_login(&object["target_config"], &stored["target_config"]);
     for pointer in SECRETS {
         if let Some(secret) = object.pointer_mut(pointer).filter(|it| **it == MASK) {
@@ -73,10 +78,12 @@ pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
                 .clone();
         }
     }
+
     if let Some(url) = object.pointer_mut(DATA_DIR).filter(|it| schema::text(it).contains(MASK)) {
         let same = stored.pointer(DATA_DIR).filter(|it| *url == url_credentials(schema::text(it)));
         *url = same.ok_or(Error::MaskedSecret)?.clone();
     }
+
     Ok(object)
 }
 
@@ -90,6 +97,7 @@ fn unmask_external(login: &mut Value, stored: &Value) {
         login["password"] = "".into();
         return;
     }
+
     for key in
         ["password_env", "password_file", "enable_cleartext_plugin", "accept_invoker_functions"]
     {

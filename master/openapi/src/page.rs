@@ -31,6 +31,7 @@ pub(crate) fn render(document: &Value) -> String {
             sections.extend(tagged.map(|(method, it)| operation(method, path, it)));
         }
     }
+
     sections += "<h2>schemas</h2>";
     for (name, schema) in entries(&document["components"]["schemas"]) {
         sections += &format!(
@@ -39,6 +40,7 @@ pub(crate) fn render(document: &Value) -> String {
             shape(schema)
         );
     }
+
     let about = description(&document["info"]);
     format!(
         "{HEAD}<main><h1>DM HTTP API</h1><p>{about}</p><nav>{links}<a href=\"dm.json\">OpenAPI \
@@ -53,9 +55,11 @@ fn operation(method: &str, path: &str, operation: &Value) -> String {
         .map(|it| format!("Query <code>{}</code>: {}", text(&it["name"]), shape(&it["schema"])))
         .collect();
     lines.extend(body(&operation["requestBody"]).map(|shape| format!("Request: {shape}")));
+
     for (status, response) in entries(&operation["responses"]).take(2) {
         lines.push(format!("Status {status}: {}", body(response).as_deref().unwrap_or("no body")));
     }
+
     format!(
         "<details><summary><code><b>{}</b> \
          {path}</code><span>{}</span></summary><div>{}</div></details>\n",
@@ -71,12 +75,14 @@ fn shape(schema: &Value) -> String {
             if items(&schema["required"]).iter().any(|it| it == name) { ", required" } else { "" };
         let default =
             it.get("default").map(|value| format!(", default {value}")).unwrap_or_default();
+
         format!(
             "<li><code><b>{name}</b></code> ({}{required}{default}) {}</li>",
             shape(it),
             description(it)
         )
     };
+
     if let Some(name) = referenced_name(schema) {
         format!("<a href=\"#{name}\">{name}</a>")
     } else if let Some(properties) = schema.get("properties") {

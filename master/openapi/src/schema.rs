@@ -76,6 +76,7 @@ pub(crate) fn conform(schema: &Value, value: &Value, path: &str) -> Result<Value
         | ("number", Value::Number(_)) => {}
         (expected, _) => return Err(format!("{path} must be of type {expected}")),
     }
+
     Ok(value.clone())
 }
 
@@ -85,12 +86,14 @@ fn conform_object(schema: &Value, given: &Map<String, Value>, path: &str) -> Res
     {
         return Err(format!("{path}.{name} is missing"));
     }
+
     let mut object = json!({});
     for (name, property) in entries(&schema["properties"]) {
         if let Some(value) = given.get(name).or(property.get("default")) {
             object[name] = conform(property, value, &format!("{path}.{name}"))?;
         }
     }
+
     for (name, value) in given.iter().filter(|(name, _)| schema["properties"].get(name).is_none()) {
         match &schema["additionalProperties"] {
             Value::Null => {}
@@ -98,6 +101,7 @@ fn conform_object(schema: &Value, given: &Map<String, Value>, path: &str) -> Res
             property => object[name] = conform(property, value, &format!("{path}.{name}"))?,
         }
     }
+
     Ok(object)
 }
 

@@ -18,6 +18,7 @@ pub fn render(subtask: &SubtaskConfig) -> String {
             "session": db.session,
         })
     };
+
     let meta = subtask.meta.as_ref().map(|meta| {
         json!({
             "binlog-name": meta.binlog_name,
@@ -54,6 +55,7 @@ pub fn render(subtask: &SubtaskConfig) -> String {
         "ignore-columns": subtask.ignore_columns,
         "block-allow-list": subtask.block_allow_list,
     });
+
     table(&keys).to_string()
 }
 

@@ -26,6 +26,7 @@ pub(crate) async fn respond(master: &dyn Master, request: Request<'_>) -> Respon
         Ok(parsed) => parsed,
         Err(problem) => return Response::json(400, &json!({"error": problem})),
     };
+
     match ((operation.handler)(&call).await, operation.output) {
         (Ok(_), Output::Empty) => Response::empty(operation.status),
         (Ok(body), Output::One(_)) => Response::json(operation.status, &body),
@@ -44,15 +45,18 @@ fn parse<'a>(
     request: Request<'_>,
 ) -> Result<(&'static Operation, Call<'a>), String> {
     let found = OPERATIONS.iter().find_map(|it| Some((it, request.matches(it.method, it.path)?)));
+
     // Commands take an empty name to mean "all".
     let found = found.filter(|(_, path)| path.iter().all(|(_, value)| !value.is_empty()));
     let (operation, path) = found.ok_or_else(|| request.unknown_operation())?;
     let mut parameters: Value = path.into_iter().collect();
     let pairs = request.query_pairs();
+
     for name in operation.query {
         let given: Vec<&str> =
             pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect();
         let Some(first) = given.first() else { continue };
+
         let schema = query_schema(name);
         let value = match schema["type"].as_str() {
             Some("array") => json!(given),
@@ -61,9 +65,11 @@ fn parse<'a>(
         };
         parameters[name] = conform(&schema, &value, name)?;
     }
+
     let body = operation
         .body
         .map(|name| conform(&reference(name), &request.json()?, "body"))
         .transpose()?;
+
     Ok((operation, Call { master, parameters, body: body.unwrap_or_default() }))
 }

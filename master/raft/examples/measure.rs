@@ -41,6 +41,7 @@ async fn main() -> anyhow::Result<()> {
         .iter()
         .map(|(name, l)| Ok((name.clone(), l.local_addr()?.to_string())))
         .collect::<anyhow::Result<_>>()?;
+
     let initial = InitialCluster::new(addrs.clone());
     let opening = listeners.into_iter().zip(addrs).map(|((name, listener), (_, addr))| {
         let mut options = NodeOptions::new(
@@ -52,6 +53,7 @@ async fn main() -> anyhow::Result<()> {
         options.listen = Listen::Bound(listener);
         Node::open(options)
     });
+
     let nodes = futures::future::try_join_all(opening).await?;
     let founders = Bootstrap { cluster_id: ClusterId("measure".into()), founders: Vec::new() };
     leader(&nodes).await.propose(Entry::new(UnixMillis(0), Command::Bootstrap(founders))).await?;
@@ -59,6 +61,7 @@ async fn main() -> anyhow::Result<()> {
     for n_clients in [1usize, 32, 128] {
         let node = leader(&nodes).await;
         let started = Instant::now();
+
         // Collected first: an iterator would start each client only when the one before has ended.
         let clients: Vec<_> = (0..n_clients)
             .map(|client| {
@@ -72,10 +75,12 @@ async fn main() -> anyhow::Result<()> {
                 })
             })
             .collect();
+
         let mut n_done = 0;
         for client in clients {
             n_done += client.await?;
         }
+
         let writes = node.stats().writes;
         println!(
             "{n_clients:4} clients: {:.0} writes/s (synced batch p50 {:?}, p99 {:?})",
@@ -84,8 +89,10 @@ async fn main() -> anyhow::Result<()> {
             writes.p99
         );
     }
+
     let node = leader(&nodes).await;
     let started = Instant::now();
+
     for _ in 0..500 {
         node.read().await?;
     }
@@ -100,10 +107,12 @@ async fn main() -> anyhow::Result<()> {
             println!("no transfer: {error}");
             continue;
         }
+
         while leader(&nodes).await.propose(put("gap".into())).await.is_err() {}
         gaps.push(started.elapsed());
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
+
     gaps.sort_unstable();
     println!(
         "transfer, request to next write: n {} p50 {:?} max {:?}",
@@ -111,8 +120,10 @@ async fn main() -> anyhow::Result<()> {
         gaps.get(gaps.len() / 2),
         gaps.last()
     );
+
     for node in nodes {
         node.shutdown().await;
     }
+
     Ok(())
 }

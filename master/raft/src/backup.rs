@@ -146,6 +146,7 @@ pub(crate) fn encode(about: &About, meta: &SnapshotMeta, state: &State) -> std::
         n_bytes: snapshot.len() as u64,
     }
     .encode_to_vec();
+
     let header_len = u32::try_from(header.len()).map_err(std::io::Error::other)?;
     let mut bytes = Vec::with_capacity(FIXED + header.len() + snapshot.len() + HASH);
     bytes.extend_from_slice(MAGIC);
@@ -153,9 +154,11 @@ pub(crate) fn encode(about: &About, meta: &SnapshotMeta, state: &State) -> std::
     bytes.extend_from_slice(&header_len.to_le_bytes());
     bytes.extend_from_slice(&header);
     bytes.extend_from_slice(&snapshot);
+
     let hash = Sha256::digest(&bytes);
     bytes.extend_from_slice(&hash);
     let sha256 = hex::encode(Sha256::digest(&bytes));
+
     Ok(Backup { about: about.clone(), bytes: bytes.into(), sha256 })
 }
 
@@ -168,11 +171,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
     if found != FORMAT {
         return Err(BackupError::Format { found });
     }
+
     let (header_len, rest) = rest.split_first_chunk::<4>().ok_or_else(|| truncated(FIXED))?;
     let header_len = u32::from_le_bytes(*header_len) as usize;
     let (header, rest) = rest
         .split_at_checked(header_len)
         .ok_or_else(|| truncated(FIXED.saturating_add(header_len)))?;
+
     let header =
         pb::BackupHeader::decode(header).map_err(|error| BackupError::Damaged(error.into()))?;
     let n_bytes = usize::try_from(header.n_bytes).unwrap_or(usize::MAX);
@@ -180,10 +185,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
     if bytes.len() < expected {
         return Err(truncated(expected));
     }
+
     let (content, hash) = bytes.split_at(bytes.len() - HASH);
     if bytes.len() > expected || Sha256::digest(content).as_slice() != hash {
         return Err(BackupError::Damaged(Corrupt::SnapshotHash));
     }
+
     let (meta, state) = snapshot_store::decode(&rest[..n_bytes]).map_err(|source| {
         if source.is_newer() {
             BackupError::Incompatible { program: header.program.clone(), source }
@@ -191,14 +198,17 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
             BackupError::Damaged(source)
         }
     })?;
+
     let needed = state.cluster().version;
     if needed > COMMAND_VERSION {
         return Err(BackupError::TooNew { needed });
     }
+
     let last = meta.last_log_id.ok_or(BackupError::Damaged(Corrupt::Missing("last entry")))?;
     if header.last.as_ref().map(wire::log_id_of) != Some(last) {
         return Err(BackupError::Damaged(Corrupt::Missing("the announced last entry")));
     }
+
     let about = About {
         cluster_id: ClusterId(header.cluster_id),
         incarnation: Incarnation(header.incarnation),
@@ -206,6 +216,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
         made_at: UnixMillis(header.time_ms),
         program: header.program,
     };
+
     Ok(BackupContents { about, last, state, sha256: hex::encode(Sha256::digest(bytes)) })
 }
 
@@ -219,6 +230,7 @@ mod tests {
     fn made() -> Backup {
         let mut state = State::default();
         state.advance(Revision(9));
+
         let last = LogId::new(LeaderId::new(2, 1), 9);
         let meta = SnapshotMeta { last_log_id: Some(last), last_membership: Default::default() };
         let about = About {
@@ -228,6 +240,7 @@ mod tests {
             made_at: UnixMillis(5),
             program: "p".into(),
         };
+
         encode(&about, &meta, &state).unwrap()
     }
 
@@ -249,6 +262,7 @@ mod tests {
             let error = decode(&backup.bytes[..at]).unwrap_err();
             assert!(matches!(error.code().number, 60130 | 60132), "cut at {at}: {error}");
         }
+
         let longer = [&backup.bytes[..], b"x"].concat();
         assert!(matches!(decode(&longer), Err(BackupError::Damaged(_))));
     }
@@ -262,12 +276,14 @@ mod tests {
         let mut state = zstd::decode_all(compressed).unwrap();
         let at = state.windows(5).position(|name| name == b"tasks").unwrap();
         state[at] = b'm';
+
         let before = &snapshot[..snapshot.len() - compressed.len() - HASH];
         let snapshot = hashed([before, &zstd::encode_all(&state[..], 0).unwrap()].concat());
         let header = pb::BackupHeader {
             n_bytes: snapshot.len() as u64,
             ..pb::BackupHeader::decode(header).unwrap()
         };
+
         let header_len = u32::try_from(header.encoded_len()).unwrap().to_le_bytes();
         let renamed =
             hashed([&good[..12], &header_len, &header.encode_to_vec(), &snapshot].concat());

@@ -48,6 +48,7 @@ pub fn encode_command(entry: &Entry) -> Bytes {
     write(&mut bytes, &Label { since: entry.command.since(), name: entry.command.name().into() });
     let label_end = bytes.len();
     write(&mut bytes, entry);
+
     if entry.command.since() >= COMPRESSED_SINCE
         && (COMPRESS_ABOVE_BYTES..MAX_UNCOMPRESSED_BYTES).contains(&bytes.len())
         && let Ok(compressed) =
@@ -55,6 +56,7 @@ pub fn encode_command(entry: &Entry) -> Bytes {
     {
         return [&bytes[..label_end], &compressed[..]].concat().into();
     }
+
     bytes.into()
 }
 
@@ -67,13 +69,16 @@ pub fn decode_command(bytes: &Bytes) -> Result<Entry, Corrupt> {
         let since = label.since;
         return Err(Corrupt::UnknownCommand { name, since, known: COMMAND_VERSION });
     }
+
     if !rest.starts_with(&ZSTD_MAGIC) {
         return read_last("command", rest);
     }
+
     let mut plain = Vec::new();
     zstd::Decoder::new(rest)
         .and_then(|decoder| decoder.take(MAX_UNCOMPRESSED_BYTES as u64).read_to_end(&mut plain))
         .map_err(|error| Corrupt::Unreadable { what: "command", reason: error.to_string() })?;
+
     read_last("command", &plain)
 }
 
@@ -97,6 +102,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, Corrupt> {
     if format != SNAPSHOT_FORMAT {
         return Err(Corrupt::Version(u8::try_from(format).unwrap_or(u8::MAX)));
     }
+
     let parts: Parts = read_last("snapshot", rest)?;
     State::from_parts(parts).map_err(|error| Corrupt::Invalid("state", error.to_string()))
 }
@@ -114,6 +120,7 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &mut &[u8]) -> Result<T,
     };
     let mut decoder = rmp_serde::Deserializer::new(&mut *bytes);
     let decoder = serde_ignored::Deserializer::new(&mut decoder, &mut note_unknown);
+
     // Without the type erasure, both deserializers are compiled again for each of the state's
     // hundreds of visitors.
     let value = erased_serde::deserialize(&mut <dyn erased_serde::Deserializer>::erase(decoder))

@@ -89,6 +89,7 @@ pub fn restore(
     if destination.exists() {
         return Err(BackupError::NotPristine { path: destination });
     }
+
     let node = founders
         .node_id(name)
         .ok_or_else(|| BackupError::Store(Error::NotInInitialCluster { name: name.to_owned() }))?;
@@ -102,6 +103,7 @@ pub fn restore(
             )
         })
         .collect();
+
     // equal on all founders, so that their stores belong to one cluster
     let Renewed { state, n_paused, term } = renewed(
         contents.state,
@@ -117,6 +119,7 @@ pub fn restore(
     };
     let token = format!("restored/{}/{}/{tasks}", contents.sha256, state.incarnation());
     let group = InitialCluster { token, ..founders.clone() }.cluster_id();
+
     let made = Recovered {
         cluster_id: contents.about.cluster_id.clone(),
         node,
@@ -124,16 +127,20 @@ pub fn restore(
         revision: state.applied(),
         n_paused,
     };
+
     let building = data_dir.join("raft.restoring");
     clear(&building)?;
+
     let identity = StoreIdentity {
         cluster_id: group,
         node_id: node,
         store_uuid: uuid::Uuid::new_v4().to_string(),
     };
+
     write_store(&building, &identity, term, &members, &state)?;
     fs::rename(&building, &destination).map_err(in_directory(&destination))?;
     sync_directory(data_dir)?;
+
     Ok((contents.about, made))
 }
 
@@ -153,11 +160,13 @@ pub async fn unsafe_recover(
     if !destination.join("db").exists() {
         return Err(BackupError::NoStore { path: destination });
     }
+
     let left = read_store(&destination).await?;
     let voters: BTreeSet<u64> = left.membership.voter_ids().collect();
     if voters.len() == 1 && voters.contains(&left.identity.node_id) {
         return Err(BackupError::NotLost { name: me.name.clone() });
     }
+
     let members = BTreeMap::from([(left.identity.node_id, me.clone())]);
     let Renewed { state, n_paused, term } =
         renewed(left.state, left.last, left.term, &members, renewal, now)?;
@@ -166,6 +175,7 @@ pub async fn unsafe_recover(
         format!("recovered/{}/{}/{store_uuid}", left.identity.cluster_id, state.incarnation());
     let group = InitialCluster { members: [(me.name.clone(), me.raft_addr.clone())].into(), token }
         .cluster_id();
+
     let made = Recovered {
         cluster_id: state.cluster_id().cloned().unwrap_or_else(|| ClusterId(String::new())),
         node: left.identity.node_id,
@@ -173,14 +183,18 @@ pub async fn unsafe_recover(
         revision: state.applied(),
         n_paused,
     };
+
     let building = data_dir.join("raft.recovering");
     clear(&building)?;
+
     let identity = StoreIdentity { cluster_id: group, node_id: left.identity.node_id, store_uuid };
     write_store(&building, &identity, term, &members, &state)?;
     exchange(&building, &destination)?;
+
     let kept = data_dir.join(format!("raft.before-incarnation-{}", made.incarnation));
     fs::rename(&building, &kept).map_err(in_directory(&kept))?;
     sync_directory(data_dir)?;
+
     Ok((made, kept))
 }
 
@@ -200,6 +214,7 @@ async fn read_store(destination: &Path) -> Result<Left, BackupError> {
     let identity = identity.ok_or_else(|| BackupError::NoStore { path: destination.to_owned() })?;
     let snapshots = SnapshotStore::open(&destination.join("snapshots"))?;
     snapshots.check_covers(log.purged())?;
+
     let (mut last, mut membership, mut state) = match snapshots.read().map_err(Error::ReadLog)? {
         None => (None, Membership::default(), State::default()),
         Some((_, bytes)) => {
@@ -209,6 +224,7 @@ async fn read_store(destination: &Path) -> Result<Left, BackupError> {
         }
     };
     let first = last.map_or(0, |last: LogId| last.index + 1);
+
     {
         let mut entries = pin!(log.entries_stream(first..).await);
         while let Some(entry) = entries.try_next().await.map_err(Error::ReadLog)? {
@@ -230,6 +246,7 @@ async fn read_store(destination: &Path) -> Result<Left, BackupError> {
             }
         }
     }
+
     check_version(&state).map_err(Error::TooOld)?;
     let term = log.read_vote().await.map_err(Error::ReadLog)?.map_or(0, |vote| vote.leader_id.term);
     let committed = log.read_committed().await.map_err(Error::ReadLog)?.map(|id| id.index);
@@ -237,8 +254,10 @@ async fn read_store(destination: &Path) -> Result<Left, BackupError> {
     tokio::task::spawn_blocking(move || close.close())
         .await
         .map_err(|error| Error::Fatal(error.to_string()))?;
+
     let last = last.ok_or_else(|| BackupError::NoStore { path: destination.to_owned() })?;
     tracing::warn!(last = last.index, committed, "everything in this store is taken for committed");
+
     Ok(Left { identity, term, last, membership, state })
 }
 
@@ -265,13 +284,16 @@ fn renewed(
             .filter(|one| one.desired_stage == dm_state::record::DesiredStage::Running)
             .count()
     };
+
     let n_running = running(&state);
     if renewal.min_incarnation > MAX_INCARNATION.0 {
         return Err(BackupError::Incarnation(dm_state::Rejection::IncarnationsUsedUp));
     }
+
     let n_leaps = renewal.min_incarnation.saturating_sub(state.incarnation().0).max(1);
     let leap = |from: u64, by: u64| from.saturating_add(by.saturating_mul(n_leaps));
     state.advance(Revision(leap(last.index, INDEX_LEAP)));
+
     loop {
         let metadata = EntryMetadata::new(Revision(state.applied().0 + 1), now);
         let bump = Command::BumpIncarnation(BumpIncarnation { tasks: renewal.tasks });
@@ -282,6 +304,7 @@ fn renewed(
             break;
         }
     }
+
     let n_paused = n_running - running(&state);
     let mut parts = state.to_parts();
     let retired: BTreeSet<String> = parts
@@ -291,6 +314,7 @@ fn renewed(
         .collect();
     parts.retired_stores = retired.into_iter().collect();
     parts.masters = Vec::new();
+
     for (node, member) in members {
         let name = MasterName::parse(member.name.clone())
             .map_err(|error| BackupError::Invalid(error.to_string()))?;
@@ -298,8 +322,10 @@ fn renewed(
             MasterAddresses { peer: member.raft_addr.clone(), client: member.api_addr.clone() };
         parts.masters.push(Master::founder(name, NodeId(*node), addresses));
     }
+
     let state =
         State::from_parts(parts).map_err(|error| BackupError::Invalid(error.to_string()))?;
+
     Ok(Renewed { state, n_paused, term: leap(term.max(last.leader_id.term), TERM_LEAP) })
 }
 
@@ -312,6 +338,7 @@ fn write_store(
     state: &State,
 ) -> Result<(), BackupError> {
     crate::log_store::create_private_directory(directory).map_err(in_directory(directory))?;
+
     // another master may have the entry before this one with another term
     let first = members.keys().next().copied().unwrap_or(identity.node_id);
     let last = LogId::new(LeaderId::new(term, first), state.applied().0);
@@ -322,6 +349,7 @@ fn write_store(
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), membership),
     };
+
     // above the term of the entry; nobody can lead with this vote
     let vote = Vote::new(term + 1, first);
     let database = database::open(&directory.join("db"))?;
@@ -333,21 +361,26 @@ fn write_store(
         node_id: identity.node_id,
         store_uuid: identity.store_uuid.clone(),
     };
+
     batch.put_cf(family, keys::MARKER, identity.encode_to_vec());
     batch.put_cf(family, keys::VOTE, wire::vote_to(&vote).encode_to_vec());
     batch.put_cf(family, keys::PURGED, wire::log_id_to(&last).encode_to_vec());
     batch.put_cf(family, keys::COMMITTED, wire::log_id_to(&last).encode_to_vec());
+
     let mut options = WriteOptions::default();
     options.set_sync(true);
     database.write_opt(batch, &options).map_err(|error| Error::Write(io::Error::other(error)))?;
     drop(database);
+
     let snapshots = SnapshotStore::open(&directory.join("snapshots"))?;
     let bytes = snapshot_store::encode(&meta, state).map_err(Error::Write)?;
     snapshots.publish(&meta, &bytes).map_err(Error::Write)?;
+
     let mut acked = AckedMark::open(&directory.join("acked")).map_err(Error::Write)?;
     acked.voted(writer::marked(&vote)).map_err(Error::Write)?;
     acked.raise(last.index).map_err(Error::Write)?;
     acked.sync().map_err(Error::Write)?;
+
     sync_directory(directory)
 }
 

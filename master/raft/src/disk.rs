@@ -61,8 +61,10 @@ impl Disk {
                 return;
             }
         };
+
         let was_low = self.is_low();
         self.free.store(free, Ordering::Relaxed);
+
         match (was_low, self.is_low()) {
             (false, true) => {
                 tracing::error!(
@@ -74,9 +76,11 @@ impl Disk {
             (true, false) => tracing::info!(free, "the disk has room again"),
             (false, false) | (true, true) => {}
         }
+
         if self.limits.reserve_bytes == 0 {
             return;
         }
+
         if free < self.limits.reserve_bytes {
             if fs::remove_file(&self.reserve).is_ok() {
                 tracing::error!(free, "the disk is nearly full; the reserve was given up");

@@ -59,6 +59,7 @@ where
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     let follower = Follower { raft, me, lease };
     let mut handled = None;
+
     while let Ok(contact) = follower.last_contact().await {
         match contact.as_ref().filter(|_| contact != handled) {
             Some(contact) if follower.take_turns(contact, &environment).await.is_err() => return,
@@ -91,6 +92,7 @@ where
             if !self.is_last(contact).await? || !environment.may_stand() {
                 break;
             }
+
             let probe = C::timeout(
                 self.lease / 2,
                 environment.is_refused_by(contact.leader, &contact.addr),
@@ -99,13 +101,16 @@ where
             if !is_refused || !self.is_last(contact).await? {
                 break;
             }
+
             tracing::info!(
                 leader = contact.addr,
                 "the leader refuses connections, starting an early election"
             );
+
             let with_pre_vote = true;
             self.raft.trigger().elect(with_pre_vote).await?;
         }
+
         Ok(())
     }
 
@@ -121,6 +126,7 @@ where
             let membership = state.membership_state.effective();
             let leader = vote.committed.then_some(vote.leader_id.node_id)?;
             let followers: Vec<u64> = membership.voter_ids().filter(|id| *id != leader).collect();
+
             // The highest id goes first: within a term, openraft lets it override lower ones.
             let rank = followers.iter().rev().position(|id| *id == me)?;
             Some(Contact {
@@ -131,6 +137,7 @@ where
                 n_followers: u32::try_from(followers.len()).ok()?,
             })
         });
+
         contact.await
     }
 }

@@ -37,9 +37,11 @@ pub fn encode(entry: &LogEntry) -> Bytes {
             KIND_MEMBERSHIP
         }
     };
+
     let mut bytes = Vec::with_capacity(HEADER + message.encoded_len());
     bytes.extend_from_slice(&[VERSION, kind, 0, 0, 0, 0]);
     message.encode_raw(&mut bytes);
+
     let crc = checksum(&bytes);
     bytes[2..HEADER].copy_from_slice(&crc.to_le_bytes());
     bytes.into()
@@ -51,6 +53,7 @@ pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
     let Some((header, _)) = bytes.split_at_checked(HEADER) else {
         return Err(Corrupt::Short);
     };
+
     let stored = u32::from_le_bytes([header[2], header[3], header[4], header[5]]);
     let actual = checksum(bytes);
     if stored != actual {
@@ -59,6 +62,7 @@ pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
     if header[0] != VERSION {
         return Err(Corrupt::Version(header[0]));
     }
+
     // Decoding a slice copies the command. A cached entry must not keep a whole network buffer
     // alive.
     let message = pb::Entry::decode(&bytes[HEADER..])?;
@@ -72,6 +76,7 @@ pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
         }
         kind => return Err(Corrupt::Kind(kind)),
     };
+
     Ok(LogEntry { log_id, payload })
 }
 
@@ -100,6 +105,7 @@ mod tests {
         };
         let membership =
             Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, node)])).unwrap();
+
         vec![
             LogEntry { log_id: id(7), payload: EntryPayload::Blank },
             LogEntry {
@@ -133,6 +139,7 @@ mod tests {
                 bad[at] ^= 0x40;
                 assert!(decode(&bad.into()).is_err(), "byte {at}");
             }
+
             for length in 0..good.len() {
                 assert!(decode(&good.slice(..length)).is_err(), "length {length}");
             }

@@ -196,6 +196,7 @@ const INCOMPATIBLE_STORE: Code = Code::new(
     "Start the version of dm-master that last ran on this data directory. The directory is intact: \
      do not delete it.",
 );
+
 const LOST_STORE: Code = Code::new(
     60101,
     Class::DmMaster,
@@ -203,6 +204,7 @@ const LOST_STORE: Code = Code::new(
     Level::High,
     "Remove the member from the cluster, clear its data directory and start it with --join.",
 );
+
 const DAMAGED_STORE: Code = Code::new(
     60102,
     Class::DmMaster,
@@ -210,6 +212,7 @@ const DAMAGED_STORE: Code = Code::new(
     Level::High,
     "Check the disk; remove the member, clear its data directory and start it with --join.",
 );
+
 const JOIN: Code = Code::new(
     60103,
     Class::DmMaster,
@@ -218,6 +221,7 @@ const JOIN: Code = Code::new(
     "Check the peer addresses and that a majority of the masters is running. If this master has \
      lost its data directory, first remove it: dmctl offline-member --master --name NAME",
 );
+
 const STORAGE: Code = Code::new(
     60104,
     Class::DmMaster,
@@ -225,6 +229,7 @@ const STORAGE: Code = Code::new(
     Level::High,
     "Check the disk and its free space.",
 );
+
 const START: Code = Code::new(
     60105,
     Class::DmMaster,
@@ -232,6 +237,7 @@ const START: Code = Code::new(
     Level::High,
     "Check the master's configuration.",
 );
+
 const DIVERGED: Code = Code::new(
     60107,
     Class::DmMaster,
@@ -240,6 +246,7 @@ const DIVERGED: Code = Code::new(
     "Report it with the logs of all masters; remove the member, clear its data directory and start \
      it with --join.",
 );
+
 const REMOVED: Code = Code::new(
     60108,
     Class::DmMaster,
@@ -247,6 +254,7 @@ const REMOVED: Code = Code::new(
     Level::Medium,
     "Clear its data directory, or start it with --join.",
 );
+
 const TOO_OLD: Code = Code::new(
     60109,
     Class::DmMaster,
@@ -255,6 +263,7 @@ const TOO_OLD: Code = Code::new(
     "Start the version of dm-master that the others have on the same data directory. \
      A cluster never goes back to an older one.",
 );
+
 const OTHER_ADDRESS: Code = Code::new(
     60110,
     Class::DmMaster,
@@ -263,6 +272,7 @@ const OTHER_ADDRESS: Code = Code::new(
     "Start it with `advertise-peer-urls` as the cluster knows them. To move it, \
      remove it (dmctl offline-member --master), clear its data directory and start it with --join.",
 );
+
 const STOPPED: Code = Code::new(
     60106,
     Class::DmMaster,

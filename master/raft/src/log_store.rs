@@ -117,6 +117,7 @@ impl LogStore {
     ) -> Result<Self, Error> {
         create_private_directory(directory)
             .map_err(|source| Error::Directory { path: directory.to_owned(), source })?;
+
         let database = Arc::new(database::open(&directory.join("db"))?);
         let mut facts = read_facts(&database)?;
         let cache = read_log(&database, &mut facts, Cache::new(cache_bytes))?;
@@ -125,10 +126,12 @@ impl LogStore {
         if acked.index() > last {
             return Err(Error::LostTail { last, acknowledged: acked.index() });
         }
+
         let vote = facts.vote.as_ref().map(writer::marked).unwrap_or_default();
         if acked.vote() > vote {
             return Err(Error::LostVote { term: vote.term, acknowledged: acked.vote().term });
         }
+
         tracing::info!(
             term = vote.term,
             node = vote.node,
@@ -138,10 +141,12 @@ impl LogStore {
             acknowledged = acked.index(),
             "store opened"
         );
+
         let cache = Arc::new(RwLock::new(cache));
         let writer = LogWriter::start(Arc::clone(&database), medium, acked, Arc::clone(&cache))
             .map_err(Error::Write)?;
         let open = RwLock::new(Some(OpenStore { database, writer }));
+
         Ok(Self { shared: Arc::new(Shared { open, cache, facts: Mutex::new(facts) }) })
     }
 
@@ -185,10 +190,12 @@ impl LogStore {
             node_id: identity.node_id,
             store_uuid: identity.store_uuid.clone(),
         };
+
         self.put_meta(keys::MARKER.to_vec(), message.encode_to_vec().into())
             .await
             .map_err(Error::Write)?;
         self.shared.facts.lock().identity = Some(identity);
+
         Ok(())
     }
 
@@ -208,9 +215,11 @@ impl LogStore {
         if let Some(known) = self.peer_store(node) {
             return Ok(known);
         }
+
         self.put_meta(keys::peer(node), Bytes::copy_from_slice(store_uuid.as_bytes()))
             .await
             .map_err(Error::Write)?;
+
         Ok(self
             .shared
             .facts
@@ -244,6 +253,7 @@ impl LogStore {
         if start >= end {
             return Ok(Vec::new());
         }
+
         let mut found = Vec::new();
         let mut next = start;
         while next < end {
@@ -258,11 +268,14 @@ impl LogStore {
                     }
                     continue;
                 }
+
                 cache.first_from(next).map_or(end, |first| first.min(end))
             };
+
             let database = self.database()?;
             let read = move || database::read_entries(&database, next, on_disk_until, max_bytes);
             let read = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
+
             // Nothing is there: it was purged in the meantime.
             next = read.last().map_or(on_disk_until, |last| last.log_id.index + 1);
             found.extend(read);
@@ -270,6 +283,7 @@ impl LogStore {
                 break;
             }
         }
+
         Ok(found)
     }
 }
@@ -288,6 +302,7 @@ fn marker_in(database: &rocksdb::DB) -> Result<Option<StoreIdentity>, Error> {
         let source = Corrupt::Version(u8::try_from(identity.format).unwrap_or(u8::MAX));
         return Err(Error::IncompatibleStore(source));
     }
+
     Ok(Some(StoreIdentity {
         cluster_id: identity.cluster_id,
         node_id: identity.node_id,
@@ -304,16 +319,20 @@ fn read_facts(database: &rocksdb::DB) -> Result<LogSummary, Error> {
     if let Some(bytes) = database::get_meta(database, keys::VOTE)? {
         facts.vote = Some(wire::vote_of(&pb::Vote::decode(&*bytes).map_err(damaged("vote"))?));
     }
+
     if let Some(bytes) = database::get_meta(database, keys::COMMITTED)? {
         facts.committed =
             Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("commit index"))?));
     }
+
     if let Some(bytes) = database::get_meta(database, keys::PURGED)? {
         facts.purged =
             Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("purge index"))?));
     }
+
     facts.peers = database::read_peers(database)?;
     facts.last = facts.purged;
+
     Ok(facts)
 }
 
@@ -334,16 +353,20 @@ fn read_log(
         if index != expected {
             return Err(Error::Hole { expected, found: index });
         }
+
         let entry = entry_codec::decode(&bytes)
             .map_err(|source| Error::DamagedEntry { index, source }.or_incompatible())?;
         if entry.log_id.index != index {
             return Err(Error::DamagedEntry { index, source: Corrupt::Missing("own index") });
         }
+
         facts.last = Some(entry.log_id);
         cache.load(entry, bytes.len());
         expected += 1;
+
         Ok(())
     })?;
+
     Ok(cache)
 }
 
@@ -354,11 +377,13 @@ pub fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
         Bound::Excluded(at) => at.saturating_add(1),
         Bound::Unbounded => 0,
     };
+
     let end = match range.end_bound() {
         Bound::Included(at) => at.saturating_add(1),
         Bound::Excluded(at) => *at,
         Bound::Unbounded => u64::MAX,
     };
+
     (start, end.max(start))
 }
 
@@ -393,6 +418,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 Ok::<_, io::Error>(next.map(|next| (stream::iter(part.into_iter().map(Ok)), next)))
             }
         });
+
         parts.try_flatten()
     }
 
@@ -460,9 +486,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 last = Some(id);
             }
         }
+
         if last.is_some() {
             self.shared.facts.lock().last = last;
         }
+
         self.send(WriteJob::Append { entries: encoded, callback })
     }
 
@@ -470,6 +498,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if last_log_id >= self.shared.facts.lock().last {
             return Ok(());
         }
+
         let from = last_log_id.map_or(0, |id| id.index + 1);
         let until = {
             let mut facts = self.shared.facts.lock();
@@ -477,9 +506,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             facts.last = last_log_id.or(facts.purged);
             until
         };
+
         self.shared.cache.write().truncate(from);
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::Truncate { from, until, done })?;
+
         waiter.await.map_err(|_| writer::stopped())?
     }
 
@@ -493,6 +524,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             from
         };
+
         self.shared.cache.write().purge(log_id.index);
         self.send(WriteJob::Purge { from, upto: log_id })
     }

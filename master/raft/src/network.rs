@@ -132,6 +132,7 @@ impl Peers {
         else {
             return;
         };
+
         let mut callers = self.callers.lock();
         if callers.len() < MAX_CALLERS && !callers.contains(&sender.raft_addr) {
             callers.insert(sender.raft_addr.clone());
@@ -162,6 +163,7 @@ impl Peers {
                 channel
             }
         };
+
         Ok(limited(channel))
     }
 
@@ -187,28 +189,33 @@ impl Peers {
             header.as_ref().ok_or_else(|| Status::invalid_argument("message without header"))?;
         check_protocol(header.protocol).map_err(refuse)?;
         self.remember_caller(header);
+
         if header.cluster_id != self.identity.cluster_id {
             return Err(refuse(format!(
                 "message of cluster {}, but this is cluster {}",
                 header.cluster_id, self.identity.cluster_id
             )));
         }
+
         if header.to != self.identity.node_id {
             return Err(refuse(format!(
                 "message for node {}, but this is node {}",
                 header.to, self.identity.node_id
             )));
         }
+
         let sender = header
             .sender
             .as_ref()
             .ok_or_else(|| Status::invalid_argument("message without sender"))?;
         self.check_store(header.from, &sender.store_uuid).await.map_err(refuse)?;
+
         let sender = wire::node_of(sender);
         let mut directory = self.directory.lock();
         if directory.get(&header.from) != Some(&sender) {
             directory.insert(header.from, sender);
         }
+
         Ok(header.from)
     }
 

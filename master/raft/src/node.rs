@@ -130,6 +130,7 @@ impl Node {
         let mut metrics = self.shared.raft.metrics();
         let mut removed = self.shared.removed.clone();
         let mut broken = self.shared.broken.clone();
+
         loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {
                 return Arc::new(
@@ -139,12 +140,14 @@ impl Node {
                         .unwrap_or_else(|| Error::Fatal(fatal.to_string())),
                 );
             }
+
             if *removed.borrow_and_update() {
                 return Arc::new(Error::Removed);
             }
             if let Some(error) = &*broken.borrow_and_update() {
                 return Arc::clone(error);
             }
+
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() {
                     return Arc::new(Error::Fatal("raft is gone".to_owned()));
@@ -167,6 +170,7 @@ impl Node {
     pub async fn shutdown(&self) {
         self.shared.stop.cancel();
         stop_raft(&self.shared.raft).await;
+
         let tasks = std::mem::take(&mut *self.shared.tasks.lock());
         for mut task in tasks {
             // Connections end when the peers close them. Nobody waits for that.
@@ -174,6 +178,7 @@ impl Node {
                 task.abort();
             }
         }
+
         close_log(&self.shared.peers).await;
     }
 }

@@ -45,6 +45,7 @@ impl SnapshotStore {
     pub(crate) fn open(directory: &Path) -> Result<Self, Error> {
         let error = |source| Error::Directory { path: directory.to_owned(), source };
         fs::create_dir_all(directory).map_err(error)?;
+
         let mut found: Vec<(SnapshotMeta, PathBuf)> = Vec::new();
         for item in fs::read_dir(directory).map_err(error)? {
             let path = item.map_err(error)?.path();
@@ -60,11 +61,14 @@ impl SnapshotStore {
                 _ => {}
             }
         }
+
         found.sort_by_key(|(meta, _)| meta.last_log_id);
         let newest = found.pop();
+
         for (_, path) in found {
             fs::remove_file(&path).map_err(error)?;
         }
+
         Ok(Self { directory: directory.to_owned(), newest: Mutex::new(newest) })
     }
 
@@ -99,12 +103,14 @@ impl SnapshotStore {
         if newest.as_ref().is_some_and(|(present, _)| present.last_log_id >= meta.last_log_id) {
             return Ok(());
         }
+
         let name = match &meta.last_log_id {
             Some(id) => {
                 format!("{:020}-{}-{}.snapshot", id.index, id.leader_id.term, id.leader_id.node_id)
             }
             None => "empty.snapshot".to_owned(),
         };
+
         let path = self.directory.join(name);
         let temporary = path.with_extension("tmp");
         let mut file = File::create(&temporary)?;
@@ -112,11 +118,13 @@ impl SnapshotStore {
         file.sync_all()?;
         fs::rename(&temporary, &path)?;
         File::open(&self.directory)?.sync_all()?;
+
         if let Some((_, old)) = newest.replace((meta.clone(), path))
             && let Err(error) = fs::remove_file(&old)
         {
             tracing::warn!(path = %old.display(), %error, "cannot remove an old snapshot");
         }
+
         Ok(())
     }
 }
@@ -130,6 +138,7 @@ pub fn encode(meta: &SnapshotMeta, state: &State) -> io::Result<Bytes> {
     bytes.extend_from_slice(&meta_len.to_le_bytes());
     bytes.extend_from_slice(&meta);
     bytes.extend_from_slice(&zstd::bulk::compress(&codec::encode_state(state), LEVEL)?);
+
     let hash = Sha256::digest(&bytes);
     bytes.extend_from_slice(&hash);
     Ok(bytes.into())
@@ -148,6 +157,7 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), Corrupt> {
             Ok(state)
         })
         .map_err(|error| Corrupt::Invalid("compressed state", error.to_string()))?;
+
     Ok((meta, codec::decode_state(&state)?))
 }
 
@@ -158,13 +168,16 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), Corrupt> {
     else {
         return Err(Corrupt::NotASnapshot);
     };
+
     let rest = content.strip_prefix(MAGIC).ok_or(Corrupt::NotASnapshot)?;
     if Sha256::digest(content).as_slice() != hash {
         return Err(Corrupt::SnapshotHash);
     }
+
     let (length, rest) = rest.split_first_chunk::<4>().ok_or(Corrupt::NotASnapshot)?;
     let length = u32::from_le_bytes(*length) as usize;
     let (meta, state) = rest.split_at_checked(length).ok_or(Corrupt::NotASnapshot)?;
+
     Ok((wire::snapshot_meta_of(&pb::SnapshotMeta::decode(meta)?)?, state))
 }
 
@@ -218,6 +231,7 @@ mod tests {
         let store = SnapshotStore::open(dir.path()).unwrap();
         let (meta, bytes) = snapshot(5);
         store.publish(&meta, &bytes).unwrap();
+
         let path = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
         for length in 0..bytes.len() {
             fs::write(&path, &bytes[..length]).unwrap();
@@ -238,9 +252,11 @@ mod tests {
             store.check_covers(purged(1)),
             Err(Error::LostSnapshot { purged: 1, snapshot: None })
         ));
+
         let (meta, bytes) = snapshot(5);
         store.publish(&meta, &bytes).unwrap();
         assert!(store.check_covers(purged(5)).is_ok());
+
         let error = store.check_covers(purged(6)).unwrap_err();
         assert!(matches!(error, Error::LostSnapshot { purged: 6, snapshot: Some(5) }));
         assert!(error.to_string().contains("the newest snapshot ends at 5"));

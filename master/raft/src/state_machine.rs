@@ -112,10 +112,12 @@ impl AppliedState {
             %error,
             "cannot take over what the cluster has committed; this master stops"
         );
+
         let failure = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
         if error.is_newer() {
             self.too_old.get_or_init(|| error);
         }
+
         failure
     }
 
@@ -131,6 +133,7 @@ impl AppliedState {
         };
         let mut copy = None;
         let mut applied = None;
+
         if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
             // Entries and snapshots come one after the other, so the state does not change
             // meanwhile.
@@ -140,11 +143,13 @@ impl AppliedState {
                 slow.command,
             ));
         }
+
         let mut inner = self.inner.write();
         if let Some(copy) = &mut copy {
             std::mem::swap(&mut inner.state, copy);
         }
         inner.last = Some(entry.log_id);
+
         let applied = match command {
             Some(command) => {
                 let metadata = command.metadata(revision);
@@ -160,8 +165,10 @@ impl AppliedState {
                 applied
             }
         };
+
         drop(inner);
         self.revision.send_replace(revision);
+
         Ok(ApplyResponse(applied.map(|applied| {
             if !applied.touched.is_empty() {
                 // It is all right if nobody listens.
@@ -249,6 +256,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             } else {
                 self.applied.apply(entry)?
             };
+
             if self.hashes.is_due(index, self.applied.state().subtasks().len()) {
                 self.hashes.compute(index, self.applied.state());
             }
@@ -256,6 +264,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 responder.send(answer);
             }
         }
+
         Ok(())
     }
 
@@ -279,11 +288,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
             Ok((meta, state))
         })
         .await?;
+
         tracing::info!(
             last_index = meta.last_log_id.as_ref().map(|id| id.index),
             "state replaced by a snapshot"
         );
         self.applied.replace(&meta, state);
+
         Ok(())
     }
 
@@ -307,8 +318,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let (meta, state) = self.applied.snapshot_source();
         let snapshots = Arc::clone(&self.snapshots);
+
         blocking(move || {
             let snapshot = snapshot_store::encode(&meta, &state)?;
+
             // the log before it is deleted, so what is missing here would be lost
             if snapshot_store::decode(&snapshot)?.1 != state {
                 return Err(Corrupt::Invalid(
@@ -317,12 +330,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 )
                 .into());
             }
+
             snapshots.publish(&meta, &snapshot)?;
             tracing::info!(
                 last_index = meta.last_log_id.as_ref().map(|id| id.index),
                 n_bytes = snapshot.len(),
                 "snapshot written"
             );
+
             Ok(Snapshot { meta, snapshot })
         })
         .await

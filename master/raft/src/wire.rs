@@ -80,9 +80,11 @@ pub(crate) fn membership_of(membership: &pb::Membership) -> Result<Membership, C
         let member = entry.member.as_ref().ok_or(Corrupt::Missing("member"))?;
         nodes.insert(entry.id, node_of(member));
     }
+
     if voters.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
+
     Membership::new(voters, nodes).map_err(|error| Corrupt::Membership(error.to_string()))
 }
 

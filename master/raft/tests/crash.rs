@@ -61,6 +61,7 @@ async fn writer() -> anyhow::Result<()> {
     let mut store = LogStore::open(Path::new(&directory))?;
     let mut term = store.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let mut next = store.get_log_state().await?.last_log_id.map_or(0, |id| id.index + 1);
+
     for step in 0..MAX_STEPS {
         match random.random_range(0..20) {
             0 => {
@@ -73,6 +74,7 @@ async fn writer() -> anyhow::Result<()> {
                 term += 1;
                 store.save_vote(&Vote::new_committed(term, 1)).await?;
                 say(format_args!("vote {term}"))?;
+
                 let purged =
                     store.get_log_state().await?.last_purged_log_id.map_or(0, |id| id.index);
                 let keep = next.saturating_sub(random.random_range(2..10)).max(purged);
@@ -101,6 +103,7 @@ async fn writer() -> anyhow::Result<()> {
                     store.append(entries, IOFlushed::signal(done)).await?;
                     under_way.push((first, next - 1, waiter));
                 }
+
                 store.save_committed(Some(id(term, next - 1))).await?;
                 for (first, last, waiter) in under_way {
                     waiter.await??;
@@ -109,6 +112,7 @@ async fn writer() -> anyhow::Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -139,7 +143,9 @@ impl Reported {
             }
             _ => anyhow::bail!("not a step: {line}"),
         }
+
         self.n_lines += 1;
+
         Ok(())
     }
 
@@ -148,6 +154,7 @@ impl Reported {
         let mut store = LogStore::open(directory)?;
         let vote = store.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
         ensure!(vote >= self.vote, "vote of term {} fell back to {vote}", self.vote);
+
         let state = store.get_log_state().await?;
         let start = state.last_purged_log_id.map_or(0, |id| id.index + 1);
         ensure!(
@@ -155,12 +162,14 @@ impl Reported {
             "entries below {start} are gone, asked was {}",
             self.purging
         );
+
         let found = store.try_get_log_entries(..).await?;
         for (expected, found) in (start..).zip(&found) {
             let term = found.log_id.leader_id.term;
             ensure!(found.log_id.index == expected, "entry {expected} is missing");
             ensure!(found == &entry(term, expected), "entry {expected} has another content");
         }
+
         for (index, term) in self.written.range(start..) {
             let found = usize::try_from(index - start).ok().and_then(|at| found.get(at));
             let found =
@@ -168,7 +177,9 @@ impl Reported {
             let found = found.log_id.leader_id.term;
             ensure!(found >= *term, "entry {index} of term {term} is one of term {found} again");
         }
+
         store.close();
+
         Ok(())
     }
 }
@@ -179,8 +190,10 @@ async fn a_killed_writer_loses_nothing_it_said_was_done() -> anyhow::Result<()> 
     let started = Instant::now();
     let mut random = StdRng::seed_from_u64(7);
     let mut reported = Reported::default();
+
     for round in 0..ROUNDS {
         ensure!(started.elapsed() < LIMIT, "only {round} rounds in {LIMIT:?}");
+
         let mut child = Command::new(std::env::current_exe()?)
             .args(["--exact", "writer", "--nocapture"])
             .env(STORE, directory.path())
@@ -189,25 +202,31 @@ async fn a_killed_writer_loses_nothing_it_said_was_done() -> anyhow::Result<()> 
             .stderr(Stdio::piped())
             .spawn()?;
         let mut lines = BufReader::new(child.stderr.take().context("no pipe")?).lines();
+
         // Some are killed while they open the store, the others at any point of their work.
         let n_lines = if round % 6 == 5 { 0 } else { random.random_range(1..150) };
         for line in lines.by_ref().take(n_lines) {
             reported.hear(&line?)?;
         }
+
         std::thread::sleep(Duration::from_micros(random.random_range(0..5_000)));
         child.kill()?;
         child.wait()?;
+
         for line in lines {
             reported.hear(&line?)?;
         }
         reported.check(directory.path()).await.with_context(|| format!("round {round}"))?;
     }
+
     ensure!(reported.n_lines > 500, "the children did only {} steps", reported.n_lines);
+
     println!(
         "{} steps in {:?}, {} entries",
         reported.n_lines,
         started.elapsed(),
         reported.written.len()
     );
+
     Ok(())
 }

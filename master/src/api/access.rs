@@ -31,11 +31,13 @@ pub(crate) async fn change(
     };
     let change = parse(context, &request, &token).map_err(Rejection::from)?;
     let state = leading.read().await?;
+
     // Only the digest of a token is stored, so a repeated request could not return the token.
     let client = client_seq(&request.request_id).filter(|_| token.is_empty());
     if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
         return Ok(pb::ChangeAccessResponse { result: true, ..Default::default() });
     }
+
     let members = with_certificates(context, &state).await;
     let members::Plan { changes, mut notes } =
         members::plan(state.access_rules(), change, &members).map_err(Rejection::from)?;
@@ -44,6 +46,7 @@ pub(crate) async fn change(
         key: Digest::of(&new_token(rand::random())),
     });
     leading.cluster.propose_once(leading.token, client, command).await?;
+
     if context.access.policy(&state).is_open()
         && !context.access.policy(&context.cluster.local()).is_open()
     {
@@ -52,7 +55,9 @@ pub(crate) async fn change(
                 .to_owned(),
         );
     }
+
     notes.extend(context.access.policy(&context.cluster.local()).warning().map(str::to_owned));
+
     Ok(pb::ChangeAccessResponse { result: true, msg: String::new(), token, notes })
 }
 
@@ -82,14 +87,17 @@ fn parse_grant(
     let role = Role::parse(&request.role).ok_or_else(|| {
         invalid("the roles are viewer, operator, admin, proxy, worker and master")
     })?;
+
     if request.proxy_task.is_empty() {
         return Ok(Change::Grant { name, role, token });
     }
     if role != Role::Proxy {
         return Err(invalid("only the proxy role is bound to a task"));
     }
+
     let task = TaskName::parse(request.proxy_task.as_str())
         .map_err(|error| invalid(&error.to_string()))?;
+
     Ok(Change::GrantProxy { name, task, token })
 }
 
@@ -109,10 +117,12 @@ pub(crate) fn list(
         role: grant.role.to_string(),
         task: grant.task.as_ref().map(ToString::to_string).unwrap_or_default(),
     });
+
     let admin_token = policy
         .admin_token
         .map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));
     let notes = admin_token.into_iter().chain(policy.warning().map(str::to_owned)).collect();
+
     Ok(pb::ListAccessResponse { result: true, msg: view.note(), rules: rules.collect(), notes })
 }
 
@@ -136,6 +146,7 @@ fn message(record: &Record) -> pb::AuditRecord {
         Outcome::Failed(_) => AuditOutcome::Failed,
         Outcome::Denied => AuditOutcome::Denied,
     };
+
     pb::AuditRecord {
         time_ms: record.time.0,
         time: backup::time(record.time),

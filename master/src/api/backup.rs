@@ -22,12 +22,14 @@ pub(crate) async fn backup(context: &Context) -> Result<Vec<pb::BackupChunk>, Ap
         sha256 = made.sha256,
         "backup made"
     );
+
     let first = pb::BackupChunk { info: Some(info_of(&made)), ..pb::BackupChunk::default() };
     let mut pieces = vec![first];
     for start in (0..made.bytes.len()).step_by(PIECE) {
         let data = made.bytes.slice(start..(start + PIECE).min(made.bytes.len()));
         pieces.push(pb::BackupChunk { info: None, data });
     }
+
     Ok(pieces)
 }
 

@@ -39,15 +39,18 @@ pub(crate) async fn handle(
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let selected = select(&state, &task, &request.sources)?;
+
     if request.op() != ErrorOp::List {
         wait::until_reported(leading, &state, &selected).await;
     }
+
     let mut sources = Vec::new();
     for id in &selected {
         let result =
             one(context, leading, &state, id, &selected, &request, position.as_ref()).await;
         sources.push(wait::element(&state, id, result));
     }
+
     Ok(PerSource::new(sources))
 }
 
@@ -74,6 +77,7 @@ async fn one(
     let is_done = |client: &Option<ClientSeq>| {
         client.as_ref().is_some_and(|client| state.has_carried_out(client))
     };
+
     // After an earlier attempt, the subtask may stand at a later statement, for which the command
     // was not meant.
     if is_done(&client) {
@@ -82,9 +86,11 @@ async fn one(
     if is_done(&of_shard) {
         return Ok("the waiting shard was released".to_owned());
     }
+
     if request.op() != ErrorOp::List {
         check_unit(leading, id)?;
     }
+
     let action = match request.op() {
         ErrorOp::Skip => OperatorAction::Skip,
         ErrorOp::Replace => OperatorAction::Replace(statements(request)?),
@@ -100,6 +106,7 @@ async fn one(
             .into());
         }
     };
+
     // A command without a position that is meant for the error of one source must not release a
     // shard of another.
     let had_error = |id: &SubtaskId| {
@@ -113,6 +120,7 @@ async fn one(
     {
         return Ok(done);
     }
+
     let at = match position {
         Some(position) => position.clone(),
         None => current_error(leading, state, id)?,
@@ -121,6 +129,7 @@ async fn one(
         check_position(state, id, &at)?;
         check_event(context, state, id, &at).await?;
     }
+
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
     leading.cluster.propose_once(leading.token, client, Command::PutOperator(command)).await?;
     resume(leading, id, position).await
@@ -145,6 +154,7 @@ async fn release_shard(
         OperatorAction::Replace(statements) => statements,
         OperatorAction::Inject(_) => return Ok(None),
     };
+
     let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) else {
         return Ok(None);
     };
@@ -152,11 +162,13 @@ async fn release_shard(
     else {
         return Ok(None);
     };
+
     let sources = Vec::from_iter(selected.iter().map(|subtask| &subtask.source));
     if let Some(split) = locks.lock_split_by_binlog_command(&sources, position) {
         let command = unlock_command(&lock_id(&id.task, &split), &Unlock::Skip { member: None });
         return Err(ApiError::SplitsLock { command });
     }
+
     // Only the plan's errors have their codes.
     locks.plan_unlock(&target, &unlock)?;
     info!(
@@ -165,6 +177,7 @@ async fn release_shard(
         %target,
         "a binlog command releases a waiting shard"
     );
+
     let command = Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock });
     match leading.cluster.propose_once(leading.token, client, command).await?.reply {
         Reply::Unlocked(done) => Ok(Some(done.join(" "))),
@@ -179,6 +192,7 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
     if let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) {
         locks.check_binlog_command(&id.source, at)?;
     }
+
     let watermark =
         state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
     match watermark.map(|it| &it.location.position) {
@@ -218,12 +232,14 @@ async fn resume(
     {
         return Ok(String::new());
     }
+
     let command = SetDesiredStage {
         task: id.task.clone(),
         sources: vec![id.source.clone()],
         desired_stage: DesiredStage::Running,
     };
     leading.propose(Command::SetDesiredStage(command)).await?;
+
     Ok(String::new())
 }
 
@@ -240,6 +256,7 @@ fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, Error> {
             text: request.sqls.join("; "),
         });
     }
+
     match sqls.iter().find(|sql| !is_qualified_ddl(sql)) {
         Some(bad) => Err(Error::BadArgument {
             what: "DDL whose tables all name their schema",
@@ -282,6 +299,7 @@ fn current_error(
     let Some(report) = report.filter(|report| !report.errors.is_empty()) else {
         return Err(ApiError::NoErrorToHandle { source_id: id.source.clone() });
     };
+
     report.error_position.ok_or(ApiError::NotDdlError)
 }
 
@@ -298,6 +316,7 @@ async fn revert(
     };
     let command = RemoveOperators { subtask: id.clone(), selection };
     leading.cluster.propose_once(leading.token, client, Command::RemoveOperators(command)).await?;
+
     resume(leading, id, position).await
 }
 
@@ -324,6 +343,7 @@ fn list(state: &State, id: &SubtaskId, from: Option<&BinlogPosition>) -> String 
         })
         .map(show)
         .collect();
+
     serde_json::to_string(&listed).unwrap_or_else(|error| format!("\"{error}\""))
 }
 
@@ -333,10 +353,12 @@ fn show(operator: &Operator) -> ListedOperator<'_> {
         OperatorAction::Replace(sqls) => ("REPLACE", sqls),
         OperatorAction::Inject(sqls) => ("INJECT", sqls),
     };
+
     let binlog_pos = match &operator.at {
         OperatorAt::Position(at) => format!("{}:{}", at.file, at.offset),
         OperatorAt::CurrentError => "current error".to_owned(),
     };
+
     ListedOperator { op, binlog_pos, sqls }
 }
 
@@ -350,6 +372,7 @@ mod tests {
         assert_eq!(position("mysql-bin|000001.000003:3270").unwrap(), expected);
         assert_eq!(position("mysql-bin.000003:3270").unwrap(), expected);
         assert_eq!(position("").unwrap(), None);
+
         for bad in ["mysql-bin.000003", "x", ":4"] {
             assert!(position(bad).is_err(), "{bad}");
         }
@@ -365,11 +388,13 @@ mod tests {
             statements(&request(&[" ALTER TABLE a.b ADD c INT; ", ""])).unwrap(),
             ["ALTER TABLE a.b ADD c INT"]
         );
+
         let two = request(&["ALTER TABLE a.b COMMENT 'x;\\';y'; ALTER TABLE a.b ADD `d;` INT;"]);
         assert_eq!(
             statements(&two).unwrap(),
             ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]
         );
+
         for bad in ["INSERT INTO a.b VALUES (1)", "ALTER TABLE b ADD c INT", "nonsense"] {
             assert!(statements(&request(&[bad])).unwrap_err().text().contains("DDL"), "{bad}");
         }

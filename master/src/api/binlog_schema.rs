@@ -44,6 +44,7 @@ pub(crate) async fn operate(
         });
         sources.push(wait::element(&state, &id, done.map_err(ApiError::from)));
     }
+
     Ok(PerSource::new(sources))
 }
 
@@ -70,18 +71,21 @@ async fn one(
             });
         }
     };
+
     if !is_paused(leading, state, id) {
         return Err(refusal(
             &table,
             "the subtask must be paused after replication has begun; use `pause-task` first",
         ));
     }
+
     if tables::detached(&subtask).await?.contains(&table) {
         return Err(refusal(
             &table,
             "the table is detached from the others; bring it back first, or use `table copy`",
         ));
     }
+
     match current_table_def::replace(&target, &table, create_sql).await? {
         TableDefOutcome::Replaced => Ok(String::new()),
         TableDefOutcome::InUse => Err(refusal(
@@ -95,6 +99,7 @@ fn is_paused(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
     let Some((subtask, latest)) = state.subtask(id).zip(leading.statuses.latest(id)) else {
         return false;
     };
+
     let unit = latest.report.unit.or(subtask.progress.as_ref().map(|progress| progress.unit));
     subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)
         && latest.report.stage == Some(Stage::Paused)
@@ -115,6 +120,7 @@ async fn list(target: &FenceTarget, table: &TableName) -> Result<String, Error> 
             });
         }
     };
+
     Ok(serde_json::json!(names).to_string())
 }
 
@@ -130,6 +136,7 @@ async fn new_table_def(
             "the task does not replicate this table; use its name in the source",
         ));
     }
+
     let routed = rules
         .router
         .route_table(table, subtask.id.source.as_str())
@@ -140,6 +147,7 @@ async fn new_table_def(
         } else {
             (&subtask.target, &routed.table)
         };
+
         let mut conn = Connector::new(server, Purpose::Check).connect().await?;
         let text = schema::create_table(&mut conn, name).await;
         let _closed = conn.disconnect().await;
@@ -147,6 +155,7 @@ async fn new_table_def(
     } else {
         request.schema.clone()
     };
+
     let (_, _, mut table_def) = parse_create(&text, SqlMode::default())
         .map_err(|error| refusal(table, error.to_string()))?;
     if !table_def.charsets_resolved() {
@@ -155,6 +164,7 @@ async fn new_table_def(
             "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`",
         ));
     }
+
     // The target's keys name target tables. Only the worker knows which tables the source had at
     // its position.
     for key in
@@ -171,6 +181,7 @@ async fn new_table_def(
             return Err(refusal(table, why));
         }
     }
+
     // The binlog does not have the columns that the route adds.
     let is_added =
         |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
@@ -179,6 +190,7 @@ async fn new_table_def(
         index.parts.retain(|part| !matches!(&part.on, IndexOn::Column(name) if is_added(name)));
         !index.parts.is_empty()
     });
+
     Ok(table_def)
 }
 

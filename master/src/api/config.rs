@@ -31,6 +31,7 @@ pub(crate) async fn list(
 ) -> Result<ListConfigsResponse, ApiError> {
     let export = |name: &str, text: &str| {
         let Some(key) = &context.secret_key else { return Ok((name.to_owned(), text.to_owned())) };
+
         let encrypt = |given: &str| {
             secret::encrypt(key, rand::random(), &secret::decrypt_or_plain(Some(key), given))
         };
@@ -41,8 +42,10 @@ pub(crate) async fn list(
                    alias, and S3 URLs in single quotes",
             text: name.to_owned(),
         })?;
+
         Ok::<_, Error>((name.to_owned(), text))
     };
+
     let state = leading.read().await?;
     let sources = state
         .sources()
@@ -52,6 +55,7 @@ pub(crate) async fn list(
         .tasks()
         .map(|it| export(it.name.as_str(), it.config.as_str()))
         .collect::<Result<_, _>>()?;
+
     Ok(ListConfigsResponse { result: true, msg: String::new(), sources, tasks })
 }
 

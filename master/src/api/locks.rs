@@ -38,6 +38,7 @@ pub(crate) fn show(
         request.sources.is_empty()
             || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
     };
+
     let mut shown = Vec::new();
     for task in view
         .state()
@@ -55,15 +56,19 @@ pub(crate) fn show(
                     lock.missing.iter().filter(|it| it.source == *source).take(MAX_ADVISED_SHARDS);
                 let statements =
                     shards.map_while(|it| lock.statements_for(&it.table)).flatten().collect();
+
                 pb::MissingSource { tables, statements, ..progress.clone() }
             });
             shown.push(message(&task.name, locks.mode(), lock, missing.collect()));
         }
     }
+
     let note = view.note();
+
     // DM's words
     let msg =
         if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
+
     Ok(pb::ShowDdlLocksResponse { result: true, msg, locks: shown })
 }
 
@@ -83,6 +88,7 @@ fn message(
     missing: Vec<pb::MissingSource>,
 ) -> pb::DdlLock {
     let id = lock_id(task, &lock.target);
+
     // DM names sources in one mode, and tables in the other.
     let (mode, name): (_, fn(&Shard) -> String) = match mode {
         Mode::Pessimistic => ("pessimistic", |shard| shard.source.to_string()),
@@ -92,6 +98,7 @@ fn message(
     let unsynced: BTreeSet<String> = lock.missing.iter().map(name).chain(unreported).collect();
     let synced: BTreeSet<String> =
         lock.arrived.iter().map(name).filter(|it| !unsynced.contains(it)).collect();
+
     let owner = lock.owner.as_ref().map(|owner| {
         lock.arrived
             .iter()
@@ -99,6 +106,7 @@ fn message(
             .map_or_else(|| owner.to_string(), name)
     });
     let since = lock.since.and_then(|since| Timestamp::from_second(since.0 / 1_000).ok());
+
     pb::DdlLock {
         command: unlock::command(&id, &lock.workaround),
         id,
@@ -126,6 +134,7 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
         seconds_behind_master: -1,
         ..pb::MissingSource::default()
     };
+
     let Some(subtask) = view.state().subtask(id) else { return shown };
     let status = subtask_status::of(view.state(), subtask, view.leading().map(|it| &it.statuses));
     shown.stage = match subtask.owner {
@@ -135,6 +144,7 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
         None => "without a dm-worker".to_owned(),
     };
     shown.running = subtask.owner.is_some() && status.stage() == pb::Stage::Running;
+
     if let Some(sync) = status.replication().cloned() {
         shown.syncer_binlog = sync.syncer_binlog;
         shown.master_binlog = sync.master_binlog;
@@ -145,5 +155,6 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
     {
         shown.syncer_binlog = position_text(&low.location.position);
     }
+
     shown
 }

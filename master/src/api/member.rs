@@ -37,16 +37,19 @@ pub(crate) fn list(
         !request.leader && !request.master && !request.worker && !request.proxy && !request.why;
     let named =
         |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
+
     let mut members = Vec::new();
     if all || request.leader {
         members.push(Member::Leader(leader(context)));
     }
+
     if all || request.master {
         members.push(Member::Master(masters(context, view.state(), &named)));
     }
     if all || request.worker {
         members.push(Member::Worker(workers(view, &named)));
     }
+
     let proxies = proxies(view, &named);
     let is_complete = all || (request.leader && request.master && request.worker);
     if request.proxy || (is_complete && !proxies.proxies.is_empty()) {
@@ -55,6 +58,7 @@ pub(crate) fn list(
     if request.why {
         members.push(Member::Placement(placement::why(context, view)));
     }
+
     Ok(pb::ListMemberResponse {
         result: true,
         msg: view.note(),
@@ -87,9 +91,11 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             || Some(node) == stats.leader
             || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
+
     let log_lag = |node: u64| {
         i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok()
     };
+
     let scheme = if context.access.tls.is_some() { "https" } else { "http" };
     let url =
         |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("{scheme}://{addr}")] };
@@ -113,6 +119,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
         })
         .collect();
     masters.sort_by(|a, b| a.name.cmp(&b.name));
+
     let alarms: Vec<String> = context
         .cluster
         .node()
@@ -120,6 +127,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
         .into_iter()
         .map(|alarm| format!("{}: {}", alarm.name, alarm.text))
         .collect();
+
     pb::ListMasterMember { msg: alarms.join("; "), masters }
 }
 
@@ -138,6 +146,7 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
                 })
                 .unwrap_or_default();
             let stage = state.worker_stage(&worker.name).unwrap_or(WorkerStage::Offline);
+
             pb::WorkerInfo {
                 name: worker.name.to_string(),
                 addr: worker.addr.clone(),
@@ -147,6 +156,7 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
             }
         })
         .collect();
+
     pb::ListWorkerMember { msg: String::new(), workers }
 }
 
@@ -190,6 +200,7 @@ pub(crate) async fn offline(
     if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
         return Ok(());
     }
+
     let done = match request.r#type.as_str() {
         "worker" => offline_worker(leading, &request.name, client).await,
         "master" => offline_master(context, leading, &request).await,
@@ -198,6 +209,7 @@ pub(crate) async fn offline(
             Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker, proxy" })
         }
     };
+
     Ok(done?)
 }
 
@@ -212,6 +224,7 @@ async fn offline_worker(
         .cluster
         .propose_once(leading.token, client, Command::RetireWorker(RetireWorker { name }))
         .await?;
+
     Ok(())
 }
 
@@ -231,11 +244,13 @@ async fn offline_proxy(
             Error::ProxyRuns { name }
         });
     }
+
     let instances = silent.into_iter().map(|it| it.instance_uuid.clone()).collect();
     leading
         .cluster
         .propose_once(leading.token, client, Command::DetachProxies(DetachProxies { instances }))
         .await?;
+
     Ok(())
 }
 
@@ -254,11 +269,13 @@ async fn offline_master(
     if state.master(&name).is_none() && member.is_none() {
         return Err(dm_state::Rejection::MasterUnknown { name }.into());
     }
+
     if let Some(node) = member {
         let rest = Rest::ask(leading, node).await;
         if rest.n_voters == 0 {
             return Err(dm_state::Rejection::MasterIsLast { name }.into());
         }
+
         if !rest.has_majority() {
             return Err(Error::NoMajorityLeft {
                 name,
@@ -266,11 +283,14 @@ async fn offline_master(
                 n_voters: rest.n_voters,
             });
         }
+
         if name == context.name {
             return hand_over_and_offline(context, leading, request.clone()).await;
         }
+
         leading.cluster.node().remove_member(node).await?;
     }
+
     if state.master(&name).is_some() {
         let client = client_seq(&request.request_id);
         leading
@@ -278,6 +298,7 @@ async fn offline_master(
             .propose_once(leading.token, client, Command::RetireMaster(RetireMaster { name }))
             .await?;
     }
+
     Ok(())
 }
 
@@ -303,6 +324,7 @@ impl Rest {
             {
                 return rest;
             }
+
             sleep(Self::POLL).await;
         }
     }
@@ -314,12 +336,14 @@ impl Rest {
             voter == stats.node
                 || stats.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
         };
+
         let voters: Vec<u64> = node
             .members()
             .into_iter()
             .filter(|member| member.voter && member.node != removed)
             .map(|member| member.node)
             .collect();
+
         Self {
             n_voters: voters.len(),
             n_alive: voters.iter().filter(|voter| is_alive(**voter)).count(),
@@ -344,6 +368,7 @@ async fn hand_over_and_offline(
         .ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
     node.transfer_leader(to, SlowDisk::Accept).await?;
+
     let mut leadership = context.cluster.leadership();
     let next = leadership.wait_for(
         |now| matches!(now, Leadership::Follower { leader } if !leader.api_addr.is_empty()),
@@ -357,6 +382,7 @@ async fn hand_over_and_offline(
         },
         Ok(Err(_)) | Err(_) => return Err(Error::LeadershipLost),
     };
+
     let answer = MasterClient::new(context.channel(&next)?)
         .offline_member(marked(context, &Caller::master(context), request))
         .await;

@@ -63,10 +63,12 @@ fn task_object(state: &State, task: &dm_state::record::Task) -> Result<Value, Er
     config
         .instances
         .retain(|instance| subtasks.iter().any(|subtask| subtask.id.source == instance.source_id));
+
     let mut object = object::task::from_config(&config);
     if subtasks.iter().any(|subtask| subtask.config != task.config) {
         object["omitted_settings"] = json!(["different task files for its sources"]);
     }
+
     Ok(object)
 }
 
@@ -78,6 +80,7 @@ fn cluster(state: &State) -> Result<Value, Error> {
     if let Some(stored) = state.meta(TOPOLOGY_KEY) {
         info["topology"] = object::parse("ClusterTopology", &stored.value)?;
     }
+
     Ok(info)
 }
 

@@ -54,6 +54,7 @@ async fn check(
     if !secret::is_encrypted(&written.password.0) {
         return Ok(());
     }
+
     // A plain password may have the encrypted form by chance, so the server decides. Other checks
     // report its other errors.
     if used.password == written.password {
@@ -65,6 +66,7 @@ async fn check(
             Err(_) => {}
         }
     }
+
     check_workers(leading, key)
 }
 

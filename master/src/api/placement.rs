@@ -38,10 +38,12 @@ pub(crate) async fn drain(
     let name = worker_name(&request.name)?;
     let order = SetDrained { worker: name.clone(), drained: !request.cancel };
     leading.propose(Command::SetDrained(order)).await?;
+
     let state = leading.cluster.local();
     let carried = state
         .session_of(&name)
         .map(|session| state.sources_on(session.id).map(|source| source.id.to_string()));
+
     Ok(pb::DrainWorkerResponse {
         result: true,
         msg: String::new(),
@@ -61,6 +63,7 @@ pub(crate) async fn transfer(
     if state.worker(&worker).is_none() {
         return Err(Rejection::WorkerUnknown { name: worker }.into());
     }
+
     let (facts, _) = leading.sessions.facts(&state, now(), Millis(u64::MAX));
     let health = state
         .session_of(&worker)
@@ -71,9 +74,11 @@ pub(crate) async fn transfer(
             return Err(Error::WorkerOffline { name: worker }.into());
         }
     }
+
     let order = BeginMove { source: source_id.clone(), to: Some(worker.clone()) };
     leading.propose(Command::BeginMove(order)).await?;
     admission::release_slot();
+
     let until = Instant::now() + MOVE_LIMIT;
     let mut changes = leading.cluster.changes();
     loop {
@@ -81,9 +86,11 @@ pub(crate) async fn transfer(
         if state.worker_of(&source_id).is_some_and(|there| there.name == worker) {
             return Ok(());
         }
+
         let goes_on = state
             .source(&source_id)
             .is_some_and(|source| source.moving_to.as_ref() == Some(&worker));
+
         // a missed change only means one more check
         let changed = timeout_at(until, async { drop(changes.recv().await) }).await;
         if !goes_on || changed.is_err() || leading.cancel.is_cancelled() {
@@ -92,6 +99,7 @@ pub(crate) async fn transfer(
                 &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0,
             );
             let why = explain(&view, &source_id).to_string();
+
             return Err(Error::MoveUnfinished {
                 source_id,
                 worker,
@@ -122,6 +130,7 @@ pub(crate) async fn rebalance(
             .into());
         }
     }
+
     Ok(())
 }
 
@@ -133,9 +142,11 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
     let mut facts = leading.map_or_else(LeaderFacts::default, |leading| {
         leading.sessions.facts(state, at, context.session_ttl).0
     });
+
     if let Some(leading) = leading {
         facts.unsettled = unsettled(state, &leading.statuses);
     }
+
     let view = SchedulerView::of(state, &facts);
     let sources = state
         .sources()
@@ -155,6 +166,7 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
             }
         })
         .collect();
+
     let is_on = !state.cluster().rebalancing_off;
     let wait = leading.map(|leading| leading.placements.quiet_in(at));
     let workers = state
@@ -172,6 +184,7 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
             }
         })
         .collect();
+
     pb::ListPlacement { rebalance: if is_on { "on" } else { "off" }.to_owned(), sources, workers }
 }
 
@@ -187,6 +200,7 @@ fn source_reason(
     if is_unsettled {
         text.push_str("; stays there to even out loads until its tasks replicate without an error");
     }
+
     text
 }
 
@@ -210,14 +224,17 @@ fn worker_reason(
         Health::Suspect => Some("gets none: it has been silent for a while"),
         Health::Lost => Some("gets none: it is lost, its session is about to end"),
     };
+
     if let Some(reason) = health {
         return reason.to_owned();
     }
+
     let load = |name: &WorkerName| {
         view.sources.values().filter(|source| source.on.as_ref() == Some(name)).count()
     };
     let own = load(name);
     let most = view.workers.keys().filter(|other| *other != name).map(load).max().unwrap_or(0);
+
     if state.sources().len() == 0 {
         return "gets none: there are no sources".to_owned();
     }
@@ -225,15 +242,18 @@ fn worker_reason(
         return "takes new sources; gets none of those placed: no worker carries two more than it"
             .to_owned();
     }
+
     if !is_on {
         return "takes new sources; gets none of those placed: rebalancing is off".to_owned();
     }
+
     if view.sources.values().any(|source| source.moving_to.as_ref() == Some(name)) {
         return "is about to get a source".to_owned();
     }
     if view.sources.values().any(|source| source.moving_to.is_some()) {
         return "waits for a source: one move at a time".to_owned();
     }
+
     match wait {
         Some(Millis(ms)) if ms > 0 => {
             format!(

@@ -64,6 +64,7 @@ fn warnings(request: &pb::OperateSourceRequest) -> String {
                 .into_iter()
                 .map(move |warning| format!("source {}: {warning}", source.source_id))
         });
+
     all.collect::<Vec<_>>().join("; ")
 }
 
@@ -81,6 +82,7 @@ pub(crate) fn show(
         .filter(|source| named(&source.id))
         .map(|source| element(state, &source.id, unbound(state, &source.id)))
         .collect();
+
     Ok(pb::OperateSourceResponse { result: true, msg: view.note(), sources })
 }
 
@@ -108,13 +110,16 @@ async fn create(
             Some(name)
         }
     };
+
     let mut verified = Vec::new();
     let mut notes = Vec::new();
+
     for (idx, text) in request.config.iter().enumerate() {
         let (source, warnings) = SourceConfig::parse(text)?;
         for warning in warnings {
             warn!(source = %source.source_id, %warning, "source file");
         }
+
         let client = client_seq_of_part(&request.request_id, idx);
         let was_created = client.as_ref().is_some_and(|client| state.has_carried_out(client));
         let client = match (state.source(&source.source_id).is_some(), was_created) {
@@ -126,11 +131,13 @@ async fn create(
             (false, true) => None,
             (true, true) | (false, false) => client,
         };
+
         let (facts, missing) = verify(context, leading, &source).await?;
         let lack = (!missing.is_empty()).then(|| lacking(&missing));
         notes.push(lack.into_iter().chain(not_replicable(&source, &facts)));
         verified.push((source.source_id.clone(), fill(text, &source, &facts), client));
     }
+
     let mut created: Vec<SourceId> = Vec::new();
     for (id, text, client) in verified {
         let put =
@@ -143,9 +150,11 @@ async fn create(
             }
         }
     }
+
     for source in &created {
         info!(%source, "source created");
     }
+
     let mut elements = placed(leading, &created, worker).await;
     for (element, notes) in elements.iter_mut().zip(notes) {
         for note in notes {
@@ -153,6 +162,7 @@ async fn create(
                 if element.msg.is_empty() { note } else { format!("{}; {note}", element.msg) };
         }
     }
+
     Ok(elements)
 }
 
@@ -193,6 +203,7 @@ async fn placed(
 ) -> Vec<CommonWorkerResponse> {
     admission::release_slot();
     wait::until_placed(leading, created).await;
+
     if let Some(worker) = worker {
         for source in created {
             let begin = BeginMove { source: source.clone(), to: Some(worker.clone()) };
@@ -200,6 +211,7 @@ async fn placed(
                 warn!(%source, error = error.text(), "source stays where it was placed");
             }
         }
+
         let until = Instant::now() + wait::PLACEMENT_TIMEOUT;
         while Instant::now() < until {
             let state = leading.cluster.local();
@@ -209,6 +221,7 @@ async fn placed(
             sleep(Duration::from_millis(20)).await;
         }
     }
+
     let state = leading.cluster.local();
     created.iter().map(|id| element(&state, id, unbound(&state, id))).collect()
 }
@@ -243,14 +256,17 @@ async fn update(
             let workaround = "stop the tasks of the source first";
             return Err(Error::Unchangeable { key: "case-sensitive", workaround });
         }
+
         let (facts, missing) = verify(context, leading, &source).await?;
         check_replicating_tasks(&state, &source, &facts, &missing)?;
         source_change::check(context, &state, &source).await?;
+
         let text = if source.server_id == 0 && old.server_id != 0 {
             with_key(text, "server-id", &old.server_id.to_string())
         } else {
             text.clone()
         };
+
         let (source, _) = SourceConfig::parse(&text)?;
         verified.push((
             id,
@@ -259,12 +275,14 @@ async fn update(
             not_replicable(&source, &facts),
         ));
     }
+
     let mut elements = Vec::new();
     for (source, text, revision, warning) in verified {
         let expect = Expect::ChangedAt(revision);
         let put = PutSource { source: source.clone(), config: ConfigText::new(text), expect };
         let done = leading.propose(Command::PutSource(put)).await?;
         info!(%source, "source updated");
+
         let subtasks: Vec<_> =
             state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
         let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
@@ -272,9 +290,11 @@ async fn update(
             .extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
         notes.extend(warning);
         notes.retain(|note| !note.is_empty());
+
         let msg = notes.join("; ");
         elements.push(element(&leading.cluster.local(), &source, &msg));
     }
+
     Ok(elements)
 }
 
@@ -290,6 +310,7 @@ fn check_replicating_tasks(
     let tasks = state
         .subtasks_of_source(id)
         .filter_map(|subtask| TaskConfig::parse(subtask.config.as_str()).ok());
+
     for (task, _) in tasks.filter(|(task, _)| task.mode.has_sync()) {
         if let Some(violation) = logs_no_rows(source, facts) {
             return Err(Error::SourceSetting {
@@ -298,6 +319,7 @@ fn check_replicating_tasks(
                 provider: facts.provider,
             });
         }
+
         let is_ignored = task
             .ignore_checking_items
             .iter()
@@ -309,6 +331,7 @@ fn check_replicating_tasks(
             });
         }
     }
+
     Ok(())
 }
 
@@ -320,9 +343,11 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
             .map_err(|_| Error::BadArgument { what: "source-id", text: id.clone() })?;
         ids.push(id);
     }
+
     for text in &request.config {
         ids.push(SourceConfig::parse(text)?.0.source_id);
     }
+
     let mut elements = Vec::new();
     for (idx, id) in ids.into_iter().enumerate() {
         let before = element(&state, &id, "");
@@ -333,6 +358,7 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
             .await?;
         elements.push(before);
     }
+
     Ok(elements)
 }
 
@@ -346,8 +372,10 @@ async fn verify(
     if source.is_offline() {
         return Ok((ServerFacts::offline(source.flavor), Vec::new()));
     }
+
     let db = source.database(context.secret_key.as_ref())?;
     password::check_source(context, leading, source).await?;
+
     let looked = async {
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
         let found = facts(&mut conn).await;
@@ -355,11 +383,13 @@ async fn verify(
             Ok(facts) => grants::read(&mut conn, facts).await.ok(),
             Err(_) => None,
         };
+
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
         let missing = granted.map(|grants| grants.missing(Duty::STREAM, &Databases::all()).names());
         found.map(|facts| (facts, missing.unwrap_or_default()))
     };
+
     let (facts, missing) = timeout(VERIFY_LIMIT, looked)
         .await
         .map_err(|_| Error::SourceSilent {
@@ -368,6 +398,7 @@ async fn verify(
         })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
     evaluate(source, &facts)?;
+
     Ok((facts, missing))
 }
 
@@ -379,7 +410,9 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
         let found = flavor_name(facts.flavor);
         return Err(Error::OtherFlavor { source_id: source.source_id.clone(), given, found });
     }
+
     let lacks_gtids = Requirement::Gtids.check(facts).filter(|_| source.enable_gtid);
+
     // Without a binlog, a read view rests on a lock, and TiDB accepts LOCK TABLES without locking.
     let lacks_binlog =
         Requirement::Binlog.check(facts).filter(|_| source.enable_relay || facts.is_tidb);
@@ -400,11 +433,13 @@ fn fill(text: &str, source: &SourceConfig, facts: &ServerFacts) -> String {
     if source.flavor.is_none() {
         filled = with_key(&filled, "flavor", flavor_name(facts.flavor));
     }
+
     if source.server_id == 0 {
         // the range that DM uses: far from what people give their servers
         let server_id = 429_000_000 + rand::random::<u32>() % 3_800_000_000;
         filled = with_key(&filled, "server-id", &server_id.to_string());
     }
+
     // a text that cannot be edited stays as it is; the worker finds out both by itself
     match SourceConfig::parse(&filled) {
         Ok(_) => filled,
@@ -426,10 +461,12 @@ fn with_key(text: &str, key: &str, value: &str) -> String {
     if top_level(&edited).is_some_and(|keys| keys.contains_key(key)) {
         return edited;
     }
+
     let lines: Vec<_> =
         top_level(text).iter().flatten().map(|(key, value)| format!("{key}: {value}")).collect();
     let block = lines.join("\n");
     let config = |text: &str| SourceConfig::parse(text).ok().map(|parsed| parsed.0);
+
     // The rewrite would turn an unquoted password such as `1.10` into a number.
     if config(&block) == config(text) { with_line(&block, key, value) } else { edited }
 }
@@ -444,6 +481,7 @@ fn with_line(text: &str, key: &str, value: &str) -> String {
     if !filled.ends_with('\n') {
         filled.push('\n');
     }
+
     filled.push_str(&format!("{key}: {value}\n"));
     filled
 }

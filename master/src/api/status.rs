@@ -33,6 +33,7 @@ pub(crate) fn query(
                 .map_err(|_| ApiError::TaskStatusNotFound { task: name.to_owned() })?,
         ),
     };
+
     let state = view.state();
     let sources = sources(state, task.as_ref(), &request.sources)?;
     let statuses = view.leading().map(|leading| &leading.statuses);
@@ -47,6 +48,7 @@ pub(crate) fn query(
             {
                 (status.result, status.relay_status) = (report.result, report.relay);
             }
+
             for status in &mut shown.sub_task_status {
                 if let (Ok(task), Some(sync)) =
                     (TaskName::parse(status.name.as_str()), status.replication_mut())
@@ -54,9 +56,11 @@ pub(crate) fn query(
                     complete(sync, state, &SubtaskId::new(task, source.clone()), &mut locks);
                 }
             }
+
             shown
         })
         .collect();
+
     Ok(pb::QueryStatusListResponse { result: true, msg: view.note(), sources })
 }
 
@@ -74,6 +78,7 @@ fn complete(
             .map(|shard| shard.table.to_string())
             .collect()
     };
+
     for group in &mut sync.unresolved_groups {
         let locks = locks
             .entry(id.task.clone())
@@ -81,6 +86,7 @@ fn complete(
         let Some(lock) = locks.iter().find(|lock| lock.target.to_string() == group.target) else {
             continue;
         };
+
         (group.synced, group.unsynced) = (own(&lock.arrived), own(&lock.missing));
         if lock.kind == DdlKind::Switch && sync.conflict_msg.is_empty() {
             let first = lock.arrived.iter().find(|shard| shard.source == id.source);
@@ -105,8 +111,10 @@ fn sources(
         if !unknown.is_empty() {
             return Err(ApiError::SourcesNotFound { sources: unknown });
         }
+
         return Ok(named.iter().filter_map(find).collect());
     }
+
     match task {
         None => Ok(state.sources().map(|source| source.id.clone()).collect()),
         Some(task) => {
@@ -135,14 +143,17 @@ fn of_source(
         }),
         ..pb::QueryStatusResponse::default()
     };
+
     let worker = state.worker_of(source).map(|worker| worker.name.to_string());
     response.result = worker.is_some();
+
     if worker.is_none() {
         response.msg = format!("source {source} is not bound to a dm-worker");
     }
     if let Some(status) = &mut response.source_status {
         status.worker = worker.unwrap_or_else(|| "source not bound".to_owned());
     }
+
     let subtasks: Vec<&Subtask> = state
         .subtasks_of_source(source)
         .filter(|subtask| task.is_none_or(|task| subtask.id.task == *task))
@@ -156,8 +167,10 @@ fn of_source(
         }
         return response;
     }
+
     response.sub_task_status =
         subtasks.into_iter().map(|subtask| subtask_status::of(state, subtask, statuses)).collect();
+
     let oldest_ms =
         response.sub_task_status.iter().map(|status| status.report_age_ms).max().unwrap_or(0);
     if let (Some(status), true) =
@@ -169,6 +182,7 @@ fn of_source(
             status.worker
         );
     }
+
     response
 }
 
@@ -196,6 +210,7 @@ mod tests {
                 apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
             assert_eq!(applied.reply.rejection(), None);
         }
+
         state
     }
 
@@ -243,6 +258,7 @@ mod tests {
                 expect: None,
             }),
         ]);
+
         let msg = |shown: pb::QueryStatusResponse| {
             assert!(shown.result && shown.sub_task_status.is_empty());
             shown.msg
@@ -287,6 +303,7 @@ mod tests {
                 sharding: None,
             }),
         ]);
+
         let status = &shown(&state, Some("t")).sub_task_status[0];
         assert_eq!((status.name.as_str(), status.stage()), ("t", pb::Stage::New));
         assert_eq!(

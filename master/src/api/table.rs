@@ -62,10 +62,12 @@ pub(crate) async fn operate(
             .into());
         }
     };
+
     let task = TaskName::parse(request.task.as_str())
         .map_err(|_| ApiError::task_not_found(&request.task))?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
+
     // The worker may have carried out what an earlier attempt has stored, so those sources would
     // fail the checks now.
     let (stored, ids): (Vec<_>, Vec<_>) =
@@ -74,6 +76,7 @@ pub(crate) async fn operate(
                 .is_some_and(|client| state.has_carried_out(&client))
         });
     wait::until_reported(leading, &state, &ids).await;
+
     let mut found = Vec::new();
     let mut effects = Vec::new();
     for id in &ids {
@@ -84,16 +87,19 @@ pub(crate) async fn operate(
             } else {
                 effect
             });
+
             if action == TableAction::Copy {
                 let config = config_of(context, &state, id)?;
                 let shared = Box::pin(SharedTables::of(context, &state, &config)).await?;
                 shared.require_exclusive(&target_of(&config, &table.name)?)?;
             }
+
             let command = TableCommand { table: table.name, action };
             check(leading, id, &command)?;
             found.push((id, command));
         }
     }
+
     let n_found = stored.len() + found.len();
     if n_found == 0 || n_found < request.sources.len() {
         let why = match action {
@@ -108,12 +114,14 @@ pub(crate) async fn operate(
         )
         .into());
     }
+
     if !request.dry_run {
         for id in &stored {
             resume_after_error(leading, id).await?;
         }
         store_once(leading, &found, &request.request_id).await?;
     }
+
     let state = leading.cluster.local();
     let elements = found.iter().zip(effects).map(|((id, command), effect)| {
         let note = if is_pending(&state, id) {
@@ -123,10 +131,12 @@ pub(crate) async fn operate(
         };
         wait::element(&state, id, Ok(format!("{} {effect}{note}", command.table)))
     });
+
     let of_stored = stored
         .iter()
         .map(|id| wait::element(&state, id, Ok(format!("{} {effect}", request.table))));
     let note = if request.dry_run { "nothing was changed yet" } else { "" };
+
     Ok(PerSource { note: note.to_owned(), sources: of_stored.chain(elements).collect() })
 }
 
@@ -145,11 +155,13 @@ async fn find(
             format!("a task with `task-mode: {}` does not replicate", config.mode),
         ));
     }
+
     let mut names = BTreeSet::new();
     let mut is_gone = false;
     let is_named = |name: &TableName| {
         format!("{}.{}", name.schema, name.table) == text || name.to_string() == text
     };
+
     match action {
         TableAction::Resume => {
             names.extend(tables::detached(&config).await?.into_iter().filter(is_named))
@@ -162,14 +174,17 @@ async fn find(
             }
         }
     }
+
     let pending = state.subtask(id).into_iter().flat_map(|it| it.table_commands.values());
     names.extend(pending.map(|it| it.table.clone()).filter(is_named));
+
     if names.len() > 1 {
         return Err(refusal(
             text,
             "several tables have this name; write it as `schema`.`table`".to_owned(),
         ));
     }
+
     Ok(names.pop_first().map(|name| NamedTable { name, is_gone }))
 }
 
@@ -180,6 +195,7 @@ fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Resul
     else {
         return Ok(());
     };
+
     let name = command.table.to_string();
     match sync.detached_tables.iter().find(|detached| detached.table == name) {
         Some(detached)

@@ -53,12 +53,14 @@ pub(crate) async fn operate(
             .into());
         }
     };
+
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let client = client_seq(&request.request_id);
     if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
         return Ok(PerSource::default());
     }
+
     let ids = select(&state, &task, &request.sources)?;
     match desired_stage {
         DesiredStage::Running => {
@@ -72,6 +74,7 @@ pub(crate) async fn operate(
                     .iter()
                     .map(|id| wait::element(&state, id, Ok("not started yet".to_owned()))),
             );
+
             Ok(PerSource::new(elements))
         }
         DesiredStage::Stopped => {
@@ -103,6 +106,7 @@ pub(super) fn select(
         let ids: Vec<_> = state.subtasks_of_task(task).map(|subtask| subtask.id.clone()).collect();
         return if ids.is_empty() { Err(ApiError::task_not_found(task.as_str())) } else { Ok(ids) };
     }
+
     let mut ids = Vec::new();
     for source in sources {
         let source = SourceId::parse(source.clone())
@@ -113,6 +117,7 @@ pub(super) fn select(
         }
         ids.push(id);
     }
+
     Ok(ids)
 }
 
@@ -137,6 +142,7 @@ pub(crate) async fn pause(
 ) -> Result<Vec<SourceOutcome>, Error> {
     let revision = set_stage(leading, ids, DesiredStage::Paused).await?;
     let state = leading.cluster.local();
+
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced
     let owned: Vec<_> =
         ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
@@ -144,6 +150,7 @@ pub(crate) async fn pause(
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
+
     revoke(context, leading, outcomes, Unfenced::Keep).await
 }
 
@@ -162,6 +169,7 @@ async fn halt(
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
+
     revoke(context, leading, outcomes, unfenced).await
 }
 
@@ -185,6 +193,7 @@ async fn stop(
         leading.cluster.propose_once(leading.token, client, delete).await?;
         leading.statuses.forget(&stopped);
     }
+
     Ok(elements)
 }
 
@@ -213,6 +222,7 @@ async fn revoke(
             outcomes.insert(id, WaitOutcome::Reached);
         }
     }
+
     let mut errors = BTreeMap::new();
     if !behind.is_empty() {
         for (id, result) in fence_off(context, leading, &behind).await? {
@@ -227,6 +237,7 @@ async fn revoke(
             }
         }
     }
+
     let state = leading.cluster.local();
     let mut elements = wait::elements(&state, outcomes);
     elements.extend(errors.into_iter().map(|(id, error)| match unfenced {
@@ -242,5 +253,6 @@ async fn revoke(
         }
     }));
     elements.sort_by(|a, b| a.source.cmp(&b.source));
+
     Ok(elements)
 }

@@ -33,8 +33,10 @@ pub(crate) async fn status(
                 response.table_statuses.push(table);
             }
         }
+
         response.validators.push(validator);
     }
+
     Ok(response)
 }
 
@@ -47,6 +49,7 @@ fn table_status(validator: &pb::ValidationStatus, table: TableStatus) -> pb::Val
             (pb::Stage::Stopped, reason)
         }
     };
+
     pb::ValidationTableStatus {
         source: validator.source.clone(),
         src_table: table.source.to_string(),

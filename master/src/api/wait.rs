@@ -59,9 +59,11 @@ pub(super) async fn until(
     let mut version = leading.statuses.version();
     let mut applied = leading.cluster.node().revision();
     let until = Instant::now() + LIMIT;
+
     loop {
         version.borrow_and_update();
         applied.borrow_and_update();
+
         let state = leading.cluster.local();
         let outcomes: BTreeMap<_, _> = ids
             .iter()
@@ -75,6 +77,7 @@ pub(super) async fn until(
         {
             return outcomes;
         }
+
         let changed = async {
             tokio::select! {
                 changed = version.changed() => changed.is_ok(),
@@ -141,9 +144,11 @@ fn evaluate(
     let Some(subtask) = subtask else {
         return if goal == Goal::Ended { WaitOutcome::Reached } else { WaitOutcome::NotYet };
     };
+
     // a lost owner may still write, whatever its successor reports
     let rested =
         if subtask.unfenced.is_some() { WaitOutcome::Revoked } else { WaitOutcome::Reached };
+
     let Some(owner) = subtask.owner else {
         return match goal {
             Goal::Ended => rested,
@@ -151,6 +156,7 @@ fn evaluate(
             Goal::Paused | Goal::Running | Goal::StartTimeFound => WaitOutcome::NotYet,
         };
     };
+
     if subtask.finished && goal != Goal::Ended {
         return WaitOutcome::Reached;
     }
@@ -159,6 +165,7 @@ fn evaluate(
     else {
         return WaitOutcome::NotYet;
     };
+
     // the worker does nothing any more, but what it has sent may still take effect
     if report.unsettled && matches!(goal, Goal::Paused | Goal::Ended) {
         return WaitOutcome::Revoked;
@@ -166,6 +173,7 @@ fn evaluate(
     if report.desired_revision < revision {
         return WaitOutcome::NotYet;
     }
+
     match (goal, report.stage) {
         (Goal::Running, Some(Stage::Running | Stage::Finished)) => WaitOutcome::Reached,
         (Goal::Paused, Some(Stage::Paused | Stage::Finished)) => rested,

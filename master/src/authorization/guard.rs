@@ -23,6 +23,7 @@ use crate::{context::Context, error::Error};
 
 /// Probes and Prometheus use any host name and no token.
 const MONITORING_PATHS: [&str; 4] = ["/healthz", "/readyz", "/status", "/metrics"];
+
 /// These reveal nothing about the cluster.
 const PUBLIC_PATHS: [&str; 6] = [
     "/",
@@ -32,6 +33,7 @@ const PUBLIC_PATHS: [&str; 6] = [
     "/api/v1/docs",
     "/api/v1/dm.json",
 ];
+
 const WEB_PATHS: [&str; 7] = ["/", "/healthz", "/readyz", "/status", "/dashboard", "/api", "/apis"];
 const PROXY_PATH: &str = "/dm.proxy.Proxies/AttachProxy";
 /// How long a follower tries to learn of a rule that was created a moment ago.
@@ -64,6 +66,7 @@ async fn guard(
         return (StatusCode::NOT_FOUND, format!("this port serves only {purpose}\n"))
             .into_response();
     }
+
     if visit.has_unknown_credentials() {
         let catch_up = async {
             let _permit = context.access.catch_ups.acquire().await;
@@ -71,17 +74,20 @@ async fn guard(
         };
         let _without_leader = timeout(CATCH_UP_LIMIT, catch_up).await;
     }
+
     if let Err(denial) = visit.check_browser() {
         return visit.refuse(denial);
     }
     if let Some(response) = visit.follow_link() {
         return response;
     }
+
     match visit.caller() {
         Ok(caller) => head.extensions.insert(caller),
         Err(denial) => return visit.refuse(denial),
     };
     head.extensions.insert(port);
+
     next.run(Request::from_parts(head, body)).await
 }
 
@@ -165,6 +171,7 @@ impl Visit<'_> {
         if self.is_monitoring() || self.token_holder().is_some() {
             return false;
         }
+
         let logs_in = self.link_token().is_some()
             || (self.is_under("/dashboard/login") && self.head.method == Method::POST);
         let lacks_rule = || {
@@ -174,6 +181,7 @@ impl Visit<'_> {
                 .role(&self.connection())
                 .is_none()
         };
+
         logs_in
             || self.bearer().is_some()
             || (self.head.extensions.get::<PeerNames>().is_some() && lacks_rule())
@@ -192,6 +200,7 @@ impl Visit<'_> {
         {
             return Err(Denial::CrossSite);
         }
+
         // A rebound page fails certificate validation, has no token, and cannot speak HTTP/2
         // without TLS.
         let cannot_be_rebound = self.context.is_encrypted
@@ -200,18 +209,21 @@ impl Visit<'_> {
         if cannot_be_rebound || self.is_monitoring() {
             return Ok(());
         }
+
         let state = self.context.cluster.local();
         let options = &self.context.access.options;
         let name = self.context.name.as_str();
         let encoding = self.header("accept-encoding");
         let of_pod =
             options.operator_pod.as_ref().map(|pod| pod.hosts(name, encoding)).unwrap_or_default();
+
         let own = options
             .allowed_hosts
             .iter()
             .chain(&of_pod)
             .chain(&options.web_addr)
             .chain([&self.context.advertise_addr]);
+
         let known =
             own.chain(state.masters().map(|master| &master.addresses.client)).map(String::as_str);
         if browser::is_known_host(host, known) {
@@ -229,6 +241,7 @@ impl Visit<'_> {
             .then(|| login::cookie(self.context, &self.head.headers))
             .flatten();
         let session = cookie.map(|cookie| session::verify(&policy, &cookie, clock::wall()));
+
         let identity = self
             .token_holder()
             .or_else(|| session.clone()?.ok())
@@ -236,11 +249,13 @@ impl Visit<'_> {
         let peer = self.head.extensions.get::<ConnectInfo<SocketAddr>>();
         let address = peer.map(|peer| peer.0.ip().to_canonical().to_string()).unwrap_or_default();
         let mut client = Client { identity, address, interface };
+
         // The metrics name the tables of all tasks, and the content type of gRPC does not keep a
         // request from them.
         if self.is_public() {
             policy.refuse_proxy(&client.identity)?;
         }
+
         if interface == Interface::Grpc {
             if let Some(header) = self.header(CALLER_HEADER) {
                 client = client.on_behalf_of(&policy, header)?;
@@ -251,6 +266,7 @@ impl Visit<'_> {
                 .require(&client.identity, Role::Viewer)
                 .map_err(|denial| lost_session.unwrap_or(denial))?;
         }
+
         Ok(Caller { has_session: matches!(session, Some(Ok(_))), ..Caller::new(&policy, client) })
     }
 
@@ -310,6 +326,7 @@ impl Visit<'_> {
                     "error_msg": error.text(),
                     "error_code": error.report().code,
                 });
+
                 let mut response = (
                     StatusCode::FORBIDDEN,
                     [(header::CONTENT_TYPE, "application/json")],
@@ -322,6 +339,7 @@ impl Visit<'_> {
                         .headers_mut()
                         .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
                 }
+
                 response
             }
         }

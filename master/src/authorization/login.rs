@@ -53,6 +53,7 @@ fn set_cookie(context: &Context, value: &str, max_age_seconds: i64) -> HeaderVal
         "{name}={value}; Path=/dashboard; Max-Age={max_age_seconds}; HttpOnly; \
          SameSite=Strict{secure}"
     );
+
     text.try_into().expect("invariant: name and value are printable ASCII")
 }
 

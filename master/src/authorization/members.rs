@@ -30,10 +30,12 @@ pub(crate) async fn with_certificates(context: &Context, state: &State) -> Vec<M
     let (Some(master_tls), Some(worker_tls)) = (&context.access.tls, &context.worker_tls()) else {
         return Vec::new();
     };
+
     let masters = context.cluster.node().members().into_iter();
     let mut all: Vec<_> =
         masters.map(|it| (it.master.name, Role::Master, it.master.raft_addr)).collect();
     all.extend(state.workers().map(|it| (it.name.to_string(), Role::Worker, it.addr.clone())));
+
     join_all(all.into_iter().map(|(name, role, addr)| async move {
         let tls = if role == Role::Worker { worker_tls } else { master_tls };
         let certificate = timeout(HANDSHAKE_LIMIT, certificate_names(tls, &addr)).await;

@@ -29,6 +29,7 @@ pub(super) async fn peers_of(clients: &[String], tls: Option<Tls>) -> Result<Vec
         }
         info!(addr, "this dm-master cannot be asked for the members");
     }
+
     Err(Error::NobodyToJoin { tried: tried.join("; ") })
 }
 
@@ -40,6 +41,7 @@ async fn ask(dialer: &Dialer, addr: &str) -> Result<Vec<String>, String> {
         .list_member(request)
         .await
         .map_err(|status| status.message().to_owned())?;
+
     Ok(response
         .into_inner()
         .members

@@ -32,14 +32,17 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
             text: "join".to_owned(),
         });
     };
+
     original_data::refuse(Path::new(&config.data_dir))?;
     let founders = InitialCluster::new(founders(members));
     let path = asked.from.clone();
     let file = std::fs::read(&path).map_err(|source| Error::ReadFile { path, source })?;
+
     let tasks = if asked.resume { RestoredTasks::Keep } else { RestoredTasks::Pause };
     let renewal = renewal(tasks, asked.min_incarnation);
     let data_dir = config.data_dir.clone();
     let name = config.name.to_string();
+
     let n_founders = founders.members.len();
     let work =
         move || disaster_recovery::restore(&file, Path::new(&data_dir), &name, &founders, &renewal);
@@ -57,6 +60,7 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
         made.incarnation,
         about.incarnation,
     );
+
     let _ = match tasks {
         RestoredTasks::Pause => writeln!(
             text,
@@ -71,6 +75,7 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
             )
         }
     };
+
     if n_founders > 1 {
         let _ = writeln!(
             text,
@@ -79,6 +84,7 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
             n_founders - 1
         );
     }
+
     Ok(text)
 }
 
@@ -87,6 +93,7 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
     if !asked.accept_data_loss {
         return Err(Error::DataLossNotAccepted);
     }
+
     let me = MasterNode {
         name: config.name.to_string(),
         raft_addr: first_authority(&config.advertise_peer_urls),
@@ -94,6 +101,7 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
         version: version::VERSION.to_owned(),
         ..MasterNode::default()
     };
+
     let renewal = renewal(RestoredTasks::Keep, asked.min_incarnation);
     let (made, kept) = disaster_recovery::unsafe_recover(
         Path::new(&config.data_dir),
@@ -102,6 +110,7 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
         clock::wall(),
     )
     .await?;
+
     Ok(format!(
         "!!! {name} is a cluster of its own now: node {node}, cluster {cluster}, \
          incarnation {incarnation}\n\

@@ -34,12 +34,14 @@ pub(super) async fn check_mark(data_dir: &Path) -> Result<(), Error> {
     if !path.exists() || Node::has_joined(data_dir).await? {
         return Ok(());
     }
+
     let reason = match fs::remove_dir(&path) {
         Ok(()) => "the Raft store is missing; the next start asks the discovery service".to_owned(),
         Err(error) => {
             format!("the Raft store is missing, and {} cannot be removed: {error}", path.display())
         }
     };
+
     Err(Error::Fatal { reason })
 }
 
@@ -59,6 +61,7 @@ async fn try_cancel_eviction(context: &Context) -> Option<()> {
     if !evict::is_evicted(&context.cluster.read().await.ok()?, &context.name) {
         return Some(());
     }
+
     let mut leader = MasterClient::new(context.channel(&context.cluster.leader()?.api_addr).ok()?);
     let request = OperateLeaderRequest {
         op: LeaderOp::CancelEvictLeaderOp.into(),
@@ -71,5 +74,6 @@ async fn try_cancel_eviction(context: &Context) -> Option<()> {
             Err(status) => status.message().to_owned(),
         };
     warn!(%reason, "the eviction of this dm-master is not cancelled yet");
+
     None
 }

@@ -34,8 +34,10 @@ pub(crate) async fn require_settled(cluster: &Cluster, needed: u32) -> Result<()
         if require(&state, needed).is_ok() || !is_new || has_older_master {
             break;
         }
+
         sleep(Duration::from_millis(POLL_MS)).await;
     }
+
     require(&cluster.local(), needed)
 }
 
@@ -57,6 +59,7 @@ pub(crate) fn lowest<'a>(state: &State, names: impl Iterator<Item = &'a str>) ->
             .map_or(FIRST, |master| master.knows_version.max(FIRST));
         lowest = Some(lowest.map_or(known, |lowest: u32| lowest.min(known)));
     }
+
     lowest
 }
 
@@ -77,6 +80,7 @@ mod tests {
             cluster_id: ClusterId("c".into()),
             founders: Vec::new(),
         });
+
         let registrations = versions.iter().map(|(name, knows_version)| {
             Command::RegisterMaster(RegisterMaster {
                 name: MasterName::parse(*name).unwrap(),
@@ -88,6 +92,7 @@ mod tests {
         for (index, command) in (1..).zip(std::iter::once(boot).chain(registrations)) {
             apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
+
         state
     }
 
@@ -104,6 +109,7 @@ mod tests {
                 "{versions:?}"
             );
         }
+
         assert_eq!(lowest(&state(&[]), std::iter::empty()), None);
     }
 
@@ -111,8 +117,10 @@ mod tests {
     fn what_is_newer_than_the_cluster_is_refused_with_a_code() {
         let mut state = state(&[]);
         assert!(require(&state, 1).is_ok());
+
         let error = require(&state, 2).unwrap_err();
         assert!(error.text().starts_with("[code=60418:"), "{}", error.text());
+
         let raise = Command::SetClusterVersion(SetClusterVersion { version: 2 });
         apply(&mut state, EntryMetadata::new(Revision(9), UnixMillis(0)), raise);
         assert!(require(&state, 2).is_ok());

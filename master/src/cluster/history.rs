@@ -39,11 +39,13 @@ pub(crate) fn replace_frame(state: &State, end_ms: i64, parts: Vec<Vec<u8>>) -> 
         .meta_keys()
         .map(|(key, _)| key)
         .filter(|key| key.starts_with(&prefix) && !keys.contains(key));
+
     let puts = keys
         .iter()
         .cloned()
         .zip(parts)
         .map(|(key, value)| Command::PutMeta(PutMeta { key, value }));
+
     puts.chain(surplus.map(|key| Command::DeleteMeta(DeleteMeta { key: key.clone() }))).collect()
 }
 
@@ -55,6 +57,7 @@ pub(crate) fn frames(state: &State) -> Vec<Frame<'_>> {
     });
     let parts = Vec::from_iter(parts);
     let by_time = parts.chunk_by(|a, b| a.0 == b.0);
+
     by_time
         .map(|parts| Frame { end_ms: parts[0].0, parts: parts.iter().map(|it| it.1).collect() })
         .collect()

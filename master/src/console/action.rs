@@ -38,23 +38,28 @@ async fn explain(visit: &Visit) -> Result<String, Failure> {
     } else {
         None
     };
+
     if !action.is_complete() || visit.url.params.has("edit") {
         let workers = visit.members().await?.workers_for(action.get("source"));
         return Ok(page::action::edit(&frame, &action, statement.as_deref(), &workers));
     }
+
     let preview = match action.preview().filter(|_| frame.offers(&action)) {
         Some(request) => Some(visit.send(&action, request).await?),
         None => None,
     };
+
     Ok(page::action::confirm(&frame, &action, statement.as_deref(), preview.as_ref()))
 }
 
 async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
     let action = parse(form)?;
+
     // For some commands, an empty name would mean all tasks.
     if !action.is_complete() {
         return Ok(redirect(&action.url()));
     }
+
     let (status, outcome) =
         match visit.send(&action, prepare::with_entries(action.request(), form)).await {
             Ok(outcome) => (
@@ -63,6 +68,7 @@ async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
             ),
             Err(Failure { status, text }) => (status, Outcome::new(false, text)),
         };
+
     if status.is_success() {
         visit.console.tables.forget(action.get("task"));
         visit.console.differences.forget(action.get("task"));
@@ -71,5 +77,6 @@ async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
             return Ok(redirect(&action.destination().with("done", action.verb.name)));
         }
     }
+
     Ok((status, Html(page::action::result(&visit.frame(), &action, &outcome))).into_response())
 }

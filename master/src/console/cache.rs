@@ -62,6 +62,7 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
             let wait = if is_recent { BRIEF_WAIT } else { FIRST_WAIT };
             let _is_late = timeout(wait, updates.wait_for(|it| it.due.is_some())).await.is_err();
         }
+
         updates.borrow().fetched.clone()
     }
 
@@ -80,10 +81,12 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
         let now = Instant::now();
         let new = || watch::Sender::new(Slot { fetched: Fetched::default(), due: Some(now) });
         let slot = slots.remove(key).map_or_else(new, |(_, slot)| slot);
+
         if slots.len() >= MAX_KEYS {
             let oldest = slots.values().map(|(used, _)| *used).min();
             slots.retain(|_, (used, _)| Some(*used) != oldest);
         }
+
         slots.insert(key.to_owned(), (now, slot.clone()));
         slot
     }

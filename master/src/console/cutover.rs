@@ -37,6 +37,7 @@ pub(super) async fn details(
         let command = answer.into_iter().flat_map(|it| it.commands).find(|it| it.name == *name);
         details.command = command.map(|it| it.text).unwrap_or_default();
     }
+
     details
 }
 
@@ -63,17 +64,21 @@ async fn find_script(visit: &Visit) -> Result<String, Failure> {
     let find = |scripts: &[pb::CutoverScript]| {
         scripts.iter().find(|it| it.name == name).map(|it| it.text.clone())
     };
+
     let unknown = || Failure::not_found("this script");
     if !visit.url.params.has("dry-run") {
         return find(&files(visit).await?.scripts).ok_or_else(unknown);
     }
+
     visit.caller.require(visit.context(), Rpc::CheckCutover)?;
+
     let text = visit
         .console
         .dry_runs
         .get(task)
         .and_then(|it| find(&it.response.scripts))
         .ok_or_else(unknown)?;
+
     audit::record_done(
         visit.context(),
         &visit.caller,
@@ -81,6 +86,7 @@ async fn find_script(visit: &Visit) -> Result<String, Failure> {
         task,
     )
     .await;
+
     Ok(text)
 }
 

@@ -35,6 +35,7 @@ impl Drafts {
             owner: caller.name().map(str::to_owned),
             used: Instant::now(),
         });
+
         id
     }
 
@@ -50,6 +51,7 @@ impl Drafts {
             .find(|it| it.wizard.id == id && it.owner.as_deref() == caller.name());
         let entry = entry.ok_or_else(Failure::unknown_draft)?;
         entry.used = Instant::now();
+
         Ok(act(&mut entry.wizard))
     }
 

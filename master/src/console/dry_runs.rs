@@ -23,13 +23,16 @@ impl DryRuns {
         let task = action.get("task");
         let mut runs = self.0.lock();
         runs.remove(task);
+
         if !response.result {
             return;
         }
+
         if runs.len() >= MAX_TASKS {
             let oldest = runs.values().map(|it| it.time_ms).min();
             runs.retain(|_, it| Some(it.time_ms) != oldest);
         }
+
         runs.insert(
             task.to_owned(),
             Arc::new(DryRun { action: action.clone(), time_ms: clock::wall().0, response }),

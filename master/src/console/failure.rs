@@ -31,6 +31,7 @@ impl Failure {
             "Choose New migration in the list of tasks. Behind a load balancer, \
              use sticky sessions.",
         );
+
         Self::new(
             StatusCode::NOT_FOUND,
             code,

@@ -55,10 +55,12 @@ pub(super) async fn manual(visit: Visit, uri: Uri) -> Response {
         .find(|it| it.0 == path)
         .ok_or_else(|| Failure::not_found("this page of the manual"));
     let frame = Frame { url: Url::new("manual/"), ..visit.frame() };
+
     // The table of contents ends where the developers' pages begin.
     let markdown = page.map(|(_, text)| {
         text.split_once("<!-- book.css").map_or(*text, |(for_users, _)| for_users)
     });
+
     visit.respond(markdown.map(|markdown| Html(dm_web::manual::render(&frame, markdown))))
 }
 

@@ -24,6 +24,7 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
     let queries: Vec<_> =
         configs.iter().map(|config| timeout(LIMIT, Box::pin(source(config)))).collect();
     let answers = join_all(queries).await;
+
     let mut servers = Servers::default();
     let mut databases = BTreeSet::new();
     for (config, answer) in configs.iter().zip(answers) {
@@ -31,12 +32,14 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
         servers.sources.insert(config.id.source.to_string(), server);
         databases.extend(routed);
     }
+
     if let Some(config) = configs.first().filter(|it| it.mode.has_target()) {
         let login =
             Box::pin(dm_preflight::Server::connect("the target".to_owned(), config.target.clone()));
         let target = timeout(LIMIT, login).await.ok().and_then(Result::ok);
         servers.target = target.map(|it| Server { product: it.product(), databases });
     }
+
     servers
 }
 
@@ -49,6 +52,7 @@ async fn source(config: &SubtaskConfig) -> Option<(Server, BTreeSet<String>)> {
     let routed =
         tables.iter().filter_map(|it| router.route_table(it, config.id.source.as_str()).ok());
     let databases = tables.iter().map(|it| it.schema.clone()).collect();
+
     Some((
         Server { product: server.product(), databases },
         routed.map(|it| it.table.schema).collect(),

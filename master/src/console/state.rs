@@ -48,6 +48,7 @@ impl Console {
             last_known: Mutex::default(),
             confirmed_ms: AtomicI64::new(clock::wall().0),
         });
+
         context.tasks.spawn("console", keep_fresh(Arc::downgrade(&console)));
         console
     }
@@ -61,10 +62,12 @@ impl Console {
     ) -> Result<pb::QueryStatusListResponse, Failure> {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
         let mut status = self.api.query_status(caller.request(request.clone())).await?.into_inner();
+
         // An election that has just ended is not an outage.
         if status.result && !status.msg.is_empty() && self.api.context.cluster.leader().is_some() {
             status = self.api.query_status(caller.request(request)).await?.into_inner();
         }
+
         let mut last_known = self.last_known.lock();
         let now_ms = clock::wall().0;
         if task.is_empty() && status.result && status.msg.is_empty() {
@@ -72,6 +75,7 @@ impl Console {
             self.confirmed_ms.store(now_ms, Ordering::Relaxed);
         }
         last_known.complete(&mut status, now_ms);
+
         Ok(status)
     }
 
@@ -85,6 +89,7 @@ async fn keep_fresh(console: Weak<Console>) {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let Some(console) = console.upgrade() else { return };
         let _retried_next_time = console.status(&Caller::master(&console.api.context), "").await;
+
         console.tables.forget_idle();
         console.drafts.forget_idle();
         console.dry_runs.forget_old();

@@ -28,6 +28,7 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     let name = visit.url.params.get("name");
     let unknown = || Failure::not_found(&format!("task {name}"));
     let task = TaskName::parse(name).map_err(|_| unknown())?;
+
     // Without a leader, each read waits for one, so they run together.
     let (status, tab) = tokio::try_join!(visit.status(name), tab(visit, &task))?;
     let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
@@ -37,6 +38,7 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     let master_addrs = context.cluster.client_addresses();
     setup.master_addrs = master_addrs.join(",");
     setup.needs_master_addr = master_addrs.iter().all(|addr| addr != LOCAL_ADDR);
+
     if let Some(created_at) = state.task(&task).map(|it| it.created_at) {
         let key = format!("{name} {} {:?} {}", created_at.0, setup.sources, setup.target);
         let query = Box::pin(servers::describe(context.clone(), task.clone()));
@@ -47,6 +49,7 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
             .await
             .value;
     }
+
     task::render(&frame, &status, &setup, &tab).ok_or_else(unknown)
 }
 
@@ -54,9 +57,11 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
     let Visit { console, caller, url } = visit;
     let name = task.as_str();
     let tasks = &visit.context().tasks;
+
     // A task that its cutover has stopped has only this tab.
     let state = visit.context().cluster.local();
     let is_stopped = state.task(task).is_none() && state.cutover(task).is_some();
+
     Ok(match if is_stopped { "cutover" } else { url.params.get("tab") } {
         "" => Tab::Summary(past(visit, task).await?),
         "timeline" => Tab::Timeline(past(visit, task).await?),
@@ -126,6 +131,7 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
             SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
         Some((subtask.id.source.to_string(), address(&source.from)))
     });
+
     Some(Setup {
         copies: config.mode.has_dump() || config.mode.has_load(),
         dumps: !config.mode.has_target(),
@@ -166,6 +172,7 @@ async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
     let task = task.as_str();
     let audit =
         pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
+
     let timeline = pb::GetTimelineRequest { task: task.into(), since_ms: 0 };
     let mirror = pb::GetMirrorRequest { task: task.into(), with_statements: false };
     let (mirror, timeline, audit, cutovers) = tokio::join!(
@@ -176,6 +183,7 @@ async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
     );
     let cutover = cutovers?.pop().map(Box::new);
     let mirror = mirror?.into_inner().mirror.map(Box::new);
+
     Ok(Past {
         timeline: timeline?.into_inner(),
         commands: audit?.into_inner().records,
@@ -188,6 +196,7 @@ async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
 async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTable>, String> {
     let context = visit.context();
     let state = visit.context().cluster.local();
+
     // Viewers may not read the report because of the keys of its differences, which are dropped
     // here.
     let request = Caller::master(context)
@@ -196,11 +205,13 @@ async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTa
     if !report.result {
         return Err(report.msg);
     }
+
     let mut all: BTreeMap<_, _> = report
         .tables
         .into_iter()
         .map(|it| ((it.source.clone(), it.src_table.clone()), it))
         .collect();
+
     for id in state.subtasks_of_task(&task).map(|it| it.id.clone()).collect::<Vec<_>>() {
         let config = config_of(context, &state, &id).map_err(|error| error.text())?;
         for table in tables::followed(&config).await.map_err(|error| error.text())? {
@@ -213,6 +224,7 @@ async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTa
             );
         }
     }
+
     Ok(all.into_values().collect())
 }
 

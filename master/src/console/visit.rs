@@ -61,6 +61,7 @@ impl Visit {
             role: caller.role().map(|role| role.to_string()).unwrap_or_default(),
             has_session: caller.has_session(),
         };
+
         Frame {
             url: self.url.clone(),
             now_ms: clock::wall().0,

@@ -48,6 +48,7 @@ async fn apply(visit: &Visit, form: &Params) -> Result<Response, Failure> {
         "" => drafts.create(&visit.caller),
         id => id.to_owned(),
     };
+
     let ((next, job), mut wizard) =
         drafts.with(&id, &visit.caller, |it| (it.submit(&visit.url, form), it.clone()))?;
     if let Some(job) = job {
@@ -60,5 +61,6 @@ async fn apply(visit: &Visit, form: &Params) -> Result<Response, Failure> {
         });
         let _continues = timeout(ANSWER_WITHIN, running).await;
     }
+
     Ok(redirect(&next))
 }

@@ -140,6 +140,7 @@ impl Queue {
         if let Ok(permit) = Arc::clone(&self.guaranteed).try_acquire_owned() {
             return Ok(Slot { _permit: permit });
         }
+
         let _waiting = self.waiting.try_acquire().map_err(|_| Error::Overloaded)?;
         let spare_permit = async {
             let permit = Arc::clone(&self.spare).acquire_owned().await;
@@ -149,12 +150,14 @@ impl Queue {
             }
             permit
         };
+
         let permit = tokio::select! {
             biased;
             permit = Arc::clone(&self.guaranteed).acquire_owned() => permit,
             permit = spare_permit => permit,
             () = sleep(WAIT_LIMIT) => return Err(Error::Overloaded),
         };
+
         permit.map(|permit| Slot { _permit: permit }).map_err(|_closed| Error::Overloaded)
     }
 }

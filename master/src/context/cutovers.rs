@@ -99,11 +99,13 @@ impl Cutovers {
             attended_at: Instant::now(),
             is_target_unreachable: false,
         };
+
         let mut all = self.live.lock();
         let live = all.entry(task.clone()).or_insert_with(new);
         if live.id < id {
             *live = new();
         }
+
         read(live)
     }
 }
@@ -121,6 +123,7 @@ mod tests {
             ["shop", "crm"].map(|task| cutovers.dry_run_waiting_for(task)),
             ["the list of tables", ""]
         );
+
         drop(progress);
         assert_eq!(cutovers.dry_run_waiting_for("shop"), "");
     }

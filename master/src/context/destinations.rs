@@ -55,6 +55,7 @@ impl Destinations {
     ) -> Vec<Arc<Destination>> {
         let mut compiled = self.compiled.lock();
         compiled.retain(|id, _| state.subtask(id).is_some());
+
         let mut destinations = Vec::new();
         for subtask in state.subtasks().filter(|subtask| subtask.id.task != *own) {
             let Some(source) = state.source(&subtask.id.source) else { continue };
@@ -68,6 +69,7 @@ impl Destinations {
                 compiled.insert(subtask.id.clone(), Compiled { revisions, destination });
             }
         }
+
         destinations
     }
 }
@@ -81,6 +83,7 @@ impl Destination {
             None => tables.0.values().collect(),
         };
         let candidates = groups.into_iter().flatten().copied();
+
         candidates
             .filter(|table| self.router.way_to(table, &self.block_allow) != Reachability::None)
             .collect()
@@ -90,8 +93,10 @@ impl Destination {
         if !config.mode.has_target() {
             return Ok(None);
         }
+
         let rules = config.rules()?;
         let schemas = rules.router.target_schemas(&rules.block_allow);
+
         Ok(Some(Arc::new(Self {
             subtask: config.id,
             router: rules.router,
@@ -160,12 +165,14 @@ mod tests {
                 founders: Vec::new(),
             }),
         );
+
         let put = PutSource {
             source: source.clone(),
             config: ConfigText::new(SOURCE),
             expect: Expect::Absent,
         };
         run(&mut state, Command::PutSource(put));
+
         for n in 0..n_tasks {
             let create = CreateTask {
                 task: task(n),
@@ -176,6 +183,7 @@ mod tests {
             };
             run(&mut state, Command::CreateTask(create));
         }
+
         state
     }
 
@@ -189,9 +197,11 @@ mod tests {
             Ok(SubtaskConfig::resolve(&task, &SourceConfig::parse(SOURCE).unwrap().0, None)
                 .unwrap())
         });
+
         let table = TableName::new("D3", "t");
         let tables = TargetTables::new([&table]);
         let writers = others.iter().filter(|other| !other.reachable(&tables).is_empty());
+
         (writers.map(|other| other.subtask.task.clone()).collect(), n_parsed.get())
     }
 

@@ -70,6 +70,7 @@ impl Lanes {
             Threads::start("urgent", 2)?,
             Threads::start("metrics", 1)?,
         ];
+
         let [ordinary, commands, urgent, metrics] =
             threads.each_ref().map(|threads| threads.handle().clone());
         Ok((Self { ordinary, commands, urgent, metrics }, threads))

@@ -31,6 +31,7 @@ impl Pod {
             hosts.extend([format!("{host}.svc"), format!("{host}.svc.cluster.local")]);
             hosts.extend((accept_encoding == Some("gzip")).then_some(host));
         }
+
         hosts
     }
 }

@@ -52,6 +52,7 @@ mod tests {
         let other = TaskName::parse("other").unwrap();
         let first = latches.take(&one).unwrap();
         assert_eq!(latches.take(&one).unwrap_err().code().number, 46024);
+
         let _unrelated = latches.take(&other).unwrap();
         drop(first);
         assert!(latches.take(&one).is_ok());

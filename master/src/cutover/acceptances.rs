@@ -49,6 +49,7 @@ pub(super) async fn update(
             .propose(Command::CasMeta(CasMeta { key, expect, value: encode(&after, &target) }))
             .await?;
     }
+
     Ok(after.into_iter().collect())
 }
 
@@ -59,6 +60,7 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
     let lists =
         [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
     let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
+
     let switches = [
         ("--stop-others", options.stops_others),
         ("--reverse", options.reverse == Reverse::Required),
@@ -66,6 +68,7 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
         ("--close-sessions", options.proxies.closes_pinned),
         ("--move-idle-transactions", options.proxies.moves_idle_transactions),
     ];
+
     // After a flag, dmctl does not mistake the task's name for a subcommand.
     let mut words = vec![match options.rollback {
         Some(method) => {
@@ -77,9 +80,11 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
         }
         None => format!("dmctl cutover --dry-run {}", shell_word(task.as_str())),
     }];
+
     words.extend(options.block.map(|kind| format!("--block {}", kind.as_str())));
     words.extend(lists.map(|(flag, values)| format!("{flag} {}", shell_word(&values.join(",")))));
     words.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| flag.to_owned()));
+
     words.join(" ") + " --accept "
 }
 

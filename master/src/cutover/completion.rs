@@ -46,10 +46,12 @@ pub(super) async fn open(
         run.migration.say(format!("{} to accept writes", run.migration.target_side()));
         Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
+
     // A rollback by comparison has no task whose checkpoint could be used again.
     if cutover.compares() {
         return Box::pin(lifted).await;
     }
+
     tokio::try_join!(Box::pin(lifted), run.mark_cut_over(true)).map(drop)
 }
 
@@ -60,6 +62,7 @@ pub(super) async fn finish(
 ) -> Result<()> {
     let cutover = &record.cutover;
     let migration = &run.migration;
+
     // Before the events and the reverse task write anything.
     if !cutover.files.contains_key(VALIDATION) && !cutover.compares() {
         migration.say("the validation report");
@@ -75,12 +78,15 @@ pub(super) async fn finish(
             }
         }
     }
+
     run.store(CHANGEFEED, &reverse::changefeed_advice(migration, point).unwrap_or_default())
         .await?;
+
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
     }
+
     // Only once: the events run in the target from now on, and the former source does not record
     // that.
     if cutover.programs.iter().any(|it| it.role == Role::Event)
@@ -89,12 +95,15 @@ pub(super) async fn finish(
         run.report_missed_events(cutover).await?;
         run.store(EVENTS, "started").await?;
     }
+
     migration.say("the task to stop");
     run.stop_task(&migration.task, &reverse_source_id(record.opposite.as_str())).await?;
+
     // The former source may be gone already. `Step::Watch` keeps trying, and reports that.
     if let Ok(mut watch) = Box::pin(Watch::resume(migration, point)).await {
         report(run, Box::pin(watch.late_writes(migration)).await.unwrap_or_default()).await?;
     }
+
     Ok(())
 }
 
@@ -108,21 +117,25 @@ pub(super) async fn reverse(
     let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else {
         return Ok(());
     };
+
     // An earlier start with an unknown outcome is decided first. Starting the task anew would apply
     // its changes twice.
     run.confirm_leadership().await?;
     if run.leading.cluster.local().task(&record.opposite).is_some() {
         return Ok(());
     }
+
     let mut source = session::source(run, 0).await?;
     for block in &cutover.plan.blocks {
         Box::pin(write_block::admit_reverse(&mut source, block, held)).await?;
     }
+
     // The target's binlog already has the rows that its own triggers write.
     for trigger in cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
         session::remove(run, &mut source, trigger).await?;
     }
     run.migration.say(format!("the start of task {}", record.opposite));
+
     // An earlier migration of this name may have left the source, with another address.
     run.stop_task(&record.opposite, task.source_id.as_str()).await?;
     run.create_source(&task.source_id, &task.source_file).await?;
@@ -141,6 +154,7 @@ pub(super) async fn watch(
     let migration = &run.migration;
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
+
     let expects_writes = || {
         let state = run.leading.cluster.local();
         state
@@ -149,6 +163,7 @@ pub(super) async fn watch(
             || run.record().is_some_and(|now| now.cutover.has_repair_begun)
             || is_task_restarted(&state, record)
     };
+
     let mut watch = None;
     loop {
         let is_last = is_over();
@@ -159,10 +174,12 @@ pub(super) async fn watch(
             };
             Box::pin(watch.late_writes(migration)).await
         };
+
         let looked = looked.await;
         if expects_writes() {
             return Ok(());
         }
+
         migration.say(
             looked
                 .as_ref()
@@ -170,6 +187,7 @@ pub(super) async fn watch(
                 .map(|failure| format!("the former source: {failure}"))
                 .unwrap_or_default(),
         );
+
         match looked {
             Ok(findings) => report(run, findings).await?,
             Err(failure) if is_last => {
@@ -185,9 +203,11 @@ pub(super) async fn watch(
             }
             Err(_) => {}
         }
+
         if is_last {
             return Ok(());
         }
+
         sleep(WATCH_INTERVAL).await;
     }
 }

@@ -65,6 +65,7 @@ pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record:
                 return sleep(RETRY).await;
             }
         };
+
     let run = Run { context, leading, id: *id, migration };
     tokio::select! {
         biased;
@@ -87,6 +88,7 @@ pub(super) async fn on_command_failed(
         Severity::Fatal,
         &DriverProblem::Command { command: command.as_str(), reason },
     );
+
     if command != TrafficCommand::Pause {
         context
             .cutovers
@@ -96,6 +98,7 @@ pub(super) async fn on_command_failed(
         run::propose(leading, cutover, Event::Found(vec![finding])).await?;
         run::propose(leading, cutover, Event::Undo(Cause::Failed(Step::PauseTraffic))).await?;
     }
+
     Ok(())
 }
 
@@ -106,6 +109,7 @@ async fn run_steps(run: &Run<'_>) {
         if record.cutover.step.is_some_and(Step::is_timed) {
             outage_began.get_or_insert_with(Instant::now);
         }
+
         let next = decide(run, &record.cutover, outage_began);
         let decision_changes =
             until(run, |cutover| !has_work(cutover) || decide(run, cutover, outage_began) != next);
@@ -132,6 +136,7 @@ async fn run_steps(run: &Run<'_>) {
                 conclude(run, step, outcome).await
             }
         };
+
         if let Err(failure) = proposed {
             warn!(task = %run.migration.task, error = %failure, "the cutover cannot advance yet");
             run.migration.say(format!("a retry, because: {failure}"));
@@ -224,6 +229,7 @@ async fn execute(
         (Step::Unblock, _) => Box::pin(undo::unblock(run, cutover)).await?,
         (Step::Revert, _) => Box::pin(undo::revert(run, record)).await?,
     }
+
     Ok(Event::Completed(step))
 }
 
@@ -253,19 +259,23 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
     let due = |cutover: &Cutover| {
         cutover.next_command(Runner::Master, run.leading.token.term, clock::wall())
     };
+
     while let Some(record) = run.record() {
         let Some(command) = due(&record.cutover) else {
             until(run, |cutover| due(cutover).is_some()).await;
             continue;
         };
+
         let done = async {
             // A command cannot be fenced, so the leadership is at least confirmed just before it.
             run.confirm_leadership().await.ok()?;
+
             let endpoints = Endpoints {
                 task: record.subject().to_string(),
                 source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),
                 target: record.target_address.clone(),
             };
+
             let endpoints =
                 if record.cutover.is_discarded() { endpoints.swapped() } else { endpoints };
             let outcome = match run.context.traffic.get(&endpoints.task) {
@@ -278,21 +288,27 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
                 }
                 None => Err(dm_traffic::Error::Missing { command }),
             };
+
             let Err(error) = outcome else {
                 return run.propose(Event::CommandSucceeded(command)).await.ok();
             };
+
             warn!(task = endpoints.task, error = %Chain(&error), "traffic command failed");
+
             // The output may contain secrets of the master's configuration, so only its log has it.
             let reason = format!("{}; see the log of {}", error.outcome(), run.context.name);
             let _refused =
                 on_command_failed(run.context, run.leading, &record.cutover, command, reason).await;
+
             None
         };
+
         if done.await.is_none() {
             let _unchanged =
                 timeout(RETRY, until(run, |cutover| due(cutover) != Some(command))).await;
         }
     }
+
     std::future::pending().await
 }
 

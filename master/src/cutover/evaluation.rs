@@ -62,6 +62,7 @@ impl TaskStatus for LocalStatus<'_> {
         let request =
             pb::QueryStatusListRequest { name: self.task.to_string(), sources: Vec::new() };
         let status = api::status::query(self.context, &view, request);
+
         status.unwrap_or_else(|error| pb::QueryStatusListResponse {
             msg: Chain(&error).to_string(),
             ..Default::default()
@@ -100,12 +101,14 @@ pub(super) async fn evaluate(
     if let Some(lifted) = opposite.as_ref().and_then(|task| state.cutover_in_force(task)) {
         of_writers.extend(Box::pin(shared_locks(status.context, &state, lifted)).await?);
     }
+
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => {
             None
         }
     });
+
     let own_locks: Vec<_> = own_locks.collect();
     let last = status.leading.statements.last(&migration.task);
     let throttles = throttles(&state, &migration.task);
@@ -131,8 +134,10 @@ pub(super) async fn evaluate(
         )
         .await
     };
+
     let is_set_by_sessions = |name: &str| recorded.is_set_by_sessions(name);
     let covers_writes_to = |name: &str| recorded.covers_writes_to(name);
+
     // The statements take seconds, and the review's fingerprint notices only the DDL that follows
     // it.
     let inventory = Box::pin(Inventory::read(migration)).await?;
@@ -156,6 +161,7 @@ pub(super) async fn evaluate(
             Vec::new(),
         ));
         comparison::add_triggers(&state, migration, &mut review.programs)?;
+
         reverse::RollbackPlan {
             item: Item::new(Topic::Rollback, "No task replicates after this rollback.", Vec::new()),
             task: None,
@@ -164,32 +170,40 @@ pub(super) async fn evaluate(
         migration.say("the precheck of reverse replication");
         Box::pin(reverse::plan(migration, &inventory, &review.irreversible, key)).await?
     };
+
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         rollback_plan = rollback_plan.with_name_taken(migration);
     }
+
     let starts_reverse =
         rollback_plan.task.is_some() && migration.options.reverse != Reverse::Never;
     migration.say("the list of accounts and sessions that write");
+
     let assessment = Box::pin(write_block::assess(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
+
     // The sessions of a silent proxy cannot be told from those that bypass it.
     if !proxies.is_empty() && proxies.iter().all(|(_, census)| census.is_ok()) {
         let proxied = proxies.iter().flat_map(|(_, census)| census).flat_map(|it| &it.sessions);
         let proxied = proxied.map(|it| it.connection).collect();
         of_writers.extend(Box::pin(assessment.bypassers(migration, &proxied)).await?);
     }
+
     of_writers.extend(Box::pin(super::proxies::foreign(status.leading, migration)).await?);
+
     let writers = Item::new(
         Topic::Writers,
         assessment.item.summary,
         [assessment.item.findings, of_writers].concat(),
     )
     .with_evidence("the write block, but not every session");
+
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
     let others: Vec<_> =
         others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
     let readers =
         Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
+
     let mut items =
         [vec![data.item, statements, writers, readers, rollback_plan.item], review.items].concat();
     items.extend(
@@ -202,13 +216,16 @@ pub(super) async fn evaluate(
         ))
         .await?,
     );
+
     if migration.options.rollback.is_none() {
         items.extend(mirror::checklist_item(status.leading, migration));
     }
     items.sort_by_key(|item| item.topic);
+
     let running = state
         .subtasks_of_task(&migration.task)
         .filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
+
     Ok(Evaluation {
         checklist: Checklist::new(items, &migration.options.accepted),
         tables: data.tables,
@@ -249,14 +266,17 @@ pub(super) async fn shared_locks(
         let Cutover { task, options, .. } = &record.cutover;
         run::migration(context, task, &record.subtasks, options.clone(), watch::Sender::default())
     };
+
     let needs_block = |other: &CutoverRecord| {
         let is_blocking = other.cutover.step.is_some_and(Step::precedes_commit);
         let is_own = [&lifted.cutover.task, &lifted.opposite].contains(&&other.cutover.task);
         !is_own && (is_blocking || state.cutover_in_force(&other.cutover.task).is_some())
     };
+
     let others: Vec<_> = state.cutovers().filter(|other| needs_block(other)).collect();
     let own = migration(lifted)?;
     let mut findings = Vec::new();
+
     for other in others {
         let blocks = &lifted.cutover.plan.blocks;
         let other_blocks = &other.cutover.plan.blocks;
@@ -265,6 +285,7 @@ pub(super) async fn shared_locks(
             Box::pin(write_block::shared_locks((&own, blocks), (&other, other_blocks))).await?,
         );
     }
+
     Ok(findings)
 }
 
@@ -275,6 +296,7 @@ fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else {
         return Vec::new();
     };
+
     let target = migration.target.address();
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);

@@ -71,6 +71,7 @@ pub(super) struct Prepared {
 pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     let migration = &run.migration;
     let status = status(run);
+
     // Its reads would hold metadata locks that the outage waits for.
     if let Some(job) = run.leading.statements.last(&migration.task) {
         job.cancel.cancel();
@@ -78,6 +79,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     if migration.options.recompares {
         proof::request_pass(migration).await?;
     }
+
     let (evaluation, comparison) = if migration.options.rollback == Some(Method::Compare) {
         let progress = run.context.cutovers.waiting_for(&migration.task, run.id);
         let (comparison, data) = Box::pin(Comparison::check(&status, migration, progress)).await?;
@@ -85,6 +87,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     } else {
         (Box::pin(evaluate_task(&status, migration)).await?, None)
     };
+
     let Evaluation {
         checklist,
         scripts,
@@ -96,6 +99,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         tables,
         strangers,
     } = evaluation;
+
     let n_bytes = programs
         .iter()
         .map(Program::size_bytes)
@@ -104,9 +108,11 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     if n_bytes > MAX_STORED_BYTES {
         return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
     }
+
     for (name, text) in &scripts {
         run.store(&format!("{name}.sql"), text).await?;
     }
+
     run.store(run::STRANGERS, &strangers.join("\n")).await?;
     if checklist.is_ready() && migration.options.rollback.is_none() {
         run.store(
@@ -115,6 +121,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         )
         .await?;
     }
+
     let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();
     while programs.peek().is_some() {
         let mut n_bytes = 0;
@@ -125,6 +132,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         let part = std::iter::from_fn(has_room).collect();
         run.propose(Event::Programs(part)).await?;
     }
+
     Ok((
         Checked { inventory, fingerprint, update, comparison },
         Event::Checked { checklist: checklist.abridged(Audience::Log), plan },
@@ -143,10 +151,12 @@ pub(super) async fn prepare(
 ) -> Result<Prepared> {
     let migration = &run.migration;
     Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
+
     let mut target = session::target(run).await?;
     Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
     migration.say("the proxies to connect to the target");
     Box::pin(proxies::prepare(run)).await?;
+
     let catch_up = if let Some(comparison) = checked.comparison.take() {
         CatchUp::Comparison(Box::new(comparison))
     } else {
@@ -155,6 +165,7 @@ pub(super) async fn prepare(
                 .await?;
         CatchUp::Replication(Box::new(drain))
     };
+
     migration.say("the connections that the outage needs");
     let latch = run.context.latches.take(&migration.task)?;
     let files = run::files_of(run.context, &run.leading.cluster.local(), &migration.task)?;
@@ -162,11 +173,14 @@ pub(super) async fn prepare(
     if !record.cutover.compares() && files.iter().map(texts).ne(record.subtasks.iter().map(texts)) {
         return Err(DriverProblem::Reconfigured.into());
     }
+
     let primaries = Primaries::connect(run.context, &record.subtasks).await?;
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
     let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
+
     // Again, because the steps above may have taken minutes, in which a long statement has begun.
     let proxies = Box::pin(proxies::prepare(run)).await?;
+
     Ok(Prepared {
         checked,
         sources,
@@ -204,11 +218,13 @@ impl Prepared {
                 ))
                 .await
             });
+
         let bypassers: Vec<_> = try_join_all(blocks).await?.into_iter().flatten().collect();
         if !bypassers.is_empty() {
             run.propose(Event::Found(bypassers)).await?;
         }
         self.ends = Box::pin(self.watch.mark(migration)).await?;
+
         Ok(())
     }
 
@@ -227,6 +243,7 @@ impl Prepared {
                 }
             }
         });
+
         tokio::try_join!(drained, Box::pin(fingerprint.verify(migration))).map(drop)
     }
 
@@ -238,6 +255,7 @@ impl Prepared {
         cutover: &Cutover,
     ) -> Result<CommitPoint> {
         run.migration.say("the workers to pause the task");
+
         let paused = Box::pin(api::task::pause(
             run.context,
             run.leading,
@@ -247,13 +265,16 @@ impl Prepared {
         run::succeeded("pause the task", paused.map_err(Into::into))?;
         create_all(run, &mut self.target, cutover, Role::Trigger).await?;
         run.migration.say("the last check for writes");
+
         let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));
         let ((), (target, target_timestamp)) =
             tokio::try_join!(verified, Box::pin(reverse::target_position(&mut self.target)))?;
+
         self.primaries.confirm().await?;
         if cutover.starts_reverse() && target.is_none() {
             return Err(DriverProblem::Reconfigured.into());
         }
+
         Ok(CommitPoint { sources: self.ends.clone(), target, target_timestamp })
     }
 }
@@ -278,6 +299,7 @@ async fn evaluate_task(status: &LocalStatus<'_>, migration: &Migration) -> Resul
     if !only_data_remains(&evaluation.checklist) {
         return Ok(evaluation);
     }
+
     Box::pin(evaluate(status, migration, data(status, migration, Effort::Compare).await?)).await
 }
 

@@ -142,6 +142,7 @@ impl Coded for DriverProblem {
                  script, and run that.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -53,6 +53,7 @@ pub(super) async fn survey(
 ) -> Result<Vec<(String, Surveyed)>> {
     let state = leading.cluster.local();
     let proxies = attached(&state, &migration.task);
+
     Ok(proxies
         .iter()
         .map(|it| it.name.clone())
@@ -66,6 +67,7 @@ pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Res
     let own: BTreeSet<_> =
         attached(&state, &migration.task).iter().map(|proxy| proxy.instance_uuid.clone()).collect();
     let mut findings = Vec::new();
+
     for source in &migration.sources {
         let address = source.address().to_string();
         let of_other_tasks: Vec<String> = state
@@ -77,6 +79,7 @@ pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Res
             .collect();
         findings.extend(write_block::foreign_proxies(source, &own, of_other_tasks).await?);
     }
+
     Ok(findings)
 }
 
@@ -89,6 +92,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
     loop {
         let waited = began.elapsed();
         let (instances, sessions) = standbys(run).await?;
+
         // Nobody knows when a statement ends. One that this wait has seen from its start, or that
         // is older than a hold may last, is assumed to go on. Waiting for younger ones too might
         // never end.
@@ -96,10 +100,12 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
         let is_long = |session: &&ClientSession| {
             session.statement_running && Duration::from_millis(session.pinned_ms) >= min_age
         };
+
         let long = short_list_of_clauses(sessions.iter().filter(is_long).map(describe));
         if long.is_empty() || options.proxies.closes_pinned {
             return Ok(instances);
         }
+
         if waited >= Duration::from_millis(options.timeout_ms) {
             return Err(DriverProblem::LongStatements {
                 waited: human::duration(waited),
@@ -107,6 +113,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
             }
             .into());
         }
+
         run.migration
             .say(format!("the end of a statement that runs for longer than --max-hold: {long}"));
         sleep(STATEMENT_POLL).await;
@@ -127,6 +134,7 @@ async fn standbys(run: &Run<'_>) -> Result<(BTreeSet<String>, Vec<ClientSession>
             sessions.extend(census.map_err(unprepared)?.sessions);
         }
     }
+
     Ok((proxies.iter().map(|it| it.instance_uuid.clone()).collect(), sessions))
 }
 
@@ -142,6 +150,7 @@ pub(super) async fn hold(
             run.record().and_then(|it| it.cutover.hold()).ok_or(DriverProblem::Reconfigured)?;
         let attempt = hold.attempt;
         let limit = Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY);
+
         let mut missing = String::new();
         let stopped = stopped(run, Order::Hold(hold), |names| {
             missing = format!("a report of dm-proxy {names}");
@@ -163,11 +172,13 @@ pub(super) async fn hold(
             Ok(Err(reason)) => reason,
             Err(_elapsed) => missing,
         };
+
         run.propose(Event::Release { attempt }).await?;
         info!(task = %run.migration.task, attempt, waited_for = reason, "hold released");
         if attempt >= MAX_HOLDS {
             return Err(DriverProblem::HoldsFailed { n_holds: attempt, waited_for: reason }.into());
         }
+
         run.migration.say(&*obstacle.insert(reason));
         sleep(RECOVERY).await;
         prepared = prepare(run).await?;
@@ -183,9 +194,11 @@ pub(super) async fn recall(run: &Run<'_>) -> Result<()> {
              run `dmctl offline-member --proxy --name NAME`"
         ));
     };
+
     stopped(run, Order::Close, say)
         .await
         .map_err(|reason| DriverProblem::Task { action: "stop the proxies", reason })?;
+
     Ok(())
 }
 
@@ -203,6 +216,7 @@ async fn stopped(
         let mut stopped = Stopped::default();
         let mut missing = Vec::new();
         let Some(route) = state.route(&run.migration.task) else { return Ok(stopped) };
+
         let directive = dm_proxy_gate::Directive { order, ..route.directive(&state) };
         for proxy in &route.proxies {
             match links.borrow().get(&proxy.instance_uuid) {
@@ -222,10 +236,13 @@ async fn stopped(
                 Some(_) | None => missing.push(&proxy.name),
             }
         }
+
         if missing.is_empty() {
             return Ok(stopped);
         }
+
         on_missing(short_list(missing));
+
         let changed = tokio::select! {
             biased;
             changed = links.changed() => changed,
@@ -244,6 +261,7 @@ async fn ask(
     let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else {
         return Ok(Vec::new());
     };
+
     let policy = json(&migration.options.proxies);
     let programs = json(&Box::pin(programs(source)).await?);
     let shown = join_all(proxies.iter().map(|proxy| logins::ask(leading, proxy))).await;
@@ -252,11 +270,13 @@ async fn ask(
     } else {
         Box::pin(checklist::application_hashes(migration, source)).await?
     };
+
     let survey = Survey { policy, programs, hashes: Vec::new() };
     let censuses = proxies
         .iter()
         .zip(shown)
         .map(|(proxy, shown)| census(leading, proxy, &survey, &hashes, shown));
+
     Ok(join_all(censuses).await)
 }
 
@@ -292,6 +312,7 @@ async fn programs(source: &Source) -> Result<Programs> {
     let rows = rows
         .into_iter()
         .map(|(kind, database, name, body)| (kind, database, name, Option::map(body, text)));
+
     Ok(Programs::new(rows, &variables.into_iter().map(|(name, _)| name).collect()))
 }
 

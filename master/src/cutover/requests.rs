@@ -87,6 +87,7 @@ impl Move {
                     .into(),
             ));
         }
+
         Ok(Self::along(context, state, task, None).await?)
     }
 }
@@ -114,10 +115,12 @@ pub(super) async fn dry_run(
     let progress = context.cutovers.begin_dry_run(&request.task);
     let mut migration = run::migration(context, &task, &subtasks, options, progress.clone())?;
     migration.options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
+
     let status = LocalStatus { context, leading, task: &task };
     if migration.options.recompares {
         proof::request_pass(&migration).await.map_err(failed)?;
     }
+
     let data = if rollback == Some(Method::Compare) {
         Some(
             Box::pin(Comparison::check(&status, &migration, progress.clone()))
@@ -135,14 +138,17 @@ pub(super) async fn dry_run(
     } else {
         Some(naming_blockers(&migration, Box::pin(data(&status, &migration, Effort::Stored))).await)
     };
+
     let Some(data) = data else {
         let waiting_for = Some(progress.borrow().clone()).filter(|it| !it.is_empty());
         let waiting_for = waiting_for.unwrap_or_else(|| "the comparison".to_owned());
         return Ok(pb::CheckCutoverResponse { result: true, waiting_for, ..Default::default() });
     };
+
     let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?));
     let evaluation = naming_blockers(&migration, evaluation).await.map_err(failed)?;
     let checklist = evaluation.checklist.abridged(Audience::Operator);
+
     Ok(pb::CheckCutoverResponse {
         result: true,
         checklist: Some(status::checklist(
@@ -180,17 +186,20 @@ pub(super) async fn begin(
     let revoked = acceptances::parse(
         request.options.as_ref().map_or(&[][..], |given| given.revoke.as_slice()),
     )?;
+
     let mut options = Options {
         is_attended: request.attended,
         traffic: traffic(context, &request)?,
         ..options(request.options.unwrap_or_default(), rollback)?
     };
+
     let opposite = reverse_name(task.as_str());
     let opposite =
         TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
     let migration =
         run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?;
     options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
+
     let target = migration.target;
     let target_address =
         dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
@@ -203,6 +212,7 @@ pub(super) async fn begin(
         target_address,
     };
     leading.propose(Command::BeginCutover(begin)).await?;
+
     answer(context, leading, &request.task)
 }
 
@@ -213,21 +223,25 @@ pub(crate) async fn follow(
 ) -> Result<pb::CutoverResponse, ApiError> {
     let mut applied = leading.cluster.node().revision();
     let until = Instant::now() + FOLLOW_WAIT;
+
     // A deposed leader must not tell its client to run a command.
     let mut record = find(&leading.read().await?, &request.task)?;
     if record.cutover.id.0 == request.attends {
         context.cutovers.attend(&record.cutover.task, record.cutover.id);
     }
     admission::release_slot();
+
     while Instant::now() < until && status::version(context, &record) == request.after_version {
         let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
         record = find(&leading.cluster.local(), &request.task)?;
     }
+
     if let Some(forward) =
         leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files)
     {
         Box::pin(revocable::probe_target(context, forward)).await;
     }
+
     let mut response = answer(context, leading, &request.task)?;
     if request.with_files {
         let scripts = record
@@ -238,11 +252,13 @@ pub(crate) async fn follow(
         response.scripts = scripts
             .map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() })
             .collect();
+
         let report =
             record.cutover.files.get(VALIDATION).and_then(|text| BASE64_STANDARD.decode(text).ok());
         response.validation =
             report.and_then(|bytes| pb::ValidationReportResponse::decode(bytes.as_slice()).ok());
     }
+
     Ok(response)
 }
 
@@ -258,6 +274,7 @@ pub(crate) fn list(
         .filter(|it| request.task.is_empty() || it.subject().as_str() == request.task);
     let mut records: Vec<_> = records.collect();
     records.sort_by(|a, b| (a.subject(), a.cutover.id).cmp(&(b.subject(), b.cutover.id)));
+
     let cutovers =
         records.into_iter().map(|record| status::of(context, state, record, term)).collect();
     let dry_run_waiting_for = context.cutovers.dry_run_waiting_for(&request.task);
@@ -271,6 +288,7 @@ pub(crate) async fn operate(
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.read().await?;
     let last = find_shown(&state, &request.task, request.id)?;
+
     // After a rollback that was undone, it is still the cutover that gets the reverse task.
     let in_force =
         state.revocable_cutover(last.subject()).filter(|_| request.op() == CutoverOp::AddReverse);
@@ -279,6 +297,7 @@ pub(crate) async fn operate(
     let refused = |refusal| {
         ApiError::from(Rejection::CutoverRefuses { task: record.subject().clone(), refusal })
     };
+
     let command = || {
         TrafficCommand::parse(&request.command)
             .ok_or_else(|| bad("traffic command", request.command.clone()))
@@ -310,15 +329,19 @@ pub(crate) async fn operate(
             if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), record) {
                 return Err(refused(EventRefusal::ReverseTaskExists));
             }
+
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;
+
             let msg = format!(
                 "The cutover of {} is forgotten. The servers are unchanged.",
                 record.subject()
             );
+
             return Ok(pb::CutoverResponse { result: true, msg, ..Default::default() });
         }
     };
+
     run::propose(leading, cutover, event).await?;
     answer(context, leading, &request.task)
 }
@@ -334,6 +357,7 @@ pub(super) fn answer(
         name: it.as_str().to_owned(),
         text: record.cutover.options.traffic.commands.get(it).cloned().unwrap_or_default(),
     };
+
     Ok(pb::CutoverResponse {
         result: true,
         cutover: Some(status::of(context, &state, &record, leading.token.term)),
@@ -362,6 +386,7 @@ pub(super) fn find_shown(
         }
         .into());
     }
+
     Ok(record)
 }
 
@@ -399,6 +424,7 @@ pub(super) fn traffic(
                     text.clone(),
                 ))
             });
+
             let commands: std::collections::BTreeMap<_, _> =
                 commands.collect::<Result<_, Error>>()?;
             if commands.contains_key(&TrafficCommand::Pause)
@@ -409,6 +435,7 @@ pub(super) fn traffic(
                     "a pause command needs a resume command".to_owned(),
                 ));
             }
+
             Ok(Traffic { runner: Runner::Client, commands })
         }
     }
@@ -422,24 +449,29 @@ fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Option
     {
         return Err(bad("--skip", pattern.clone()));
     }
+
     // A comparison reads all rows anyway, and leaves no task behind.
     let compares = rollback == Some(Method::Compare);
     if compares && given.reverse == Some(true) {
         return Err(bad("--reverse", "the method compare starts no replication".to_owned()));
     }
+
     if compares && !given.skip.is_empty() {
         return Err(bad(
             "--skip",
             "the method compare repairs every table that the cutover has not skipped".to_owned(),
         ));
     }
+
     if !compares && !given.lose.is_empty() {
         return Err(bad("--lose", "only the method compare of a rollback takes it".to_owned()));
     }
     if rollback.is_some() && given.rehearse {
         return Err(bad("option", "a rollback cannot be rehearsed".to_owned()));
     }
+
     let block = Some(given.block).filter(|it| !it.is_empty());
+
     Ok(Options {
         block: block
             .map(|kind| BlockKind::parse(&kind).ok_or_else(|| bad("--block", kind)))
@@ -496,6 +528,7 @@ mod tests {
                 .into_iter()
                 .all(|method| options(given.clone(), method).is_err())
         );
+
         let Options { losses, accepted, .. } = options(given, Some(Method::Compare)).unwrap();
         assert_eq!((losses.len(), accepted.len()), (1, 0));
     }

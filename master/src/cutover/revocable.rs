@@ -27,14 +27,17 @@ pub(super) async fn check_reverse(
     cutover
         .check_reverse()
         .map_err(|refusal| Rejection::CutoverRefuses { task: cutover.task.clone(), refusal })?;
+
     if state.task(&record.opposite).is_some() {
         let sources =
             state.subtasks_of_task(&record.opposite).map(|it| it.id.source.clone()).collect();
         return Err(Rejection::SubtasksExist { task: record.opposite.clone(), sources }.into());
     }
+
     let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else {
         return Ok(());
     };
+
     let migration = migration(context, record)?;
     Box::pin(reverse::check_late_start(&migration, task, start, context.secret_key.as_ref())).await
 }
@@ -59,6 +62,7 @@ pub(super) async fn probe_target(context: &Context, record: &CutoverRecord) {
     else {
         return;
     };
+
     let loss = Box::pin(reverse::possible_loss(&migration, point, None)).await;
     context.cutovers.note_target(task, *id, loss.is_target_alive);
 }

@@ -74,13 +74,16 @@ pub(crate) async fn start(
         id,
         accept_partial_repair,
     } = request;
+
     let state = leading.read().await?;
     requests::find_shown(&state, &task, id)?;
+
     let plan = Box::pin(Plan::make(context, leading, &state, &task, &method)).await?;
     let limit_ms =
         options.as_ref().map(|given| given.max_downtime_ms).filter(|limit_ms| *limit_ms > 0);
     let msg =
         plan.describe(&state, limit_ms.unwrap_or(Options::default().max_downtime_ms)).join("\n");
+
     let request = pb::StartCutoverRequest { task, options, attended, commands };
     let cutover = &plan.record.cutover;
     let response = if dry_run {
@@ -99,6 +102,7 @@ pub(crate) async fn start(
         run::propose(leading, cutover, Event::Discard(discard)).await?;
         requests::answer(context, leading, &request.task)?
     };
+
     Ok(pb::CutoverResponse { msg, rollback_method: plan.method.as_str().to_owned(), ..response })
 }
 
@@ -115,12 +119,15 @@ impl Plan {
             None if !wanted.is_empty() => return Err(bad("--method", wanted.to_owned()).into()),
             method => method,
         };
+
         let last = requests::find_shown(state, task, 0)?;
         let Some(record) = state.revocable_cutover(last.subject()).cloned() else {
             return Err(failed(DriverProblem::NotCutOver { task: task.to_owned() }.into()));
         };
+
         let cutover = &record.cutover;
         let migration = revocable::migration(context, &record).map_err(failed)?;
+
         // Every method lifts the cutover's write block.
         Box::pin(shared_locks(context, state, &record))
             .await
@@ -133,6 +140,7 @@ impl Plan {
             .as_ref()
             .map(|task| SubtaskId::new(record.opposite.clone(), task.source_id.clone()));
         let config = id.and_then(|id| config_of(context, state, &id).ok());
+
         let status = LocalStatus { context, leading, task: &record.opposite }.status().await;
         let subtask = status
             .sources
@@ -140,6 +148,7 @@ impl Plan {
             .flat_map(|source| source.sub_task_status)
             .next()
             .unwrap_or_default();
+
         let point = cutover.commit_point.clone().unwrap_or_default();
         let loss = Box::pin(reverse::possible_loss(
             &migration,
@@ -158,6 +167,7 @@ impl Plan {
             matches!(Trouble::of(&subtask), Some(Trouble::Broken { .. })) && !awaits_worker;
         let is_reverse_running =
             has_reverse_task && subtask.stage() != pb::Stage::Paused && !is_broken;
+
         let mut situation = Situation { is_target_alive, is_reverse_running, is_comparable: true };
         let mut incomparable = None;
         if wanted.unwrap_or(cutover.best_method(situation)) == Method::Compare && is_target_alive {
@@ -165,6 +175,7 @@ impl Plan {
                 Box::pin(comparison::obstacle(context, &migration)).await.map_err(failed)?;
             situation.is_comparable = incomparable.is_none();
         }
+
         let method = wanted.unwrap_or(cutover.best_method(situation));
         let source = human::list(migration.sources.iter().map(Source::side));
         let target = migration.target_side().at(&record.target_address).to_string();
@@ -177,6 +188,7 @@ impl Plan {
                 .then(|| DriverProblem::NotReversed { task: task.to_owned() }.into()),
             Method::Compare => incomparable.clone(),
         };
+
         match refusal {
             Some(failure) => Err(failed(failure)),
             None => {
@@ -208,6 +220,7 @@ impl Plan {
         let source = &self.source;
         let target = &self.target;
         let limit = format!("at most {} (--max-downtime)", human::millis(max_downtime_ms));
+
         match self.method {
             Method::Reverse => vec![
                 format!(
@@ -225,6 +238,7 @@ impl Plan {
                 } else {
                     "Without reverse replication, DM"
                 };
+
                 let mut lines = vec![
                     format!(
                         "Method compare. {reason} makes the rows of {source} equal to those of \
@@ -236,11 +250,13 @@ impl Plan {
                          `--lose` consents to it."
                     ),
                 ];
+
                 lines.extend(cutover.has_led_to_tidb().then(|| {
                     "TiDB has no binlog in which DM could see a write past the block: \
                      stop the jobs of administrators."
                         .to_owned()
                 }));
+
                 lines
             }
             Method::Discard => self.describe_discard(state),
@@ -252,6 +268,7 @@ impl Plan {
         let source = &self.source;
         let is_alive = self.loss.is_target_alive;
         let task = shell_word(cutover.task.as_str());
+
         let mut lines =
             vec![format!("Method discard: DM opens {source} at once, and pauses no writes.")];
         lines.extend(
@@ -260,6 +277,7 @@ impl Plan {
                 .map(|failure| format!("No other method is possible: {failure}.")),
         );
         lines.push(self.loss.text.clone());
+
         if cutover.has_repair_begun {
             lines.push(format!(
                 "An earlier rollback has repaired only a part of {source}, \
@@ -267,18 +285,21 @@ impl Plan {
                  Opening it needs --accept-partial-repair."
             ));
         }
+
         if cutover.has_written_back()
             && cutover.programs.iter().any(|program| program.role == Role::SourceTrigger)
         {
             lines
                 .push("The former source gets the triggers that it had at the cutover.".to_owned());
         }
+
         if state.route(&cutover.task).is_some_and(|route| !route.proxies.is_empty()) {
             lines.push(
                 "The proxies close their sessions, and send new ones to the former source."
                     .to_owned(),
             );
         }
+
         lines.push(if cutover.discard_cause(is_alive) == Cause::Abandoned {
             format!(
                 "The task will replicate again. Rows that were changed in the target become \
@@ -287,6 +308,7 @@ impl Plan {
         } else {
             "No task will replicate afterwards.".to_owned()
         });
+
         if !is_alive {
             lines.push(
                 "DM cannot block the target: keep the application away from it if it returns."
@@ -294,15 +316,18 @@ impl Plan {
             );
             return lines;
         }
+
         lines.push(
             "DM does not block the target: stop the application's writes to it first.".to_owned(),
         );
+
         if self.incomparable.is_none() {
             lines.push(format!(
                 "To lose nothing, see whether `dmctl rollback {task} --dry-run` finds \
                  another method."
             ));
         }
+
         lines
     }
 }

@@ -70,6 +70,7 @@ pub(super) fn files_of(
             task_file: subtask.config.clone(),
         })
     });
+
     files.collect()
 }
 
@@ -89,10 +90,12 @@ pub(super) fn migration(
         if !config.mode.has_target() {
             return Err(Error::NoTarget { task: task.to_string() });
         }
+
         let mut subtask = SubtaskConfig::resolve(&config, &source, context.secret_key.as_ref())?;
         subtask.from = subtask.from.server_at(address).unwrap_or(subtask.from);
         subtasks.push(subtask);
     }
+
     let mut migration = Migration::new(subtasks, options, progress)?
         .ok_or(Rejection::TaskUnknown { task: task.clone() })?;
     let state = context.leading.borrow().as_ref().map(|leading| leading.cluster.local());
@@ -102,11 +105,13 @@ pub(super) fn migration(
         let strangers = arrival
             .and_then(|record| record.cutover.files.get(STRANGERS))
             .map_or("", String::as_str);
+
         for source in &mut migration.sources {
             source.strangers = strangers.lines().map(str::to_owned).collect();
             source.own_locks = locked_accounts(&state, &source.config.from.address());
         }
     }
+
     Ok(migration)
 }
 
@@ -130,6 +135,7 @@ pub(super) fn locked_accounts(state: &State, address: &str) -> Vec<Account> {
             }
         }));
     }
+
     accounts
 }
 
@@ -193,6 +199,7 @@ impl Run<'_> {
             .await?;
             offset = end;
         }
+
         Ok(())
     }
 
@@ -216,6 +223,7 @@ impl Run<'_> {
                 .await
         });
         try_join_all(marks).await?;
+
         Ok(())
     }
 
@@ -230,6 +238,7 @@ impl Run<'_> {
             let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
             succeeded("stop the task", stopped.map(|it| it.sources))?;
         }
+
         let state = self.leading.cluster.local();
         let unused = state.sources().find(|it| {
             it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none()
@@ -239,6 +248,7 @@ impl Run<'_> {
                 .propose(Command::DeleteSource(DeleteSource { source: source.id.clone() }))
                 .await?;
         }
+
         Ok(())
     }
 
@@ -247,6 +257,7 @@ impl Run<'_> {
         if self.leading.cluster.local().source(source).is_some() {
             return Ok(());
         }
+
         let config = vec![file.to_owned()];
         let request = pb::OperateSourceRequest {
             op: pb::SourceOp::StartSource.into(),
@@ -254,6 +265,7 @@ impl Run<'_> {
             ..Default::default()
         };
         let created = Box::pin(api::source::operate(self.context, self.leading, request)).await;
+
         succeeded("create the source", created.map(|_| Vec::new()))
     }
 

@@ -84,6 +84,7 @@ fn blockers_of(program: &Program) -> Blockers {
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
     let address = server.address();
     run.migration.say(format!("a connection to {address}"));
+
     // The checklist has made that check, and an undo must be possible whatever a user has created
     // since.
     let server = server.without_function_check();
@@ -92,6 +93,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
         run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
     let lock = lock_name(&format!("{cluster}/{side}"));
     let began = Instant::now();
+
     loop {
         // TiDB does not reveal a lock's holder. There, only the confirmation of the leadership
         // remains.
@@ -100,6 +102,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
                 is_held => is_held?,
             };
+
         let holder: Option<u64> = if is_held {
             None
         } else {
@@ -109,6 +112,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 .pop()
                 .flatten()
         };
+
         // Before the kill, too: a deposed leader must not end the session of its successor.
         run.confirm_leadership().await?;
         match holder {
@@ -127,6 +131,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?);
             }
         }
+
         sleep(KILL_POLL).await;
     }
 }

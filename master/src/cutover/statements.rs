@@ -40,10 +40,12 @@ pub(crate) async fn check(
         last.iter().filter(|job| job.id == request.cancel).for_each(|job| job.cancel.cancel());
         return Ok(pb::StatementCheckResponse { result: true, ..Default::default() });
     }
+
     // Its reads would hold metadata locks that the outage waits for.
     if state.cutover(&task).is_some_and(|it| !it.cutover.is_settled()) {
         return Err(Rejection::CutoverRefuses { task, refusal: EventRefusal::Unsettled }.into());
     }
+
     let log = if request.workload.is_empty() {
         last.filter(|_| !request.forget_log).and_then(|job| job.log.clone())
     } else {
@@ -54,10 +56,12 @@ pub(crate) async fn check(
             text: "workload".into(),
         })?))
     };
+
     let time_limit = match request.time_limit_ms {
         0 => DEFAULT_TIME_LIMIT,
         ms => Duration::from_millis(ms).min(MAX_TIME_LIMIT),
     };
+
     let files = run::files_of(context, &state, &task)?;
     let progress = watch::Sender::default();
     let migration = run::migration(context, &task, &files, Options::default(), progress.clone())?;
@@ -65,6 +69,7 @@ pub(crate) async fn check(
     let id = rand::random_range(1..u64::from(u32::MAX));
     let job = Arc::new(Job::new(id, clock::wall(), log, progress, leading.cancel.child_token()));
     leading.statements.replace(task, Arc::clone(&job));
+
     let check = Some(job.to_message(Detail::Causes));
     let own_context = context.clone();
     let leading = Arc::clone(leading);
@@ -74,6 +79,7 @@ pub(crate) async fn check(
         let proxied = leading.proxies.workloads(&leading.cluster.local(), &migration.task).await;
         job.run(&migration, &status, throttles, proxied, time_limit).await;
     });
+
     Ok(pb::StatementCheckResponse { result: true, check, ..Default::default() })
 }
 

@@ -47,18 +47,22 @@ pub(super) fn of(
     let began_at = cutover.outage_began_at();
     let point = cutover.commit_point.as_ref();
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
+
     let leading = context.leading.borrow().clone();
     let proxies = state
         .route(&cutover.task)
         .map(|route| proxies::list(route, leading.as_ref().map(|it| &it.proxies)));
     let accept = acceptances::command(&cutover.task, &cutover.options);
+
     // Only the findings that have made a step fail can be accepted for the next attempt.
     let accept_failure = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept.as_str());
+
     // A rollback that was undone leaves the cutover in force.
     let in_force = state
         .revocable_cutover(record.subject())
         .filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
     let replicating = in_force.map_or(record, |it| it.as_ref());
+
     let sides = context.cutovers.sides(&cutover.task, cutover.id, || sides(context, record));
     let trouble = leading
         .as_ref()
@@ -122,11 +126,13 @@ pub(super) fn of(
             .collect(),
         ..Default::default()
     };
+
     status.summary =
         rollback::summary(record, &status).unwrap_or_else(|| summary(cutover, &status));
     if status.is_reverse_broken() && !status.target_unreachable {
         status.summary += " Reverse replication is broken.";
     }
+
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
     status.next_steps = next_steps(record, &status);
     status
@@ -159,8 +165,10 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
         } else if found.severity == Severity::NotChecked && item.evidence.is_some() {
             shown.severity = FindingSeverity::Warning.into();
         }
+
         findings.push(shown);
     }
+
     let state = match item.severity() {
         None => ItemState::Ok,
         Some(Severity::Warning) => ItemState::Warning,
@@ -171,6 +179,7 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
         }
         Some(Severity::Pending | Severity::Blocks | Severity::Fatal) => ItemState::Blocks,
     };
+
     let mut shown = pb::CutoverItem {
         name: item.topic.name(),
         title: item.topic.title().to_owned(),
@@ -181,10 +190,12 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
         evidence: item.evidence.clone().unwrap_or_default(),
         accept_command: String::new(),
     };
+
     let ids = shown.open_ids().join(",");
     if !ids.is_empty() {
         shown.accept_command = format!("{accept}{ids}");
     }
+
     shown
 }
 
@@ -195,6 +206,7 @@ pub(super) fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFin
         .map(|(id, accept)| (id.to_string(), format!("{accept}{id}")))
         .unwrap_or_default();
     let Finding { severity, code, text, fix, command, id: _ } = finding.clone();
+
     pb::CutoverFinding {
         severity: shown_severity(severity).into(),
         code,
@@ -252,6 +264,7 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
         in_outage: step.is_timed() || matches!(step, Step::Open | Step::Unblock),
         ..Default::default()
     };
+
     let has_failed = cutover.commit_point.is_none()
         && cutover.undo.as_ref().is_some_and(|it| *it != Cause::Rehearsed);
     let failed = cutover
@@ -260,6 +273,7 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
         .map(|(step, _)| *step)
         .rfind(|step| has_failed && step.precedes_commit());
     let mut steps = Vec::new();
+
     for (idx, &(step, began_at)) in cutover.history.iter().enumerate() {
         let next = cutover.history.get(idx + 1).map(|(_, at)| *at);
         let (state, ended_at) = match next.or(cutover.step.is_none().then_some(cutover.advanced_at))
@@ -269,12 +283,14 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
             }
             None => (StepState::Running, now),
         };
+
         steps.push(pb::CutoverStep {
             began_at: began_at.0,
             duration_ms: elapsed_ms(began_at, ended_at),
             ..shown(step, state)
         });
     }
+
     steps.extend(cutover.expected_steps().into_iter().map(|step| shown(step, StepState::Waiting)));
     steps
 }
@@ -313,6 +329,7 @@ fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
             .as_ref()
             .and_then(|point| point.sources.get(&files.source))
             .map(|(_, end)| end);
+
         pb::CutoverSource {
             source: files.source.to_string(),
             address: files.address.clone(),
@@ -331,6 +348,7 @@ fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
                 .unwrap_or_default(),
         }
     });
+
     sources.collect()
 }
 
@@ -399,6 +417,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                     "A rollback has discarded the writes that only the target has.".to_owned()
                 }
             };
+
             let side = match stage {
                 Stage::Undone if cutover.has_entered(Step::Repair) => {
                     "The former source is repaired only in part"
@@ -412,12 +431,15 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                 | Stage::Done
                 | Stage::Undoing => "It is being undone",
             };
+
             format!("{reason} {side}, and the primary is {source}.")
         }
     };
+
     if !status.needs_decision {
         return state;
     }
+
     let plan = if cutover.is_committed() { "finish" } else { "undo" };
     format!(
         "A decision is needed: the cutover has not advanced for more than ten minutes, \
@@ -438,6 +460,7 @@ fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
         (CutoverOp::AddReverse, !status.superseded && cutover.check_reverse().is_ok()),
         (CutoverOp::CommandSucceeded, !cutover.outstanding.is_empty()),
     ];
+
     operations.into_iter().filter_map(|(op, applies)| applies.then_some(op)).collect()
 }
 
@@ -445,14 +468,17 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
     let cutover = &record.cutover;
     let mut steps = Vec::new();
     let task = shell_word(record.subject().as_str());
+
     if status.target_unreachable {
         return rollback::next_steps(record, status);
     }
+
     let mut advise =
         |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let own = |flag: &str| {
         format!("{}{flag}", rollback_plan::command(cutover.task.as_str(), cutover.is_rollback()))
     };
+
     if status.needs_decision {
         let plan = if cutover.is_committed() { "finish" } else { "undo" };
         advise(
@@ -463,8 +489,10 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             "If you have finished or undone it by hand, delete its record:",
             format!("dmctl cutover forget {task}"),
         );
+
         return steps;
     }
+
     if let Some(command) =
         cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands)
     {
@@ -474,6 +502,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         );
         advise(&msg, format!("dmctl cutover done {task} {command}"));
     }
+
     match (&cutover.undo, cutover.stage()) {
         (None, Stage::Committed | Stage::Done) if !status.superseded => {
             if !status.proxies.is_empty() {
@@ -510,6 +539,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         }
         (None | Some(_), _) => {}
     }
+
     steps.extend(rollback::next_steps(record, status));
     steps
 }

@@ -22,6 +22,7 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
     let mut source = session::source(run, 0).await?;
     run.migration.say(format!("task {} to stop", record.opposite));
     run.stop_task(&record.opposite, &reverse_source_id(run.migration.task.as_str())).await?;
+
     if record.cutover.has_repair_begun {
         // The repair may have ended before it let DM write.
         let restrictions = record.cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);
@@ -30,9 +31,11 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
         Box::pin(write_block::lift(&mut source, &obstacles)).await?;
         repair::revoke(&run.migration, &mut source).await?;
     }
+
     for trigger in record.cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
         session::create_or_report(run, &mut source, trigger).await?;
     }
+
     Ok(())
 }
 
@@ -48,6 +51,7 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
         .await
     });
     join_all(lifts).await.into_iter().collect::<Result<()>>()?;
+
     // The target may have died before `Step::Finish`. It has the triggers, so the paused task must
     // not be resumed.
     if cutover.undo == Some(Cause::FellBack) {
@@ -56,6 +60,7 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
             run.propose(Event::Found(failure.0)).await?;
         }
     }
+
     Ok(())
 }
 
@@ -66,6 +71,7 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
     for program in cutover.programs.iter().rev().filter(|it| cutover.may_have_created(it.role)) {
         session::remove(run, &mut target, program).await?;
     }
+
     if cutover.commit_point.is_some() {
         Box::pin(write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
         run.mark_cut_over(false).await?;
@@ -73,6 +79,7 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
         proof::request_pass(&run.migration).await?;
         restart(run, record).await?;
     }
+
     if cutover.has_entered(Step::HandOver) {
         api::task::set_stage(
             run.leading,
@@ -81,9 +88,11 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
         )
         .await?;
     }
+
     if cutover.commit_point.is_none() {
         run.report_missed_events(cutover).await?;
     }
+
     Ok(())
 }
 
@@ -98,5 +107,6 @@ async fn restart(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
             run.start_task(pb::StartTaskRequest { task, sources, ..Default::default() }).await?;
         }
     }
+
     Ok(())
 }

@@ -53,10 +53,12 @@ impl Audit {
     ) -> Result<Self, Error> {
         let Some(record) = new_record(caller, method, request) else { return Ok(Self(None)) };
         log(&record);
+
         if REPAIRS.contains(&method) {
             replicate_or_defer(context, record.clone()).await;
             return Ok(Self(Some(record)));
         }
+
         match replicate(context, record.clone()).await {
             Ok(()) => {}
             // Commands must work during a rolling upgrade.
@@ -74,6 +76,7 @@ impl Audit {
                 return Err(error);
             }
         }
+
         Ok(Self(Some(record)))
     }
 
@@ -147,6 +150,7 @@ fn started(caller: &Caller, command: String, task: String) -> Record {
         task,
         outcome: Outcome::Started,
     };
+
     record.bounded()
 }
 
@@ -177,6 +181,7 @@ async fn replicate_or_defer(context: &Context, record: Record) {
 async fn replicate(context: &Context, record: Record) -> Result<(), Error> {
     let command = Command::PutAuditRecord(PutAuditRecord { record: record.clone() });
     cluster_version::require_settled(&context.cluster, command.since()).await?;
+
     match forward::route(context, false).await? {
         RequestRoute::Here(leading) => leading.propose(command).await.map(drop),
         RequestRoute::There(leader) => {
@@ -186,6 +191,7 @@ async fn replicate(context: &Context, record: Record) -> Result<(), Error> {
                 marked(context, &Caller::master(context), pb::PutRecordRequest { record });
             let answer =
                 AuditLogClient::new(context.channel(&leader.api_addr)?).put_record(request).await;
+
             answer
                 .map(drop)
                 .map_err(|status| Error::NotAudited { reason: status.message().to_owned() })
@@ -204,12 +210,14 @@ impl AuditLog for ApiService {
         if !matches!(Caller::of(request.extensions()).client.identity, Identity::Master(_)) {
             return Err(Error::from(Denial::NotMember { needed: Role::Master }).into());
         }
+
         let record: Record = serde_json::from_str(&request.get_ref().record)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         self.context
             .cluster
             .propose_for(None, Command::PutAuditRecord(PutAuditRecord { record: record.bounded() }))
             .await?;
+
         Ok(Response::new(pb::PutRecordResponse {}))
     }
 }

@@ -222,6 +222,7 @@ commands! {
                     source::show
                 );
             }
+
             write!(
                 self,
                 request,
@@ -285,6 +286,7 @@ commands! {
         ) -> Result<Response<pb::EncryptResponse>, Status> {
             self.admit(request.extensions(), Rpc::Encrypt)?;
             check_size(request.get_ref())?;
+
             Ok(
                 respond(
                     pb::EncryptResponse::default(),
@@ -319,8 +321,10 @@ commands! {
             let context = &self.context;
             let caller = Caller::of(request.extensions());
             audit::admit(context, &caller, Rpc::Backup, "backup", request.get_ref())?;
+
             let _slot = context.admission.command(Rpc::Backup.name).await?;
             let chunks = backup::backup(context).await?;
+
             // a follower has caught up by now, perhaps with newer rules
             caller.require(context, Rpc::Backup)?;
             Audit::begin(context, &caller, "backup", request.get_ref()).await?.finish(context, Outcome::Done).await;

@@ -51,6 +51,7 @@ pub(super) async fn get(
             cfg: context.config_text.clone(),
         });
     }
+
     relay(service, to, request, |client, request| async move {
         match client {
             MemberClient::Master(mut master) => master.get_cfg(request).await,
@@ -78,6 +79,7 @@ pub(super) async fn diagnostics(
             log: telemetry::recent(),
         });
     }
+
     relay(service, to, request, |client, request| async move {
         match client {
             MemberClient::Master(mut master) => master.get_diagnostics(request).await,
@@ -107,22 +109,26 @@ async fn relay<T, R, F: Future<Output = Result<Response<R>, Status>>>(
     } else {
         ("worker", state.workers().find(|it| it.name.as_str() == name).map(|it| it.addr.clone()))
     };
+
     let addr =
         addr.filter(|_| !was_forwarded(&metadata)).ok_or(ApiError::ConfigNotFound { kind })?;
     if addr.is_empty() {
         return Err(ApiError::MemberStarting { kind, name });
     }
+
     let ask = async {
         if is_master {
             let client = MemberClient::Master(service.master_at(&addr)?);
             return send(client, marked(context, &Caller::of(&extensions), request)).await;
         }
+
         let client = WorkerClient::new(context.worker_channel(&addr)?)
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let worker = WorkerName::parse(name.as_str())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         send(MemberClient::Worker(client), to_worker(&state, &worker, request)).await
     };
+
     match timeout(MEMBER_LIMIT, ask)
         .await
         .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))

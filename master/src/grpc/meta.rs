@@ -46,6 +46,7 @@ fn check_room(
     if request.is_some_and(|request| state.is_answered(&request)) {
         return Ok(());
     }
+
     let present = state.meta(key).map(|present| present.value.len());
     let n_bytes = state.meta_bytes();
     let n_keys = state.meta_keys().len();
@@ -53,6 +54,7 @@ fn check_room(
         Some(present) => value.len().saturating_sub(present),
         None => key.len() + value.len(),
     };
+
     let is_full = grows_by > 0 && n_bytes + grows_by as u64 > MAX_BYTES;
     if is_full || (present.is_none() && n_keys >= MAX_CLIENT_KEYS) {
         return Err(Error::SpaceFull {
@@ -62,6 +64,7 @@ fn check_room(
             max_keys: MAX_CLIENT_KEYS,
         });
     }
+
     Ok(())
 }
 
@@ -84,6 +87,7 @@ impl Meta for ApiService {
         let (metadata, extensions, request) = request.into_parts();
         let caller = self.admit_to_key(&extensions, Rpc::MetaPut, &request.key)?;
         check_size(&request)?;
+
         let mut retries = ForwardRetries::new(&metadata);
         loop {
             let outcome = self.try_put(&metadata, &caller, request.clone()).await;
@@ -103,6 +107,7 @@ impl Meta for ApiService {
         let (metadata, extensions, request) = request.into_parts();
         let caller = self.admit_to_key(&extensions, Rpc::MetaCas, &request.key)?;
         check_size(&request)?;
+
         let mut retries = ForwardRetries::new(&metadata);
         loop {
             let outcome = self.try_cas(&metadata, &caller, request.clone()).await;
@@ -122,9 +127,11 @@ impl Meta for ApiService {
         let (metadata, extensions, request) = request.into_parts();
         let caller = self.admit_to_key(&extensions, Rpc::MetaGet, &request.key)?;
         let mut retries = ForwardRetries::new(&metadata);
+
         loop {
             let outcome = self.try_get(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
+
             // a read may always be repeated
             let may_repeat = forward::is_not_done(status) || is_unsure(status);
             if forward::was_forwarded(&metadata)
@@ -152,6 +159,7 @@ impl ApiService {
             }
             .into());
         }
+
         Ok(Caller::of(extensions))
     }
 
@@ -169,12 +177,14 @@ impl ApiService {
         if context.access.policy(&context.cluster.local()).is_open() {
             return write.await;
         }
+
         let audit = Audit::begin(context, caller, method, request).await?;
         let result = write.await;
         let outcome = result
             .as_ref()
             .map_or_else(|error| Outcome::Failed(error.report().code), |_| Outcome::Done);
         audit.finish(context, outcome).await;
+
         result
     }
 
@@ -193,6 +203,7 @@ impl ApiService {
                     &request.key,
                     &request.value,
                 )?;
+
                 let command = Command::PutMeta(PutMeta {
                     key: request.key.clone(),
                     value: request.value.clone().into_bytes(),
@@ -205,6 +216,7 @@ impl ApiService {
                         leading.cluster.propose_for(client, command),
                     )
                     .await?;
+
                 Ok(Response::new(PutResponse { revision: done.revision.0 }))
             }
             RequestRoute::There(leader) => {
@@ -229,12 +241,14 @@ impl ApiService {
                     &request.key,
                     &request.value,
                 )?;
+
                 let key = request.key.clone();
                 let command = Command::CasMeta(CasMeta {
                     key: key.clone(),
                     expect: request.expect.clone().map(String::into_bytes),
                     value: request.value.clone().into_bytes(),
                 });
+
                 match self
                     .audited(
                         caller,
@@ -315,9 +329,11 @@ mod tests {
             founders: Vec::new(),
         });
         apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), boot);
+
         let repeated = ("me".to_owned(), 7);
         put(&mut state, Some(ClientSeq { client: ClientId("me".into()), seq: 7 }), "mine", 9);
         put(&mut state, None, "mine", 1);
+
         let value = "x".repeat(MAX_VALUE_BYTES);
         let mut n_values = 0;
         while check_room(&state, None, &format!("k{n_values:04}"), &value).is_ok() {
@@ -325,7 +341,9 @@ mod tests {
             n_values += 1;
             assert!(n_values < 1024, "the keys count as well");
         }
+
         assert_eq!(n_values, 1023);
+
         let refused = check_room(&state, None, "new", &value).unwrap_err();
         assert!(
             refused.text().starts_with("[code=60319:") && refused.text().contains("empty"),
@@ -338,6 +356,7 @@ mod tests {
             check_room(&state, Some(&repeated), "mine", &value).is_ok(),
             "carried out before there was no room"
         );
+
         put(&mut state, None, "k0000", 0);
         assert!(check_room(&state, None, "new", &value[..1000]).is_ok());
     }

@@ -41,8 +41,10 @@ impl Proxies for ApiService {
             };
             stream::serve(&context, &caller, request.into_inner(), outbox, record).await;
         });
+
         let bodies = ReceiverStream::new(queue)
             .map(move |body| if is_remote { without_masters(body) } else { body });
+
         Ok(Response::new(bodies.map(|body| Ok(LeaderMessage { body: Some(body) })).boxed()))
     }
 }

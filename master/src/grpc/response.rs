@@ -63,6 +63,7 @@ impl From<ApiError> for Status {
                 Code::Internal
             }
         };
+
         Self::new(code, text(&error))
     }
 }

@@ -41,6 +41,7 @@ impl Session for ApiService {
     ) -> Result<Response<Self::AttachStream>, Status> {
         self.admit(request.extensions(), Rpc::Attach)?;
         let (outbox, queue) = mpsc::channel(OUTBOX);
+
         // Assignments contain passwords, so revoking a worker's role must also end its open stream.
         let context = self.context.clone();
         let caller = Caller::of(request.extensions());
@@ -65,8 +66,10 @@ impl Session for ApiService {
                 worker_stream::rejected(&self.context, Reason::NotReady, "no leader")
             }
         };
+
         // the queue is new and has room
         let _ = outbox.try_send(Ok(refusal));
+
         Ok(Response::new(messages))
     }
 }

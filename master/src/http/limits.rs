@@ -94,6 +94,7 @@ impl Budget {
         {
             return Err(self.too_large());
         }
+
         let mut chunks = body.into_data_stream();
         match timeout(BODY_TIMEOUT, self.buffer(&mut chunks)).await.map_err(|_| INCOMPLETE)? {
             Ok((body, _memory)) => Ok(next.run(Request::from_parts(head, body.into())).await),
@@ -115,6 +116,7 @@ impl Budget {
             |n_bytes: usize| self.bytes.try_acquire_many(u32::try_from(n_bytes).ok()?).ok();
         let mut body = Vec::new();
         let mut memory = reserve(0).ok_or(OVERLOADED)?;
+
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|_| INCOMPLETE)?;
             if body.len() + chunk.len() > self.max_body_bytes {
@@ -123,6 +125,7 @@ impl Budget {
             memory.merge(reserve(chunk.len()).ok_or(OVERLOADED)?);
             body.extend_from_slice(&chunk);
         }
+
         Ok((body, memory))
     }
 }

@@ -49,5 +49,6 @@ fn to_error(status: &Status) -> RpcError {
         | Code::DeadlineExceeded => 503,
         _ => 400,
     };
+
     RpcError { grpc_code: status.code().into(), http_status, message: status.message().to_owned() }
 }

@@ -26,6 +26,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let mut peers = BTreeSet::new();
     let mut relays = Vec::new();
     let mut relay_texts = Vec::new();
+
     for assignment in state.assignment_for(session) {
         relays.extend(relay(state, assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {
@@ -40,6 +41,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 });
                 continue;
             }
+
             let of_task = state.subtasks_of_task(&subtask.id.task).map(|peer| &peer.id.source);
             peers.extend(of_task.filter(|source| **source != subtask.id.source).cloned());
             subtasks.push(wire::Assignment {
@@ -69,8 +71,10 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
             });
         }
     }
+
     let peer_source_yamls =
         peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
+
     wire::Assignments {
         revision: state.applied().0,
         subtasks,
@@ -88,6 +92,7 @@ fn relay(state: &State, source: &Source, texts: &mut Vec<String>) -> Option<wire
     if !SourceConfig::enables_relay(source.config.as_str()) {
         return None;
     }
+
     let consumer = |subtask: &Subtask| {
         let idx =
             texts.iter().position(|text| text == subtask.config.as_str()).unwrap_or_else(|| {
@@ -95,12 +100,14 @@ fn relay(state: &State, source: &Source, texts: &mut Vec<String>) -> Option<wire
                 texts.len() - 1
             });
         let has_start_time = !start_time(subtask).is_empty();
+
         wire::RelayConsumer {
             task: subtask.id.task.to_string(),
             task_text: idx as u32,
             has_start_time,
         }
     };
+
     Some(wire::RelayAssignment {
         source_yaml: source.config.as_str().to_owned(),
         paused: source.is_relay_paused,
@@ -145,11 +152,13 @@ fn start_time(subtask: &Subtask) -> String {
 /// operator.
 fn operator(id: OperatorId, operator: &Operator) -> Option<wire::Operator> {
     let OperatorAt::Position(at) = &operator.at else { return None };
+
     let (op, sqls) = match &operator.action {
         OperatorAction::Skip => (pb::ErrorOp::Skip, Vec::new()),
         OperatorAction::Replace(sqls) => (pb::ErrorOp::Replace, sqls.clone()),
         OperatorAction::Inject(sqls) => (pb::ErrorOp::Inject, sqls.clone()),
     };
+
     Some(wire::Operator {
         id: id.0.0,
         op: op.into(),

@@ -33,6 +33,7 @@ pub fn is_evicted(state: &State, name: &MasterName) -> bool {
 pub fn evicted_nodes(cluster: &Cluster) -> BTreeSet<u64> {
     let state = cluster.local();
     let is_out = |name: &str| MasterName::parse(name).is_ok_and(|name| is_evicted(&state, &name));
+
     cluster
         .node()
         .members()
@@ -70,18 +71,21 @@ pub async fn run(context: Context, stop: CancellationToken) {
     let leaderless_limit = node.election_max() * LEADERLESS_ELECTIONS;
     let leadership = context.cluster.leadership();
     let mut nobody_since: Option<Instant> = None;
+
     loop {
         let present = leadership.borrow().clone();
         nobody_since = match present {
             Leadership::NoLeader { .. } => nobody_since.or_else(|| Some(Instant::now())),
             Leadership::Leader { .. } | Leadership::Follower { .. } => None,
         };
+
         let is_evicted = is_evicted(&context.cluster.local(), &context.name);
         let mut left_out = evicted_nodes(&context.cluster);
         let is_full = node.should_make_way(&left_out);
         if is_full {
             left_out.extend(node.full_members());
         }
+
         let waited = nobody_since.map(|since| since.elapsed());
         match candidacy(is_evicted || is_full, present.is_leader(), waited, leaderless_limit) {
             Candidacy::Stand => node.may_stand(true),
@@ -101,6 +105,7 @@ pub async fn run(context: Context, stop: CancellationToken) {
                 }
             }
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = sleep(LOOK) => {}

@@ -65,17 +65,21 @@ pub async fn fence_off(
                 take_over(&target, options(Foreign::Refuse)).await?;
                 Ok(())
             };
+
             // The writer of a dump is fenced by its successor, in the dump's directory.
             if config.mode.has_target() {
                 within_limit(&subtask, fence).await?;
                 info!(%subtask, %epoch, "target fenced off");
             }
+
             let confirm = ConfirmFence { subtask: subtask.clone(), epoch };
             leading.propose(Command::ConfirmFence(confirm)).await.map(|_| ())
         };
+
         let result = shown.await;
         (subtask, result)
     });
+
     Ok(together(fences.collect()).await.into_iter().collect())
 }
 
@@ -101,6 +105,7 @@ pub async fn release_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) -> 
 /// failure is only logged, because their takeover reports it.
 pub async fn adopt_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) {
     let state = leading.cluster.local();
+
     // No former worker has a newer epoch, and every later one has.
     let epoch = Epoch::new(state.incarnation(), state.applied());
     let adoptions =
@@ -114,6 +119,7 @@ pub async fn adopt_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) {
                 );
             }
         });
+
     together(adoptions.collect()).await;
 }
 
@@ -136,6 +142,7 @@ async fn remove_each(
         .await?;
         Ok::<_, Error>(target)
     });
+
     together(removals.collect()).await.into_iter().collect()
 }
 
@@ -180,6 +187,7 @@ pub async fn store_start(
         };
         within_limit(&subtask.id, Box::pin(store)).await?;
     }
+
     Ok(is_stored)
 }
 
@@ -189,6 +197,7 @@ async fn write_plan(
     options: TakeoverOptions,
 ) -> Result<(), Error> {
     take_over(target, options).await?;
+
     // A former owner may have resumed from this checkpoint since the plan was made. Its progress
     // must stay.
     if let ImportPlan::Import(progress) = plan
@@ -199,12 +208,14 @@ async fn write_plan(
             refusal: ImportRefusal::DmRuns,
         });
     }
+
     match plan {
         ImportPlan::CopyFromScratch { .. } | ImportPlan::Import(_) => {
             remove_all(target, options).await?
         }
         ImportPlan::Accept { .. } => {}
     }
+
     Ok(import::write(target, plan).await?)
 }
 
@@ -265,9 +276,11 @@ pub async fn stored_epoch(
         "",
         flavor,
     );
+
     let mut conn = connector.connect().await?;
     let newest = newest_epoch(&mut conn, &target).await;
     let _ = conn.disconnect().await;
+
     Ok(newest?)
 }
 
@@ -290,11 +303,13 @@ async fn remove_all(target: &FenceTarget, options: TakeoverOptions) -> Result<()
         {
             break;
         }
+
         info!(
             subtask = %target.subtask,
             "an earlier owner came between, removing its meta data too"
         );
     }
+
     Ok(())
 }
 

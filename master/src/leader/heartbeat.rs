@@ -31,6 +31,7 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
     let progress = message.progress.as_ref();
     let status = message.status.as_ref();
     let count = |n: i64| u64::try_from(n).unwrap_or(0);
+
     Some(ObservedSubtask {
         desired_revision: Revision(message.desired_revision),
         stage: status.and_then(|status| stage_of(status.stage())),
@@ -70,6 +71,7 @@ pub(crate) fn errors(result: &pb::ProcessResult) -> Vec<String> {
             error.workaround
         )
     };
+
     result.errors.iter().map(text).collect()
 }
 
@@ -81,11 +83,13 @@ fn watermark(progress: &wire::Progress) -> Option<WatermarkRecord> {
     if progress.low_watermark == 0 && progress.low_watermark_file.is_empty() {
         return None;
     }
+
     let location = location_of(
         &progress.low_watermark_file,
         progress.low_watermark_offset,
         &progress.low_watermark_gtid,
     );
+
     Some(WatermarkRecord { sequence_number: progress.low_watermark, location })
 }
 
@@ -104,6 +108,7 @@ mod tests {
             low_watermark_gtid: gtid.into(),
             ..wire::Progress::default()
         };
+
         let flavor =
             |text: &str| watermark(&low(text)).unwrap().location.gtid.map(|gtid| gtid.flavor());
         assert_eq!(flavor("c0149e17-dff1-11e8-b6a8-0242ac110004:1-14"), Some(Flavor::MySql));
@@ -127,6 +132,7 @@ mod tests {
             status: Some(pb::sub_task_status::Status::Sync(sync)),
             ..pb::SubTaskStatus::default()
         };
+
         let of = |task: &str| wire::SubtaskReport {
             task: task.into(),
             source: "s".into(),
@@ -135,11 +141,13 @@ mod tests {
             status: Some(status.clone()),
             ..wire::SubtaskReport::default()
         };
+
         let heartbeat =
             read(wire::Heartbeat { subtasks: vec![of("t"), of("")], ..wire::Heartbeat::default() });
         let [report] = &heartbeat.subtasks[..] else {
             panic!("an empty name is none: {heartbeat:?}")
         };
+
         assert_eq!(
             (report.epoch, report.stage, report.unit),
             (Epoch(7), Some(Stage::Paused), Some(UnitKind::Sync))
@@ -148,6 +156,7 @@ mod tests {
             (report.seconds_behind, &report.error_position),
             (Some(70), &BinlogPosition::parse("b.000001:4"))
         );
+
         assert!(
             report.errors[0].starts_with("[code=36069:")
                 && report.errors[0].contains("Message: gone")

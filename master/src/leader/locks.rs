@@ -26,6 +26,7 @@ pub async fn answer(
     else {
         return Err(Error::BadArgument { what: "subtask", text: format!("{task}/{source}") });
     };
+
     let id = SubtaskId::new(task, source);
     let epoch = Epoch(epoch);
     if let Some(bytes) = report {
@@ -39,6 +40,7 @@ pub async fn answer(
             }
         })?;
     }
+
     let state = leading.read().await?;
     blocking(move || {
         let answer = answer_in(&state, &id, epoch, version)?;
@@ -59,6 +61,7 @@ fn answer_in(
     if present != Some(epoch) {
         return Err(Rejection::EpochNotPresent { subtask: id.clone(), shown: epoch, present });
     }
+
     let locks =
         state.locks(&id.task).ok_or_else(|| Rejection::NotSharded { task: id.task.clone() })?;
     let has = |version| locks.has_report(&id.source, epoch, version);

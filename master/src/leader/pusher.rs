@@ -15,6 +15,7 @@ use super::LeaderState;
 
 pub(super) async fn run(leading: Arc<LeaderState>) {
     let mut changes = leading.cluster.changes();
+
     // for changes that were applied before the subscription
     leading.sessions.wake_all();
     loop {
@@ -23,6 +24,7 @@ pub(super) async fn run(leading: Arc<LeaderState>) {
             () = leading.cancel.cancelled() => return,
             change = changes.recv() => change,
         };
+
         match change {
             Ok(StateChange::Applied { touched, .. }) => {
                 if touched.workers.is_empty() && touched.sessions.is_empty() {

@@ -28,9 +28,11 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
     let mut changes = leading.cluster.changes();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut last_look = now();
     let mut moves = Moves::inherit(moving_sources(&leading.cluster.local()), last_look);
     let mut last_plan = LastPlan::default();
+
     loop {
         tokio::select! {
             biased;
@@ -48,7 +50,9 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
                 Err(RecvError::Closed) => return,
             },
         }
+
         look_at_clock(&context, &leading, &mut last_look);
+
         // an isolated leader must not give up workers that are connected to another one
         if leading.cluster.has_quorum_lease() {
             let turn = turn(&context, &leading, last_look, &mut moves, &mut last_plan);
@@ -63,6 +67,7 @@ fn look_at_clock(context: &Context, leading: &LeaderState, last: &mut Millis) {
     let at = now();
     let gap = Millis(at.0.saturating_sub(last.0));
     *last = at;
+
     if Ttl::of_keepalive(context.session_ttl, Millis(0)).must_restart_timers(gap) {
         warn!(gap_ms = gap.0, "this dm-master was stalled; session leases are renewed");
         leading.sessions.restart_timers(at);
@@ -88,6 +93,7 @@ async fn turn(
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
+
     let balance =
         leading.placements.balance(&state, &leading.statuses, !state.cluster().rebalancing_off, at);
     if balance != Balance::Never {
@@ -96,15 +102,18 @@ async fn turn(
     if facts.sessions.values().any(|session| session.health == Health::Draining) {
         facts.starting = leading.placements.starting(&state, &leading.statuses, at);
     }
+
     let plan = last_plan.update(&state, facts, balance);
     leading.placements.planned(plan, balance, !moves.is_empty(), at);
     for step in &plan.moves {
         info!(%step, "placing");
     }
+
     // A plan has at most one step for each source, so its steps are independent.
     let commands: Vec<_> = plan.commands().collect();
     let results = leading.propose_all(commands).await;
     let mut failure = None;
+
     for (step, result) in plan.moves.iter().zip(results) {
         match result {
             Ok(_) => {
@@ -124,6 +133,7 @@ async fn turn(
             Err(error) => failure = Some(error),
         }
     }
+
     if let Some(error) = failure {
         info!(error = %Chain(&error), "placement failed");
     }

@@ -63,26 +63,31 @@ pub(super) async fn run(
     // A new leader has no reports to observe until the workers have found it.
     let mut ticks = interval_at(Instant::now() + PERIOD, PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     let mut was_failing = false;
     let rounds = async {
         let mut recorder =
             Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
         loop {
             ticks.tick().await;
+
             let Some((returned, commands)) =
                 round_off_runtime(recorder, Arc::clone(&leading)).await
             else {
                 return;
             };
+
             recorder = returned;
             let failure = propose_all(&leading, commands).await;
             if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
                 warn!(error = %Chain(error), "cannot record the timeline");
             }
+
             was_failing = failure.is_some();
             outbox.send_replace(recorder.unsent_keys());
         }
     };
+
     leading.cancel.run_until_cancelled(rounds).await;
 }
 
@@ -113,6 +118,7 @@ async fn propose_all(leading: &LeaderState, commands: Vec<Command>) -> Option<Er
             Err(error) => failure = Some(error),
         }
     }
+
     failure
 }
 
@@ -129,8 +135,10 @@ impl Recorder {
                     throughput,
                 );
             }
+
             observations.entry(&subtask.id.task).or_default().push(seen);
         }
+
         let mut commands = self.update_timelines(&state, observations);
         commands.extend(self.update_samples(&state));
         commands
@@ -145,15 +153,18 @@ impl Recorder {
             history::timeline_keys(state).map(|key| (key.clone(), None)).collect();
         tasks.extend(state.tasks().map(|task| (history::timeline_key(task), Some(task))));
         self.timelines.retain(|key, _| tasks.contains_key(key));
+
         let max_bytes =
             (TOTAL_EVENT_BYTES / tasks.len().max(1)).clamp(MIN_EVENT_BYTES, MAX_EVENT_BYTES);
         let mut commands = Vec::new();
+
         for (key, task) in tasks {
             let tracked = self.timelines.entry(key.clone()).or_default();
             let revision = state.meta(&key).map(|stored| stored.revision);
             if tracked.revision != revision {
                 (tracked.stored, tracked.revision) = (history::timeline(state, &key), revision);
             }
+
             let mut timeline = tracked
                 .stored
                 .clone()
@@ -165,12 +176,14 @@ impl Recorder {
                 timeline.mark_sent(|event| !self.notified.contains(&event.kind));
                 timeline.prune(max_bytes);
             }
+
             match timeline.filter(|timeline| task.is_some() || timeline.next_unsent().is_some()) {
                 None => commands.push(Command::DeleteMeta(DeleteMeta { key })),
                 Some(timeline) if Some(&timeline) == tracked.stored.as_ref() => {}
                 Some(timeline) => commands.push(history::replace_timeline(state, &key, &timeline)),
             }
         }
+
         commands
     }
 
@@ -179,6 +192,7 @@ impl Recorder {
             .sampler
             .take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
         let mut commands = history::replace_frame(state, clock::wall().0, parts);
+
         // One merge per round is faster than frames are added.
         if let Some([older, newer]) = samples::next_merge(&history::frames(state)) {
             let series: BTreeSet<_> =
@@ -187,6 +201,7 @@ impl Recorder {
             commands.extend(history::replace_frame(state, newer.end_ms, merged));
             commands.extend(history::replace_frame(state, older.end_ms, Vec::new()));
         }
+
         commands
     }
 

@@ -30,6 +30,7 @@ pub(super) async fn bootstrap(
     if state.cluster_id().is_some() {
         return Ok(());
     }
+
     let founders = cluster
         .node()
         .members()
@@ -40,8 +41,10 @@ pub(super) async fn bootstrap(
             Some(dm_state::apply::member::Founder { name, addresses: addresses(&member) })
         })
         .collect();
+
     let cluster_id = ClusterId(uuid::Uuid::new_v4().to_string());
     info!(%cluster_id, "making the cluster's identity");
+
     match cluster.propose_as(token, Command::Bootstrap(Bootstrap { cluster_id, founders })).await {
         // another leader was faster
         Ok(_) | Err(Error::Rejected(dm_state::Rejection::AlreadyBootstrapped { .. })) => Ok(()),
@@ -57,13 +60,16 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         context.metrics.show_workers(&state);
         context.metrics.show_locks(&state);
         context.metrics.show_reverse_tasks(reverse_tasks::all(&state, &leading.statuses));
+
         let (facts, _) = leading.sessions.facts(&state, now(), context.session_ttl);
         let n_draining =
             facts.sessions.values().filter(|session| session.health == Health::Draining).count();
         context.metrics.show_placements(&state, n_draining);
+
         for worker in departures.overdue(state.workers(), now()) {
             leading.cancel.run_until_cancelled(remove(&leading, worker)).await;
         }
+
         tokio::select! {
             () = leading.cancel.cancelled() => return,
             () = sleep(LOOK) => {}

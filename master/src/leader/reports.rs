@@ -39,6 +39,7 @@ pub fn farewell(state: &State, session: SessionId, statuses: &Statuses) -> Comma
             .latest(id)
             .is_some_and(|latest| latest.report.epoch == epoch && latest.report.unsettled)
     };
+
     let mut owned =
         state.assignment_for(session).into_iter().flat_map(|assignment| assignment.owned);
     if owned.any(|(epoch, subtask)| is_unsettled(&subtask.id, epoch)) {
@@ -81,6 +82,7 @@ pub fn commands(
         let id = &report.subtask;
         let epoch = report.epoch;
         let Some(subtask) = state.subtask_owned_by(id, session, epoch) else { continue };
+
         let is_there = |id: &&OperatorId| subtask.is_pending(**id);
         let used: Vec<OperatorId> =
             report.consumed_operators.iter().filter(is_there).copied().collect();
@@ -91,10 +93,12 @@ pub fn commands(
                 ids: used,
             }));
         }
+
         if report.start_time_consumed && subtask.start.is_some() {
             commands.push(Command::ClearStartTime(ClearStartTime { subtask: id.clone(), epoch }));
         }
     }
+
     commands.extend(releases(state, session, heartbeat, asked_to_drain));
     commands
 }
@@ -114,6 +118,7 @@ fn releases(
     let reported: BTreeSet<(&SubtaskId, Epoch)> =
         heartbeat.subtasks.iter().map(|report| (&report.subtask, report.epoch)).collect();
     let mut releases = Vec::new();
+
     for assignment in state.assignment_for(session) {
         for (epoch, subtask) in &assignment.owned {
             let notified_at = match (assignment.draining, subtask.desired_stage) {
@@ -121,6 +126,7 @@ fn releases(
                 (false, DesiredStage::Stopped) => Some(subtask.desired_revision.0),
                 (false, DesiredStage::Running | DesiredStage::Paused) => None,
             };
+
             let is_over = heartbeat.leaving
                 || notified_at.is_some_and(|notified| heartbeat.revision >= notified);
             if is_over && !reported.contains(&(&subtask.id, *epoch)) {
@@ -129,6 +135,7 @@ fn releases(
             }
         }
     }
+
     releases
 }
 

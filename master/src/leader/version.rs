@@ -22,6 +22,7 @@ pub(super) async fn raise(own: u32, leading: Arc<LeaderState>) {
             &state,
             members.iter().map(|member| member.master.name.as_str()),
         );
+
         // a leader does not raise it above what it knows itself
         if let Some(version) =
             lowest.map(|lowest| lowest.min(own)).filter(|lowest| *lowest > state.cluster().version)
@@ -31,6 +32,7 @@ pub(super) async fn raise(own: u32, leading: Arc<LeaderState>) {
                 Err(error) => debug!(error = %Chain(&error), "the cluster version was not raised"),
             }
         }
+
         tokio::select! {
             () = leading.cancel.cancelled() => return,
             () = sleep(LOOK) => {}

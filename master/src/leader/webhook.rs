@@ -47,6 +47,7 @@ impl Webhook {
             known.ok_or_else(|| invalid("events", format!("`{name}` is not one of {all}")))
         };
         let template = config.template.as_deref().unwrap_or(DEFAULT_TEMPLATE);
+
         Ok(Self {
             endpoint: Endpoint::new(config)?,
             template: Template::parse(template).map_err(|error| invalid("template", error))?,
@@ -74,6 +75,7 @@ impl Webhook {
                     let Ok(state) = leading.read().await else { break };
                     let Some(timeline) = history::timeline(&state, &key) else { continue };
                     let Some(event) = timeline.next_unsent() else { continue };
+
                     if self.send(&timeline, event, &metrics).await {
                         mark_sent(&leading, &key, event.number).await;
                         pauses.reset();
@@ -83,6 +85,7 @@ impl Webhook {
                 }
             }
         };
+
         leading.cancel.run_until_cancelled(rounds).await;
     }
 
@@ -106,6 +109,7 @@ impl Webhook {
                     "webhook request failed and will be retried"
                 );
                 metrics.webhook_request("retried");
+
                 return false;
             }
             Err(error) => {
@@ -119,6 +123,7 @@ impl Webhook {
                 metrics.webhook_request("dropped");
             }
         }
+
         true
     }
 }

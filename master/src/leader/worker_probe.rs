@@ -24,6 +24,7 @@ pub(super) async fn run(leading: Arc<LeaderState>) {
             () = leading.cancel.cancelled() => return,
             _ = dialled => {}
         }
+
         tokio::select! {
             () = leading.cancel.cancelled() => return,
             () = sleep(LOOK) => {}

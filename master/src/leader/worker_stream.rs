@@ -84,6 +84,7 @@ pub fn rejected(context: &Context, reason: Reason, message: impl Into<String>) -
             .map(ToString::to_string)
             .unwrap_or_default(),
     };
+
     LeaderMessage { body: Some(Down::Rejected(rejected)) }
 }
 
@@ -103,6 +104,7 @@ pub async fn serve(
         }
         Ok(Err(_)) | Err(_) => return,
     };
+
     let (session, worker) = match admit(&leading, &hello).await {
         Ok(admitted) => admitted,
         Err((reason, message)) => {
@@ -114,15 +116,18 @@ pub async fn serve(
             );
             context.metrics.session_rejected(reason.as_str_name());
             let _ = outbox.send(Ok(rejected(&context, reason, message))).await;
+
             return;
         }
     };
     let stream = leading.sessions.attach(session, now());
+
     // With TLS the worker gets the masters' key.
     let kept_key = context.secret_key.as_ref().filter(|_| !context.is_encrypted);
     if kept_key.is_some_and(|key| key.fingerprint() != hello.key_fingerprint) {
         leading.sessions.note_lacking_key(session);
     }
+
     info!(%worker, %session, addr = hello.advertise_addr, "worker attached");
     let end = converse(&context, &leading, &stream, &mut inbox, &outbox).await;
     finish(&context, &leading, &stream, &worker, &hello.advertise_addr, &outbox, end).await;
@@ -140,14 +145,17 @@ async fn admit(
     let Some(cluster_id) = state.cluster_id() else {
         return Err((Reason::NotReady, "cluster is not bootstrapped".to_owned()));
     };
+
     if !hello.cluster_id.is_empty() && hello.cluster_id != cluster_id.as_str() {
         return Err((
             Reason::WrongCluster,
             format!("this is cluster {cluster_id}, not {}", hello.cluster_id),
         ));
     }
+
     version::check_worker(&hello.version, dm_runtime::version::VERSION)
         .map_err(|message| (Reason::IncompatibleVersion, message))?;
+
     if hello.session_id != 0 {
         let session = SessionId(hello.session_id);
         return match state.session(session) {
@@ -159,11 +167,13 @@ async fn admit(
             }
         };
     }
+
     let register = RegisterWorker {
         name: worker.clone(),
         addr: hello.advertise_addr.clone(),
         ephemeral: hello.ephemeral,
     };
+
     if state.worker(&worker).is_none_or(|known| {
         known.addr != hello.advertise_addr || known.ephemeral != hello.ephemeral
     }) {
@@ -175,6 +185,7 @@ async fn admit(
             Err(error) => return Err(not_ready(error)),
         }
     }
+
     if let Some(other) =
         state.session_of(&worker).filter(|other| other.instance_uuid != hello.instance_uuid)
     {
@@ -194,6 +205,7 @@ async fn admit(
             Liveness::Dead => {}
         }
     }
+
     let open = OpenSession {
         worker: worker.clone(),
         instance_uuid: hello.instance_uuid.clone(),
@@ -202,6 +214,7 @@ async fn admit(
         takeover: SessionTakeover::EndOther,
         keepalive_ms: u64::from(hello.keepalive_ttl_ms),
     };
+
     match leading.propose(Command::OpenSession(open)).await {
         Ok(done) => match done.reply {
             Reply::SessionOpened { session, opened } => {
@@ -225,9 +238,11 @@ async fn converse(
     if !send(outbox, welcome(context, leading, &state, stream.session)).await {
         return WorkerStreamEnd::Broken;
     }
+
     let mut sent: Option<wire::Assignments> = None;
     let in_flight = InFlight::default();
     stream.wake.notify_one();
+
     loop {
         // Not biased: a long series of changed assignments must not keep heartbeats unread until
         // the lease ends, and a series of heartbeats must not hold assignments back.
@@ -239,14 +254,17 @@ async fn converse(
                 {
                     return WorkerStreamEnd::LetGo;
                 }
+
                 let state = leading.cluster.local();
                 if state.session(stream.session).is_none() {
                     return WorkerStreamEnd::Expired;
                 }
+
                 let mut next = assignments::for_session(&state, stream.session);
                 assignments::report_lag(&mut next, &leading.statuses);
                 next.share_texts();
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
+
                 // the revision is sent even if nothing else is new: it shows what the worker has
                 // seen
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
@@ -264,8 +282,10 @@ async fn converse(
                     if heartbeat.handing_over {
                         leading.sessions.note_handing_over(stream.session);
                     }
+
                     let ack =
                         take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
+
                     // when the queue is full, older answers are still being sent
                     if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {
                         return WorkerStreamEnd::Broken;
@@ -300,9 +320,11 @@ fn take_heartbeat(
     let heartbeat = heartbeat::read(message);
     leading.statuses.take(&state, session, &heartbeat);
     context.metrics.reports_ignored(reports::n_ignored(&state, session, &heartbeat));
+
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.put(report);
     }
+
     let commands =
         reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     let commands = in_flight.begin(commands);
@@ -314,6 +336,7 @@ fn take_heartbeat(
         context.tasks.spawn("heartbeat commands", async move {
             let results = leading.propose_all(commands.clone()).await;
             in_flight.finish(&commands);
+
             if let Some(error) = results.into_iter().find_map(Result::err) {
                 context_.metrics.worker_event_failed();
                 debug!(
@@ -324,6 +347,7 @@ fn take_heartbeat(
             }
         });
     }
+
     let ack = wire::Ack {
         seq,
         leader_id: leading.token.node,
@@ -333,6 +357,7 @@ fn take_heartbeat(
         master_addrs: context.cluster.client_addresses(),
         proxy_certificates: state.access_rules().proxy_certificates(),
     };
+
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
@@ -343,6 +368,7 @@ fn welcome(
     session: SessionId,
 ) -> LeaderMessage {
     let ms = |millis: u64| u32::try_from(millis).unwrap_or(u32::MAX);
+
     // without TLS anybody could call itself a worker and get the key, or read it from the network
     let (secret_key, secret_key_kept) = match &context.secret_key {
         Some(key) if context.is_encrypted => (key.as_bytes().to_vec(), false),
@@ -362,6 +388,7 @@ fn welcome(
         secret_key_kept,
         proxy_certificates: state.access_rules().proxy_certificates(),
     };
+
     LeaderMessage { body: Some(Down::Welcome(welcome)) }
 }
 
@@ -395,6 +422,7 @@ async fn finish(
                 ),
             )
             .await;
+
             leading.statuses.forget_session(stream.session);
         }
         WorkerStreamEnd::LetGo => debug!(%worker, session = %stream.session, "stream let go"),

@@ -31,28 +31,34 @@ pub(crate) fn observe(
     seen.owner = subtask
         .owner
         .and_then(|owner| Some((owner.epoch, state.session(owner.session)?.worker.to_string())));
+
     let reported = statuses.and_then(|it| it.latest(&subtask.id));
     let status = subtask_status::of(state, subtask, statuses);
     (seen.lag_seconds, seen.is_caught_up) =
         (u64::try_from(status.lag_seconds()).ok(), status.is_caught_up());
+
     seen.health = match (subtask.desired_stage, subtask.owner) {
         _ if subtask.finished => Health::Finished,
         (DesiredStage::Paused | DesiredStage::Stopped, _) => Health::Paused,
         (DesiredStage::Running, None) => Health::Unassigned,
         (DesiredStage::Running, Some(_)) => Health::Unknown,
     };
+
     let is_current = |it: &Reported| {
         subtask.finished
             || status.report_age_ms <= SILENCE_MS
                 && subtask.owner.is_some_and(|owner| owner.epoch == it.report.epoch)
     };
     let Some(Reported { report, .. }) = reported.filter(is_current) else { return (seen, None) };
+
     if seen.health == Health::Unknown {
         seen.health =
             health(&status, report.error_position.map(|at| at.to_string()).unwrap_or_default());
     }
+
     (seen.unit, seen.ddls, seen.validation) =
         (report.unit, report.recent_ddls, validation(&status));
+
     if let Some(sync) = status.replication() {
         let needs_operator = |it: &&pb::DetachedTable| {
             matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy)
@@ -62,6 +68,7 @@ pub(crate) fn observe(
         seen.has_detached_tables =
             sync.detached_table_count > 0 || !subtask.table_commands.is_empty();
     }
+
     let counters = match &status.status {
         Some(Body::Sync(sync)) => {
             seen.is_advancing =
@@ -75,11 +82,13 @@ pub(crate) fn observe(
         }
         Some(_) | None => None,
     };
+
     let throughput = counters.map(|(unit, n_rows, n_bytes)| Throughput {
         run: (report.epoch, unit),
         n_rows: n_rows.unsigned_abs(),
         n_bytes,
     });
+
     (seen, throughput)
 }
 
@@ -106,6 +115,7 @@ fn validation(status: &pb::SubTaskStatus) -> ValidationState {
     else {
         return ValidationState::Off;
     };
+
     match comparison.verdict() {
         Some(ShownVerdict::Different) => ValidationState::Different,
         _ if stage == pb::Stage::Stopped => ValidationState::Off,

@@ -81,6 +81,7 @@ impl Arrivals {
             }
             is_kept
         });
+
         for (source, arrival) in &mut self.0 {
             let worker = worker_of(source);
             if begun
@@ -90,6 +91,7 @@ impl Arrivals {
                 arrival.advanced_at = at;
             }
         }
+
         self.0.keys().cloned().collect()
     }
 }
@@ -149,6 +151,7 @@ impl Placements {
             inner.round = Round::default();
             inner.busy_at = at;
         }
+
         inner.reasons.retain(|source, _| state.source(source).is_some());
         let is_quiet = at.0.saturating_sub(inner.busy_at.0) >= QUIET.0;
         if inner.now || (on && (is_quiet || inner.round.may_continue(state, statuses))) {
@@ -171,9 +174,11 @@ impl Placements {
         } else if balance != Balance::Never && !is_moving {
             inner.now = false;
         }
+
         for planned in &plan.moves {
             inner.round.follow(planned);
         }
+
         inner.arrivals.forget_stuck(at);
         for (source, reason) in plan.moves.iter().flat_map(|step| step.placed()) {
             inner.arrivals.add(source.clone(), at);
@@ -193,6 +198,7 @@ impl Placements {
         let is_starting = |source: &SourceId| {
             state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun))
         };
+
         self.inner
             .lock()
             .arrivals
@@ -261,11 +267,13 @@ mod tests {
         let placements = Placements::new(Millis(0));
         let source = SourceId::parse("s").unwrap();
         let worker = WorkerName::parse("w").unwrap();
+
         let balance_after = |step: &PlacementStep, reason| {
             let plan = PlacementPlan { moves: vec![Move { step: step.clone(), reason }] };
             placements.planned(&plan, Balance::Never, false, QUIET);
             placements.balance(&state, &statuses, true, QUIET)
         };
+
         let begin = PlacementStep::BeginMove { source: source.clone(), to: Some(worker.clone()) };
         let assign = PlacementStep::Assign { source, worker, session: SessionId(1), expect: None };
         assert_eq!(balance_after(&begin, Reason::Uneven { most: 9, least: 0 }), Balance::Never);
@@ -280,10 +288,12 @@ mod tests {
     #[test]
     fn a_source_counts_as_starting_while_the_queue_before_it_advances() {
         let mut arrivals = Arrivals::default();
+
         // The first letter of a source is its worker.
         for (source, at) in [("a1", 0), ("a2", 1), ("a3", 2), ("b1", 2), ("a4", 3)] {
             arrivals.add(SourceId::parse(source).unwrap(), Millis(at));
         }
+
         let mut starting = |at, begun: &str| {
             let found = arrivals.starting(
                 Millis(at),
@@ -292,6 +302,7 @@ mod tests {
             );
             found.iter().map(SourceId::as_str).collect::<Vec<_>>().join(" ")
         };
+
         assert_eq!(starting(4_000, "a2"), "a1 a3 a4 b1");
         assert_eq!(
             starting(8_000, "a3"),
@@ -313,17 +324,20 @@ mod tests {
             Balance::AtGap(GAP)
         );
         assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::Never);
+
         placements.balance_now();
         assert_eq!(
             placements.balance(&state, &statuses, false, Millis(11_000)),
             Balance::AtGap(GAP)
         );
+
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), true, Millis(11_000));
         assert_eq!(
             placements.balance(&state, &statuses, false, Millis(11_000)),
             Balance::AtGap(GAP),
             "a move is under way"
         );
+
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), false, Millis(11_000));
         assert_eq!(
             placements.balance(&state, &statuses, false, Millis(11_000)),

@@ -46,9 +46,11 @@ impl ProgressQueue {
             waiting.reports.remove(&report.subtask);
             return;
         }
+
         let is_urgent = sent.is_none_or(|sent| is_urgent(sent, &report));
         waiting.reports.insert(report.subtask.clone(), report);
         drop(waiting);
+
         if is_urgent {
             self.urgent.notify_one();
         }
@@ -88,6 +90,7 @@ fn written(subtask: &Subtask) -> Option<ProgressReport> {
     if subtask.unfenced.is_some() || subtask.take_over {
         return None;
     }
+
     let progress = subtask.progress.as_ref()?;
     Some(ProgressReport {
         subtask: subtask.id.clone(),
@@ -117,21 +120,25 @@ pub(crate) async fn run(leading: Arc<LeaderState>) {
             () = leading.progress.urgent.notified() => {}
             () = sleep(PERIOD) => {}
         }
+
         let reports = leading.progress.drain();
         if reports.is_empty() {
             continue;
         }
+
         let propose =
             |reports| leading.propose(Command::ReportProgress(ReportProgress { reports }));
         let Err(LostReports { reports, reason }) = write(reports, propose).await else {
             complaint = None;
             continue;
         };
+
         if complaint.as_ref() != Some(&reason) {
             warn!(%reason, n_subtasks = reports.len(), "cannot write progress, trying again");
             complaint = Some(reason);
         }
         leading.progress.put_back(reports);
+
         // every report is new again, because none was written
         tokio::select! {
             () = leading.cancel.cancelled() => return,
@@ -166,13 +173,16 @@ where
             batches.extend([rest, batch]);
             continue;
         }
+
         if !is_too_large {
             // the others would fail, too
             batch.extend(batches.drain(..).flatten());
         }
+
         batch.extend(lost.into_iter().flat_map(|lost| lost.reports));
         lost = Some(LostReports { reports: batch, reason: Chain(&error).to_string() });
     }
+
     lost.map_or(Ok(()), Err)
 }
 
@@ -202,9 +212,11 @@ mod tests {
                 Err(Error::from(ProposeError::NoQuorum))
             })
         };
+
         let lost = write((0..10).map(|epoch| report(epoch, Stage::Running)).collect(), propose)
             .await
             .unwrap_err();
+
         (log.take(), epochs(&lost.reports))
     }
 
@@ -233,8 +245,10 @@ mod tests {
         progress.put(report(1, Stage::Running));
         let sent = progress.drain();
         assert_eq!(sent.len(), 1);
+
         progress.put(report(1, Stage::Running));
         assert!(progress.drain().is_empty());
+
         progress.put_back(sent);
         assert_eq!(progress.drain().len(), 1);
     }

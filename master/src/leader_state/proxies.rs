@@ -59,6 +59,7 @@ impl Proxies {
             };
             (proxy.name.clone(), answer)
         });
+
         let answers = join_all(workloads).await;
         tokio::task::spawn_blocking(|| decode_proxied(answers)).await.unwrap_or_default()
     }
@@ -76,6 +77,7 @@ impl Proxies {
             questions.send((question, reply)).await.ok()?;
             timeout(ANSWER_LIMIT, answer).await.ok()?.ok()
         };
+
         asked.await.unwrap_or_else(|| answer::Body::Error(SILENT.to_owned()))
     }
 }
@@ -93,6 +95,7 @@ pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo>
     let info = |proxy: &Proxy| {
         let link = links.as_ref().and_then(|all| all.get(&proxy.instance_uuid));
         let side = link.and_then(|it| it.status.directive).map(|it| it.side);
+
         pb::ProxyInfo {
             name: proxy.name.clone(),
             addr: proxy.address.clone(),
@@ -105,6 +108,7 @@ pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo>
             version: link.map(|it| it.version.clone()).unwrap_or_default(),
         }
     };
+
     let mut all: Vec<_> = route.proxies.iter().map(info).collect();
     all.sort_by(|a, b| (&a.name, &a.addr).cmp(&(&b.name, &b.addr)));
     all

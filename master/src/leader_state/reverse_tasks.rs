@@ -25,6 +25,7 @@ pub(crate) fn trouble(
     if !has_started || is_rolling_back || cutover.is_rollback() {
         return None;
     }
+
     let subtask = state.subtasks_of_task(&record.opposite).next()?;
     Trouble::of(&subtask_status::of(state, subtask, Some(statuses)))
 }

@@ -122,6 +122,7 @@ impl Sessions {
         let mut inner = self.inner.lock();
         let number = inner.next_stream;
         inner.next_stream += 1;
+
         let wake = Arc::new(Notify::new());
         let live = Live {
             stream: number,
@@ -134,6 +135,7 @@ impl Sessions {
         if let Some(older) = inner.live.insert(session, live) {
             older.wake.notify_one();
         }
+
         SessionStream { session, number, wake }
     }
 
@@ -239,6 +241,7 @@ impl Sessions {
             let silence = inner.unheard.get(id).map(|unheard| unheard.silence);
             matches!(silence, Some(Silence::Broken { redial: Redial::Refused, .. }))
         };
+
         state
             .sessions()
             .filter(|session| !inner.live.contains_key(&session.id) && !is_dead(&session.id))
@@ -288,6 +291,7 @@ impl Sessions {
         silent: Millis,
     ) -> (LeaderFacts, Vec<LostSession>) {
         let mut inner = self.inner.lock();
+
         // the state may be older than a session that has its stream already
         let lives = |session: &SessionId| {
             state.session(*session).is_some() || session.0 > state.applied().0
@@ -299,8 +303,10 @@ impl Sessions {
             }
             lives
         });
+
         let Inner { live, unheard, timers_since, grace, .. } = &mut *inner;
         unheard.retain(|session, _| lives(session) && !live.contains_key(session));
+
         let mut facts = LeaderFacts::default();
         let mut lost = Vec::new();
         for session in state.sessions() {
@@ -313,6 +319,7 @@ impl Sessions {
                     (Heard::NotSince(unheard.since.max(*timers_since)), unheard.silence)
                 }
             };
+
             let silent =
                 if session.keepalive_ms > 0 { Millis(session.keepalive_ms) } else { silent };
             let ttl = Ttl::of_keepalive(silent, *grace);
@@ -320,6 +327,7 @@ impl Sessions {
             if departure == Departure::Leaving {
                 facts.leaving.insert(session.id);
             }
+
             let health = match expire_decision(heard, silence, now, &ttl) {
                 Expiry::Alive { .. }
                     if departure != Departure::Staying
@@ -340,6 +348,7 @@ impl Sessions {
             };
             facts.sessions.insert(session.id, SessionFacts { health, capacity: None });
         }
+
         (facts, lost)
     }
 
@@ -350,6 +359,7 @@ impl Sessions {
         inner.asked_to_drain.retain(|source, _| {
             state.source(source).is_some_and(|source| source.moving_to.is_some())
         });
+
         for source in state.sources_on(session).filter(|source| source.moving_to.is_some()) {
             inner.asked_to_drain.entry(source.id.clone()).or_insert(revision);
         }
@@ -396,6 +406,7 @@ mod tests {
             takeover: SessionTakeover::Refuse,
             keepalive_ms,
         };
+
         let commands = [
             Command::Bootstrap(Bootstrap {
                 cluster_id: ClusterId("c".into()),
@@ -408,9 +419,11 @@ mod tests {
             }),
             Command::OpenSession(open),
         ];
+
         for (index, command) in (1..).zip(commands) {
             apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
+
         state
     }
 
@@ -434,9 +447,11 @@ mod tests {
     fn a_new_leader_gives_up_a_worker_whose_address_refuses_once_the_living_could_come() {
         let sessions = Sessions::new(Millis(100), GRACE);
         assert_eq!(sessions.unheard(&state(0)), [(SESSION, "h:1".to_owned())]);
+
         health(&sessions, 100);
         sessions.dialled(SESSION, Redial::Answered, Millis(110));
         assert_eq!(sessions.unheard(&state(0)).len(), 1, "an answer proves nothing");
+
         sessions.dialled(SESSION, Redial::Refused, Millis(200));
         assert_eq!(sessions.unheard(&state(0)), []);
         assert_ne!(health(&sessions, 1_099), Health::Lost);
@@ -486,21 +501,27 @@ mod tests {
         let liveness = |at| sessions.liveness(SESSION, Millis(at), limit);
         assert_eq!((liveness(10), liveness(1_000)), (Liveness::Unknown, Liveness::Unknown));
         assert_eq!(liveness(1_001), Liveness::Dead, "a living one would have come");
+
         sessions.dialled(SESSION, Redial::Answered, Millis(20));
         assert_eq!(liveness(30), Liveness::Unknown);
+
         sessions.dialled(SESSION, Redial::Refused, Millis(40));
         assert_eq!(liveness(50), Liveness::Dead, "its process is dead");
+
         let stream = sessions.attach(SESSION, Millis(1_000));
         assert_eq!(liveness(2_500), Liveness::Alive);
         assert_eq!(liveness(2_501), Liveness::Dead, "silent for too long");
+
         sessions.heard(&stream, Millis(2_600), false);
         assert_eq!(liveness(2_700), Liveness::Alive);
+
         sessions.restart_timers(Millis(60_000));
         assert_eq!(
             (liveness(61_500), liveness(61_501)),
             (Liveness::Unknown, Liveness::Dead),
             "the leader stood still"
         );
+
         sessions.heard(&stream, Millis(70_000), false);
         sessions.broken(&stream, Millis(70_100));
         assert_eq!(liveness(70_100), Liveness::Dead, "its stream broke");
@@ -522,13 +543,16 @@ mod tests {
         let sessions = Sessions::new(Millis(0), GRACE);
         let stream = sessions.attach(SESSION, Millis(1_000));
         assert_eq!(health(&sessions, 1_100), Health::Healthy);
+
         let is_unpaced =
             || sessions.facts(&state(0), Millis(1_200), Millis(5_000)).0.leaving.contains(&SESSION);
         sessions.note_handing_over(SESSION);
         assert_eq!((health(&sessions, 1_150), is_unpaced()), (Health::Draining, false));
+
         sessions.heard(&stream, Millis(1_200), true);
         sessions.note_handing_over(SESSION);
         assert!(is_unpaced());
+
         sessions.heard(&stream, Millis(1_300), false);
         assert_eq!(health(&sessions, 1_400), Health::Draining, "a session never stops draining");
     }
@@ -538,8 +562,10 @@ mod tests {
         let sessions = Sessions::new(Millis(0), GRACE);
         let stream = sessions.attach(SESSION, Millis(1_000));
         assert!(sessions.broken(&stream, Millis(2_000)));
+
         sessions.redialled(&stream, Redial::Refused);
         assert_eq!(health(&sessions, 2_400), Health::Lost);
+
         let again = sessions.attach(SESSION, Millis(2_500));
         assert_eq!(health(&sessions, 2_600), Health::Healthy);
         assert!(

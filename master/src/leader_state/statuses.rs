@@ -46,10 +46,12 @@ impl Statuses {
     pub fn take(&self, state: &State, session: SessionId, heartbeat: &Heartbeat) {
         let mut inner = self.inner.lock();
         inner.sources.insert(session, heartbeat.sources.clone());
+
         for report in &heartbeat.subtasks {
             if state.subtask_owned_by(&report.subtask, session, report.epoch).is_none() {
                 continue;
             }
+
             // two heartbeats may have been read under two states
             if inner
                 .reports
@@ -58,9 +60,11 @@ impl Statuses {
             {
                 continue;
             }
+
             let reported = Reported { session, at: Instant::now(), report: report.clone() };
             inner.reports.insert(report.subtask.clone(), reported);
         }
+
         drop(inner);
         self.version.send_modify(|version| *version += 1);
     }

@@ -33,10 +33,12 @@ pub(crate) fn of(
             .and_then(Reported::seconds_behind)
             .map_or(-1, u64::cast_signed),
     };
+
     let mut status = reported_or_stored(state, subtask, reported, &facts);
     status.state = Some(task_state::decide(&status, &facts));
     status.validation =
         status.validation.take().map(|it| task_state::with_current_verdict(it, &status));
+
     status
 }
 
@@ -50,6 +52,7 @@ fn reported_or_stored(
     let explained = |measured| {
         Some(dm_proto::insight::explanation(&subtask.id, dm_insight::explain::explain(&measured)))
     };
+
     let is_present = |reported: &Reported| {
         subtask.finished || subtask.owner.is_some_and(|owner| owner.epoch == reported.report.epoch)
     };
@@ -57,20 +60,24 @@ fn reported_or_stored(
         && let Some(status) = report.shown
     {
         let report_age_ms = i64::try_from(at.elapsed().as_millis()).unwrap_or(i64::MAX);
+
         // A finished subtask is not reported any more, so its report does not grow old.
         let report_age_ms = if subtask.finished { 0 } else { report_age_ms };
         let mut status = pb::SubTaskStatus { report_age_ms, ..status.into_message() };
         if report_age_ms > SILENCE_MS {
             status.explanation = explained(Measured::Silent(at.elapsed()));
         }
+
         if let Some(sync) = status.replication_mut() {
             sync.pending_table_commands =
                 i64::try_from(subtask.table_commands.len()).unwrap_or(i64::MAX);
             sync.synced &= subtask.table_commands.is_empty() && report_age_ms <= SILENCE_MS;
             sync.seconds_behind_master = facts.lag_seconds;
         }
+
         return status;
     }
+
     let stage = state.shown_stage(&subtask.id).unwrap_or(dm_model::Stage::New);
     let unit = subtask
         .progress
@@ -80,6 +87,7 @@ fn reported_or_stored(
         DesiredStage::Paused => Some(pb::ProcessResult::canceled()),
         DesiredStage::Running | DesiredStage::Stopped => None,
     };
+
     let (msg, measured) = match (&subtask.owner, subtask.finished) {
         (_, true) => ("the full copy is complete", Measured::Finished),
         (Some(_), false) if !facts.is_leader => {
@@ -91,6 +99,7 @@ fn reported_or_stored(
         }
         (None, false) => ("waiting for a dm-worker", Measured::Unassigned),
     };
+
     let is_paused = subtask.desired_stage != DesiredStage::Running && !subtask.finished;
     pb::SubTaskStatus {
         name: subtask.id.task.to_string(),

@@ -22,6 +22,7 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
     let validation = status.validation.as_ref();
     let comparison = validation.and_then(|it| it.comparison.as_ref());
     let differs = comparison.is_some_and(|it| it.open_differences + it.different_tables > 0);
+
     let is_binlog_at_risk =
         status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
     let has_table = |state| {
@@ -29,6 +30,7 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
             .replication()
             .is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state))
     };
+
     // The first rule that applies wins.
     let rules = [
         (phase == State::Finished && differs, State::Differences, "operator"),
@@ -52,8 +54,10 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
         (has_table(DetachedState::WaitingForLock), State::ShardDdl, "source's DBA"),
         (phase != State::Unknown && !at_bottleneck.is_empty(), State::Slow, at_bottleneck),
     ];
+
     let (_, condition, actor) =
         rules.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, phase, ""));
+
     pb::TaskState {
         phase: phase.as_str().to_owned(),
         condition: condition.as_str().to_owned(),
@@ -77,9 +81,11 @@ pub(crate) fn with_current_verdict(
     let is_source_unchanged = status.phase() == State::Paused
         && status.report_age_ms <= SILENCE_MS
         && status.sync().is_some_and(is_at_end);
+
     if status.phase() == State::Finished {
         return validation;
     }
+
     if !status.is_caught_up() && !is_source_unchanged {
         validation.mark_stale(&format!(
             "replication has not caught up ({})",
@@ -90,6 +96,7 @@ pub(crate) fn with_current_verdict(
     } else if validation.stage() == Stage::Stopped {
         validation.mark_stale("validation is stopped");
     }
+
     validation
 }
 
@@ -150,6 +157,7 @@ mod tests {
         let validation = Some(pb::ValidationStatus { comparison, ..Default::default() });
         let mut status =
             pb::SubTaskStatus { stage: Stage::Running.into(), validation, ..Default::default() };
+
         let mut sync = pb::SyncStatus {
             total_rows: 1,
             syncer_binlog: "(b.1, 4)".into(),
@@ -160,10 +168,12 @@ mod tests {
         change(&mut status, &mut sync, &mut facts);
         status.status = Some(Status::Sync(sync));
         status.state = Some(decide(&status, &facts));
+
         let verdict = with_current_verdict(status.validation.clone().unwrap(), &status)
             .comparison
             .unwrap()
             .verdict;
+
         [status.phase().as_str(), status.condition().as_str(), &verdict, status.actor()]
             .join(" ")
             .trim()
@@ -180,11 +190,13 @@ mod tests {
             after(|_, sync, _| sync.pending_table_commands = 1),
             "catching-up catching-up stale"
         );
+
         assert_eq!(after(|it, _, _| it.report_age_ms = 3_001), "silent silent stale operator");
         assert_eq!(
             after(|_, _, facts| facts.has_worker = false),
             "no-worker no-worker stale operator"
         );
+
         let at_ddl = after(|_, sync, _| {
             let table = pb::DetachedTable {
                 state: DetachedState::WaitingForLock.into(),
@@ -207,6 +219,7 @@ mod tests {
             let status = Some(Status::Load(pb::LoadStatus { replication, ..Default::default() }));
             let status =
                 pb::SubTaskStatus { stage: Stage::Running.into(), status, ..Default::default() };
+
             let facts = Facts {
                 is_leader: true,
                 has_worker: true,
@@ -227,11 +240,13 @@ mod tests {
         });
         assert_eq!(failed, "error error stale operator");
         assert_eq!(after(|it, _, _| it.set_stage(Stage::Paused)), "paused paused stale operator");
+
         let at_end = after(|it, sync, _| {
             (it.stage, sync.master_binlog) = (Stage::Paused.into(), "(b.1, 4)".into())
         });
         assert_eq!(at_end, "paused paused valid operator");
         assert_eq!(after(|it, _, _| it.set_stage(Stage::Finished)), "finished finished valid");
+
         let stopped = after(|it, _, _| it.validation.as_mut().unwrap().set_stage(Stage::Stopped));
         assert_eq!(stopped, "replicating replicating stale");
     }

@@ -42,10 +42,12 @@ pub(crate) fn apply(
             applied: state.applied,
         }));
     }
+
     state.applied = revision;
     if let Some(reply) = metadata.client.as_ref().and_then(|request| state.clients.known(request)) {
         return unchanged(reply);
     }
+
     let client = metadata.client.clone();
     let mut change = StateUpdate { state, metadata, touched: Touched::default() };
     let reply = carry_out(&mut change).unwrap_or_else(Reply::Rejected);
@@ -54,10 +56,12 @@ pub(crate) fn apply(
         reply.rejection().is_none() || touched.is_empty(),
         "a rejected command changes nothing"
     );
+
     if let Some(request) = client {
         Arc::make_mut(&mut state.clients).remember(&request, revision, reply.clone());
     }
     debug_assert_eq!(state.validate(), Ok(()));
+
     Applied { revision, reply, touched }
 }
 

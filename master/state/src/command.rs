@@ -203,6 +203,7 @@ impl Command {
             self,
             Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy)
         ) || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
+
         let has_finding_ids = matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids())
             || matches!(self, Self::BeginCutover(it) if !it.options.accepted.is_empty());
         let is_rollback = matches!(self, Self::BeginCutover(it) if it.options.rollback.is_some())
@@ -210,6 +211,7 @@ impl Command {
                 self,
                 Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. })
             );
+
         if has_finding_ids || is_rollback {
             8
         } else if matches!(
@@ -240,6 +242,7 @@ impl fmt::Display for Command {
 pub fn apply(state: &mut State, metadata: EntryMetadata, command: Command) -> Applied {
     let present = state.cluster.version.max(1);
     let is_bootstrapped = state.cluster.id.is_some();
+
     apply::apply(state, metadata, |change| {
         if command.since() > present {
             return Err(Rejection::ClusterVersionTooLow { needed: command.since(), present });

@@ -169,6 +169,7 @@ impl Coded for Rejection {
         let scheduler = |number, workaround| {
             Code::new(number, Class::Scheduler, Scope::Internal, Level::Medium, workaround)
         };
+
         let (number, workaround) = match self {
             Self::Access(error) => return error.code(),
             Self::WorkerExists { .. } => (
@@ -275,6 +276,7 @@ impl Coded for Rejection {
             }
             Self::IndexNotAbove { .. } => (60424, ""),
         };
+
         scheduler(number, workaround)
     }
 }

@@ -162,10 +162,13 @@ impl State {
             ),
             routes: Arc::new(parts.routes.into_iter().map(|it| (it.task.clone(), it)).collect()),
         };
+
         if state.lengths() != lengths {
             return Err(Broken { invariant: Invariant::KeysUnique, object: "snapshot".to_owned() });
         }
+
         state.validate()?;
+
         Ok(state)
     }
 

@@ -50,6 +50,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
         Some(subtask) if c < 3 => subtask.owner.map_or(subtask.last_epoch, |owner| owner.epoch),
         Some(_) | None => Epoch(c as u64),
     };
+
     let id = subtask(a, b);
     let desired_stage = DesiredStage::ALL[c % 3];
     let at = if c == 0 {
@@ -58,6 +59,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
         OperatorAt::Position(BinlogPosition::new("bin.000001", c as u64))
     };
     let master = |n: usize| MasterName::parse(format!("m{n}")).unwrap();
+
     match kind {
         0 => Command::RegisterMaster(RegisterMaster {
             name: master(a),
@@ -220,6 +222,7 @@ fn access_command(a: usize, b: usize, state: &State) -> Command {
         1 => Change::Revoke { name: a.to_string() },
         _ => Change::Grant { name: a.to_string(), role: Role::Admin, token: None },
     };
+
     Command::ChangeAccess(ChangeAccess { changes: vec![change], key: Digest::default() })
 }
 
@@ -227,6 +230,7 @@ fn proxy_command(a: usize, b: usize) -> Command {
     if b == 0 {
         return Command::DetachProxies(DetachProxies { instances: vec![a.to_string()] });
     }
+
     let file = ConfigText::new("");
     let files = SubtaskFiles {
         source: source(a),
@@ -236,6 +240,7 @@ fn proxy_command(a: usize, b: usize) -> Command {
     };
     let servers = Some(Direction { task: task(a), files, target_address: String::new() });
     let proxy = Proxy { name: "p".into(), instance_uuid: a.to_string(), address: b.to_string() };
+
     Command::AttachProxy(AttachProxy {
         task: task(a),
         opposite: task(a ^ 1),
@@ -249,12 +254,14 @@ fn cutover_command(a: usize, b: usize, state: &State) -> Command {
     if state.cluster().version < 5 {
         return Command::SetClusterVersion(SetClusterVersion { version: 5 });
     }
+
     let Some(record) = state.cutovers().next().filter(|_| b > 0) else {
         let options = Options::default();
         let subtasks = Vec::new();
         let target_address = String::new();
         let opposite = task(a ^ 1);
         let task = task(a);
+
         return Command::BeginCutover(BeginCutover {
             task,
             opposite,
@@ -264,6 +271,7 @@ fn cutover_command(a: usize, b: usize, state: &State) -> Command {
             target_address,
         });
     };
+
     let task = record.cutover.task.clone();
     let id = record.cutover.id;
     match b {
@@ -280,11 +288,13 @@ fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
     if state.cluster().version < 3 {
         return Command::SetClusterVersion(SetClusterVersion { version: 3 });
     }
+
     let owned = state
         .subtasks()
         .filter_map(|subtask| Some((subtask.id.clone(), subtask.owner?.epoch)))
         .nth(a / 2);
     let (id, epoch) = owned.unwrap_or((subtask(a, b), Epoch(0)));
+
     match kind {
         40 | 41 => Command::UpdateTask(UpdateTask {
             task: id.task,
@@ -322,6 +332,7 @@ fn run(
     );
     let mut state = State::default();
     apply(&mut state, first.metadata(Revision(1)), first.command.clone());
+
     // a start with some records, so that short logs reach the interesting commands
     let mut log = vec![(Revision(1), first)];
     let start =
@@ -334,6 +345,7 @@ fn run(
         check(&before, &state, &entry, &applied);
         log.push((index, entry));
     }
+
     (log, state)
 }
 
@@ -383,6 +395,7 @@ proptest! {
         let restored: State = serde_json::from_str(&text).unwrap();
         prop_assert_eq!(replay(restored, tail).digest(), state.digest());
         prop_assert_eq!(&replay(prefix, tail), &state);
+
         // applying more entries has not changed the clone
         prop_assert_eq!(serde_json::to_string(&shared).unwrap(), text);
     }
@@ -402,14 +415,17 @@ proptest! {
                 let changed = before.subtask(&subtask.id) != Some(subtask);
                 assert!(!changed || applied.touched.subtasks.contains(&subtask.id), "{entry:?}");
             }
+
             for subtask in before.subtasks().filter(|subtask| after.subtask(&subtask.id).is_none())
             {
                 assert!(applied.touched.subtasks.contains(&subtask.id), "{entry:?}");
             }
+
             for source in after.sources() {
                 let changed = before.source(&source.id) != Some(source);
                 assert!(!changed || applied.touched.sources.contains(&source.id), "{entry:?}");
             }
+
             // every worker that has to do something else than before is informed, except about
             // progress
             let seen = |state: &State, session| -> Vec<_> {
@@ -431,6 +447,7 @@ proptest! {
                     })
                     .collect()
             };
+
             for session in before.sessions().chain(after.sessions()) {
                 if seen(before, session.id) != seen(after, session.id) {
                     assert!(applied.touched.workers.contains(&session.worker), "{entry:?}");
@@ -448,11 +465,13 @@ proptest! {
             {
                 let known = newest.entry(subtask.id.clone()).or_default();
                 assert!(subtask.last_epoch >= *known, "{entry:?}");
+
                 if subtask.last_epoch > *known {
                     let of_this_entry = Epoch::new(after.incarnation(), applied.revision);
                     assert_eq!(subtask.last_epoch, of_this_entry, "{entry:?}");
                     *known = subtask.last_epoch;
                 }
+
                 if let Some(owner) = subtask.owner {
                     let holder =
                         *holders.entry((subtask.id.clone(), owner.epoch)).or_insert(owner.session);
@@ -537,6 +556,7 @@ fn a_snapshot_that_is_no_state_is_not_taken() {
     let mut twice = state.to_parts();
     twice.sources.push(twice.sources[0].clone());
     assert!(State::from_parts(twice).is_err());
+
     let mut orphan = state.to_parts();
     orphan.tasks.clear();
     let broken = State::from_parts(orphan).unwrap_err();
@@ -549,9 +569,11 @@ fn a_snapshot_that_is_no_state_is_not_taken() {
 #[test]
 fn random_logs_reach_every_command_with_success() {
     use proptest::{strategy::ValueTree, test_runner::TestRunner};
+
     let mut runner = TestRunner::deterministic();
     let mut accepted = BTreeMap::new();
     let mut refused = BTreeSet::new();
+
     for _ in 0..300 {
         let seeds = seeds().new_tree(&mut runner).unwrap().current();
         run(&seeds, |_, _, entry, applied| match applied.reply.rejection() {
@@ -561,6 +583,7 @@ fn random_logs_reach_every_command_with_success() {
             }
         });
     }
+
     assert_eq!(accepted.len(), Command::KINDS.len(), "{accepted:?}");
     assert!(refused.len() >= 20, "{refused:?}");
 }

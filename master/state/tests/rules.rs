@@ -35,6 +35,7 @@ impl World {
             cluster_id: ClusterId("c".into()),
             founders: vec![],
         }));
+
         for n in 1..=2 {
             world.ok(Command::RegisterWorker(RegisterWorker {
                 name: worker(n),
@@ -42,12 +43,15 @@ impl World {
                 ephemeral: false,
             }));
         }
+
         for n in 1..=2 {
             world.open(n, "i");
         }
+
         for n in 1..=2 {
             world.ok(put_source(n, Expect::Absent));
         }
+
         world
     }
 
@@ -105,6 +109,7 @@ fn create(t: usize, sources: &[usize], desired_stage: DesiredStage) -> Command {
         .iter()
         .map(|s| NewSubtask { source: source(*s), start: start.clone(), take_over: false })
         .collect();
+
     Command::CreateTask(CreateTask {
         task: task(t),
         config: ConfigText::new("task"),
@@ -169,12 +174,14 @@ fn founders_are_numbered_by_name_and_joiners_by_index() {
             knows_version: 1,
         })
     };
+
     let mut world = World { state: State::default(), index: 0 };
     let founders = vec![founder("m2"), founder("m1")];
     world.ok(Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders }));
     assert_eq!(world.state.master(&name("m1")).unwrap().node, NodeId(1));
     assert_eq!(world.ok(register("m2", "u2")), Reply::MasterRegistered(NodeId(2)));
     assert_eq!(world.ok(register("m9", "u9")), Reply::MasterRegistered(NodeId(1003)));
+
     assert_eq!(
         world.ok(register("m9", "u9")),
         Reply::MasterRegistered(NodeId(1003)),
@@ -182,6 +189,7 @@ fn founders_are_numbered_by_name_and_joiners_by_index() {
     );
     assert!(matches!(world.refused(register("m9", "wiped")), Rejection::MasterStoreDiffers { .. }));
     assert!(matches!(world.refused(register("m3", "u9")), Rejection::MasterStoreTaken { .. }));
+
     world.ok(Command::RetireMaster(RetireMaster { name: name("m9") }));
     assert!(matches!(world.refused(register("m9", "u9")), Rejection::MasterStoreRetired { .. }));
     assert!(matches!(
@@ -242,6 +250,7 @@ fn the_same_instance_keeps_its_session_and_another_one_must_take_over() {
         world.refused(open(1, "other", SessionTakeover::Refuse)),
         Rejection::SessionOfOtherInstance { session: W1, .. }
     ));
+
     let reply = world.ok(open(1, "other", SessionTakeover::EndOther));
     assert_eq!(
         reply,
@@ -257,6 +266,7 @@ fn a_source_in_use_is_not_deleted() {
     world.ok(create(1, &[1], DesiredStage::Running));
     let delete = |n| Command::DeleteSource(DeleteSource { source: source(n) });
     assert_eq!(world.refused(delete(1)).code().number, 46010);
+
     world.ok(delete(2));
     assert_eq!(world.refused(delete(2)).code().number, 46008);
     assert_eq!(world.refused(put_source(1, Expect::Absent)).code().number, 46007);
@@ -264,6 +274,7 @@ fn a_source_in_use_is_not_deleted() {
         world.refused(put_source(1, Expect::ChangedAt(Revision(1)))),
         Rejection::SourceChanged { present: Revision(6), .. }
     ));
+
     world.ok(put_source(1, Expect::ChangedAt(Revision(6))));
 }
 
@@ -274,6 +285,7 @@ fn a_task_grows_by_new_sources_and_is_refused_when_all_exist() {
     let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else {
         panic!()
     };
+
     assert_eq!((reply.created, reply.existed), (vec![subtask(1, 2)], vec![subtask(1, 1)]));
     assert_eq!(world.refused(create(1, &[1, 2], DesiredStage::Running)).code().number, 46014);
     assert_eq!(world.refused(create(2, &[9], DesiredStage::Running)).code().number, 46008);
@@ -286,6 +298,7 @@ fn subtasks_are_found_by_task_and_by_source_as_they_come_and_go() {
     let mut world = World::new();
     world.ok(create(2, &[2, 1], DesiredStage::Running));
     world.ok(create(1, &[1], DesiredStage::Running));
+
     let before = world.state.clone();
     world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(2), sources: Vec::new() }));
     assert_eq!(ids(before.subtasks_of_task(&task(2)).collect()), [subtask(2, 1), subtask(2, 2)]);
@@ -293,6 +306,7 @@ fn subtasks_are_found_by_task_and_by_source_as_they_come_and_go() {
         ids(before.subtasks_of_source(&source(1)).collect()),
         [subtask(1, 1), subtask(2, 1)]
     );
+
     assert_eq!(ids(world.state.subtasks_of_source(&source(1)).collect()), [subtask(1, 1)]);
     assert_eq!(world.state.subtasks_of_source(&source(2)).count(), 0);
     assert_eq!(
@@ -307,6 +321,7 @@ fn a_change_copies_no_record_of_another_task() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(create(2, &[1], DesiredStage::Running));
+
     let before = world.state.clone();
     world.ok(desired_stage(1, DesiredStage::Paused));
     let is_shared = |id: dm_model::SubtaskId| {
@@ -319,12 +334,14 @@ fn a_change_copies_no_record_of_another_task() {
 fn a_task_goes_with_its_last_subtask() {
     let mut world = World::new();
     world.ok(create(1, &[1, 2], DesiredStage::Running));
+
     let delete = |s: &[usize]| {
         let sources = s.iter().map(|s| source(*s)).collect();
         Command::DeleteSubtasks(DeleteSubtasks { task: task(1), sources })
     };
     world.ok(delete(&[1]));
     assert_eq!(world.refused(delete(&[1])).code().number, 46034);
+
     world.ok(delete(&[]));
     assert!(world.state.task(&task(1)).is_none());
     assert_eq!(world.refused(delete(&[])).code().number, 46018);
@@ -337,11 +354,14 @@ fn subtasks_of_a_placed_source_get_their_token_at_once() {
     let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else {
         panic!()
     };
+
     assert_eq!(reply.granted.len(), 1);
     assert_eq!(world.epoch(1, 1), Some(world.index));
     assert_eq!(world.epoch(1, 2), None);
+
     world.ok(assign(2, W2, None));
     assert_eq!(world.epoch(1, 2), Some(world.index));
+
     let assigned = world.state.assignment_for(W1);
     assert_eq!(assigned.len(), 1);
     assert_eq!(assigned[0].owned[0].1.id, subtask(1, 1));
@@ -353,6 +373,7 @@ fn assigning_to_the_present_session_keeps_tokens_and_fills_gaps() {
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(create(2, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let first = world.epoch(1, 1).unwrap();
     world.ok(Command::Release(Release { subtask: subtask(2, 1), epoch: Epoch(first) }));
     world.ok(assign(1, W1, Some(W1)));
@@ -362,6 +383,7 @@ fn assigning_to_the_present_session_keeps_tokens_and_fills_gaps() {
         world.refused(assign(1, W2, None)),
         Rejection::PlacementChanged { present: Some(W1), .. }
     ));
+
     world.ok(assign(1, W2, Some(W1)));
     assert_eq!((world.epoch(1, 1), world.epoch(2, 1)), (Some(world.index), Some(world.index)));
 }
@@ -372,6 +394,7 @@ fn expire_and_assign_leaves_no_gap_and_passes_over_dead_targets() {
     world.ok(create(1, &[1, 2], DesiredStage::Running));
     world.ok(assign(1, W1, None));
     world.ok(assign(2, W1, None));
+
     let places =
         vec![Place { source: source(1), session: W2 }, Place { source: source(2), session: W1 }];
     let applied = world.apply(Command::ExpireAndAssign(ExpireAndAssign {
@@ -380,6 +403,7 @@ fn expire_and_assign_leaves_no_gap_and_passes_over_dead_targets() {
         reason: "r".into(),
     }));
     let Reply::Expired(reply) = applied.reply else { panic!() };
+
     assert_eq!((reply.sessions, reply.not_placed), (vec![W1], vec![source(2)]));
     assert_eq!(world.epoch(1, 1), Some(world.index));
     assert_eq!(world.state.worker_of(&source(1)).unwrap().name, worker(2));
@@ -411,6 +435,7 @@ fn fencing_off_raises_the_token_and_leaves_no_owner() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let old = world.epoch(1, 1).unwrap();
     world.ok(Command::FenceOff(FenceOff { subtasks: vec![subtask(1, 1)] }));
     assert_eq!(world.epoch(1, 1), None);
@@ -426,12 +451,15 @@ fn a_source_on_the_move_gives_no_new_tokens_where_it_is() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let epoch = Epoch(world.epoch(1, 1).unwrap());
     world.ok(Command::BeginMove(BeginMove { source: source(1), to: Some(worker(2)) }));
     assert!(world.state.assignment_for(W1)[0].draining);
+
     world.ok(Command::Release(Release { subtask: subtask(1, 1), epoch }));
     world.ok(desired_stage(1, DesiredStage::Running));
     assert_eq!(world.epoch(1, 1), None);
+
     world.ok(assign(1, W2, Some(W1)));
     assert_eq!(world.epoch(1, 1), Some(world.index));
     assert_eq!(world.state.source(&source(1)).unwrap().moving_to, None);
@@ -442,6 +470,7 @@ fn a_lower_watermark_of_the_same_incarnation_is_not_taken() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let epoch = world.epoch(1, 1).unwrap();
     let low = |world: &World| {
         world
@@ -456,9 +485,11 @@ fn a_lower_watermark_of_the_same_incarnation_is_not_taken() {
             .unwrap()
             .sequence_number
     };
+
     world.ok(report(1, epoch, 10, false));
     world.ok(report(1, epoch, 7, false));
     assert_eq!(low(&world), 10);
+
     world.ok(Command::BumpIncarnation(BumpIncarnation {
         tasks: dm_state::apply::member::RestoredTasks::Keep,
     }));
@@ -466,6 +497,7 @@ fn a_lower_watermark_of_the_same_incarnation_is_not_taken() {
     world.ok(assign(1, SessionId(world.index), None));
     let newer = world.epoch(1, 1).unwrap();
     assert!(newer >= 1 << 48);
+
     world.ok(report(1, newer, 7, true));
     assert_eq!(low(&world), 7);
     assert_eq!(world.state.shown_stage(&subtask(1, 1)), Some(Stage::Finished));
@@ -488,12 +520,15 @@ fn operators_wait_until_the_owner_has_used_them() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let epoch = Epoch(world.epoch(1, 1).unwrap());
     world.ok(operator(at(4)));
     let Reply::OperatorPut(second) = world.ok(operator(at(4))) else { panic!() };
+
     world.ok(operator(OperatorAt::CurrentError));
     let Reply::OperatorPut(third) = world.ok(operator(at(9))) else { panic!() };
     assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().operators.len(), 3, "one per place");
+
     let consume = |epoch| {
         Command::ConsumeOperators(ConsumeOperators {
             subtask: subtask(1, 1),
@@ -504,12 +539,14 @@ fn operators_wait_until_the_owner_has_used_them() {
     assert!(matches!(world.refused(consume(Epoch(1))), Rejection::EpochNotPresent { .. }));
     assert_eq!(world.ok(consume(epoch)), Reply::OperatorsRemoved(vec![second]));
     assert_eq!(world.ok(consume(epoch)), Reply::OperatorsRemoved(vec![]));
+
     let revert = || {
         let selection = Selection::From(BinlogPosition::new("bin.000001", 5));
         Command::RemoveOperators(RemoveOperators { subtask: subtask(1, 1), selection })
     };
     assert_eq!(world.ok(revert()), Reply::OperatorsRemoved(vec![third]));
     assert!(matches!(world.refused(revert()), Rejection::NoOperator { .. }));
+
     let replace = OperatorAction::Replace(vec![]);
     assert!(matches!(
         world.refused(Command::PutOperator(PutOperator {
@@ -526,9 +563,11 @@ fn start_arguments_are_cleared_by_the_owner_only() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let epoch = Epoch(world.epoch(1, 1).unwrap());
     let clear = |epoch| Command::ClearStartTime(ClearStartTime { subtask: subtask(1, 1), epoch });
     assert!(matches!(world.refused(clear(Epoch(1))), Rejection::EpochNotPresent { .. }));
+
     world.ok(clear(epoch));
     assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().start, None);
     assert!(world.apply(clear(epoch)).touched.is_empty());
@@ -539,6 +578,7 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
     let mut world = World::new();
     world.ok(assign(1, W1, None));
     world.ok(create(1, &[1], DesiredStage::Running));
+
     let config = || ConfigText::new("new");
     let mut before = world.epoch(1, 1).unwrap();
     for command in [
@@ -566,6 +606,7 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
             (subtask.config.as_str(), subtask.desired_stage),
             ("new", DesiredStage::Running)
         );
+
         before = world.index;
     }
 }
@@ -574,6 +615,7 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
 fn a_take_over_is_allowed_until_the_target_is_ours() {
     let mut world = World::new();
     world.ok(assign(1, W1, None));
+
     let new = NewSubtask { take_over: true, ..NewSubtask::new(source(1)) };
     let create = CreateTask {
         task: task(1),
@@ -584,6 +626,7 @@ fn a_take_over_is_allowed_until_the_target_is_ours() {
     };
     world.ok(Command::CreateTask(create));
     assert!(world.state.subtask(&subtask(1, 1)).unwrap().take_over);
+
     let epoch = world.epoch(1, 1).unwrap();
     world.ok(report(1, epoch, 1, false));
     assert!(!world.state.subtask(&subtask(1, 1)).unwrap().take_over);
@@ -605,8 +648,10 @@ fn orders_end_with_the_member_they_are_for() {
     let mut world = World::new();
     let set = |drained| Command::SetDrained(SetDrained { worker: worker(9), drained });
     assert!(matches!(world.refused(set(true)), Rejection::ClusterVersionTooLow { .. }));
+
     world.ok(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     assert!(matches!(world.refused(set(true)), Rejection::WorkerUnknown { .. }));
+
     let register = || {
         Command::RegisterWorker(RegisterWorker {
             name: worker(9),
@@ -614,10 +659,12 @@ fn orders_end_with_the_member_they_are_for() {
             ephemeral: false,
         })
     };
+
     world.ok(register());
     world.ok(set(true));
     world.ok(register());
     assert!(world.state.worker(&worker(9)).unwrap().drained, "it has only come again");
+
     world.ok(Command::RetireWorker(RetireWorker { name: worker(9) }));
     world.ok(register());
     assert!(!world.state.worker(&worker(9)).unwrap().drained, "this is another worker");
@@ -633,12 +680,15 @@ fn compare_and_set_writes_only_over_the_expected_value() {
             value: value.into(),
         })
     };
+
     world.ok(cas(None, "1"));
     let written = Revision(world.index);
     assert_eq!(world.refused(cas(None, "2")), Rejection::MetaDiffers { present: Some(written) });
+
     world.ok(cas(Some("1"), "2"));
     world.ok(Command::DeleteMeta(DeleteMeta { key: "k".into() }));
     assert!(world.state.meta("k").is_none());
+
     let big = PutMeta { key: "k".into(), value: vec![0; 70_000] };
     assert!(matches!(world.refused(Command::PutMeta(big)), Rejection::TooLarge { .. }));
 }
@@ -670,15 +720,18 @@ fn a_repeated_request_gets_its_answer_and_changes_nothing() {
         let metadata = EntryMetadata { index: Revision(world.index), time: UnixMillis(0), client };
         apply(&mut world.state, metadata, command)
     };
+
     let put = || put_meta();
     let first = request(2, put());
     let again = request(2, put());
     assert_eq!(first.reply, again.reply);
     assert!(again.touched.is_empty());
+
     // a refusal is an answer, too: the repeated request must not succeed later
     let refused = request(3, put_source(1, Expect::Absent));
     request(4, Command::DeleteSource(DeleteSource { source: source(1) }));
     assert_eq!(request(3, put_source(1, Expect::Absent)).reply, refused.reply);
+
     // requests may arrive in another order, as long as their answers are kept
     assert_eq!(request(1, put()).reply, Reply::Done);
     for seq in 5..100 {
@@ -710,11 +763,13 @@ fn expire_and_assign_does_not_move_what_another_session_carries() {
     let mut world = World::new();
     world.ok(create(1, &[1, 2], DesiredStage::Running));
     world.ok(assign(1, W1, None));
+
     let epoch = world.epoch(1, 1);
     let places =
         vec![Place { source: source(1), session: W2 }, Place { source: source(9), session: W2 }];
     let command = ExpireAndAssign { sessions: vec![SessionId(99)], places, reason: "r".into() };
     let Reply::Expired(reply) = world.ok(Command::ExpireAndAssign(command)) else { panic!() };
+
     assert_eq!((reply.sessions, reply.not_placed), (vec![], vec![source(1), source(9)]));
     assert_eq!(world.epoch(1, 1), epoch);
 }
@@ -733,6 +788,7 @@ fn unfenced(world: &World) -> Option<Epoch> {
 #[test]
 fn a_token_taken_without_its_owners_word_stays_to_be_fenced() {
     type Take = fn(&mut World);
+
     let takes: [(&str, Take); 5] = [
         ("expired", |world| {
             world.ok(Command::ExpireSessions(ExpireSessions {
@@ -758,6 +814,7 @@ fn a_token_taken_without_its_owners_word_stays_to_be_fenced() {
             world.ok(Command::FenceOff(FenceOff { subtasks: vec![subtask(1, 1)] }));
         }),
     ];
+
     for (how, take) in takes {
         let mut world = World::new();
         let old = owned(&mut world);
@@ -773,6 +830,7 @@ fn an_owner_that_let_go_leaves_nothing_to_be_fenced() {
     let epoch = owned(&mut world);
     world.ok(Command::Release(Release { subtask: subtask(1, 1), epoch }));
     assert_eq!((unfenced(&world), world.epoch(1, 1)), (None, None));
+
     let mut world = World::new();
     owned(&mut world);
     world.ok(Command::CloseSession(CloseSession { session: W1 }));
@@ -790,26 +848,33 @@ fn a_fence_is_done_when_a_later_token_is_in_the_target() {
         }));
         (world, old)
     };
+
     // a successor that has released it without reading the target proves nothing
     let (mut world, old) = expired();
     world.ok(assign(1, W2, None));
+
     let epoch = Epoch(world.epoch(1, 1).unwrap());
     world.ok(Command::Release(Release { subtask: subtask(1, 1), epoch }));
     assert_eq!(unfenced(&world), Some(old));
+
     // one that reports what is in the target has taken it over
     let (mut world, _) = expired();
     world.ok(assign(1, W2, None));
+
     let epoch = world.epoch(1, 1).unwrap();
     world.ok(report(1, epoch, 1, false));
     assert_eq!(unfenced(&world), None);
+
     // the leader confirms the epoch that it has shown to the target; an epoch that is not above the
     // old one is refused
     let (mut world, old) = expired();
     let confirm = |epoch| Command::ConfirmFence(ConfirmFence { subtask: subtask(1, 1), epoch });
     world.refused(confirm(old));
+
     world.ok(Command::FenceOff(FenceOff { subtasks: vec![subtask(1, 1)] }));
     let newer = world.state.subtask(&subtask(1, 1)).unwrap().last_epoch;
     world.refused(confirm(Epoch(newer.0 + 1)));
+
     world.ok(confirm(newer));
     assert_eq!(unfenced(&world), None);
     world.ok(confirm(newer));

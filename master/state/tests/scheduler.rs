@@ -31,6 +31,7 @@ impl Cluster {
             cluster_id: ClusterId("c".into()),
             founders: vec![],
         }));
+
         for n in 0..n_workers {
             cluster.apply(Command::RegisterWorker(RegisterWorker {
                 name: worker(n),
@@ -39,6 +40,7 @@ impl Cluster {
             }));
             cluster.open(n);
         }
+
         for n in 0..n_sources {
             let config = ConfigText::default();
             cluster.apply(Command::PutSource(PutSource {
@@ -46,6 +48,7 @@ impl Cluster {
                 config,
                 expect: Expect::Any,
             }));
+
             cluster.apply(Command::CreateTask(CreateTask {
                 task: task(0),
                 config: ConfigText::default(),
@@ -54,6 +57,7 @@ impl Cluster {
                 sharding: None,
             }));
         }
+
         cluster
     }
 
@@ -105,6 +109,7 @@ impl Cluster {
                 Command::Release(Release { subtask: subtask.id.clone(), epoch })
             })
             .collect();
+
         for release in releases {
             self.apply(release);
         }
@@ -122,6 +127,7 @@ impl Cluster {
                 return script;
             }
         }
+
         panic!("no end: {script}");
     }
 
@@ -153,6 +159,7 @@ fn a_lost_worker_is_replaced_in_one_entry_and_its_return_moves_nothing() {
     .assert_eq(&cluster.settle(Balance::Never));
     cluster.open(0);
     assert_eq!(cluster.settle(Balance::Never), "");
+
     expect![[r#"
         begin to move s0 to w0: one worker carries 2 sources, another 0
         place s0 on w0 (session 13): the former owner has released it
@@ -164,6 +171,7 @@ fn a_lost_worker_is_replaced_in_one_entry_and_its_return_moves_nothing() {
 fn a_plan_is_computed_again_only_when_an_input_has_changed() {
     let mut cluster = Cluster::new(2, 3);
     let mut last = LastPlan::default();
+
     // A new plan is allocated while the old one exists, so its moves have another address.
     let mut checked_update = |cluster: &Cluster, balance: Balance| {
         let plan = last.update(&cluster.state, cluster.facts.clone(), balance);
@@ -171,6 +179,7 @@ fn a_plan_is_computed_again_only_when_an_input_has_changed() {
         plan.moves.as_ptr()
     };
     assert_eq!(checked_update(&cluster, Balance::Never), checked_update(&cluster, Balance::Never));
+
     cluster.settle(Balance::Never);
     checked_update(&cluster, Balance::Never);
     cluster.set(0, Health::Lost, None);
@@ -189,11 +198,13 @@ fn a_source_returns_to_its_last_worker() {
     cluster.settle(Balance::Never);
     let view = SchedulerView::of(&cluster.state, &cluster.facts);
     assert_eq!(explain(&view, &source(0)).to_string(), "no worker is online");
+
     cluster.apply(Command::RegisterWorker(RegisterWorker {
         name: worker(5),
         addr: String::new(),
         ephemeral: false,
     }));
+
     cluster.open(5);
     cluster.open(0);
     expect![[r#"
@@ -243,6 +254,7 @@ fn an_owner_that_does_not_release_in_time_is_passed_over() {
     cluster.settle(Balance::Never);
     cluster.apply(Command::BeginMove(BeginMove { source: source(0), to: Some(worker(1)) }));
     assert!(cluster.plan(Balance::Never).is_empty(), "waits for the owner");
+
     cluster.facts.overdue_moves.insert(source(0));
     expect![[r#"
         place s0 on w1 (session 5): the former owner did not release it in time
@@ -257,6 +269,7 @@ fn a_move_to_a_worker_that_is_gone_is_taken_back_and_the_owner_goes_on() {
     cluster.apply(Command::BeginMove(BeginMove { source: source(0), to: Some(worker(1)) }));
     cluster.workers_drain();
     cluster.set(1, Health::Lost, None);
+
     expect![[r#"
         end 1 sessions: lost w1
         take the move of s0 back: w1 can not take it any more
@@ -272,6 +285,7 @@ fn full_workers_get_nothing_and_the_explanation_says_so() {
     cluster.set(1, Health::Suspect, None);
     cluster.settle(Balance::Never);
     assert_eq!(cluster.loads(), [1, 0]);
+
     let view = SchedulerView::of(&cluster.state, &cluster.facts);
     expect!["no worker can take it: 1 are full, 1 silent, 0 being drained, 0 lost"]
         .assert_eq(&explain(&view, &source(2)).to_string());
@@ -296,6 +310,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         Health::Draining,
         Health::Lost,
     ]);
+
     prop_oneof![
         (0..4usize).prop_map(Happening::Open),
         (0..4usize, health, prop::option::of(0..3u32))
@@ -338,8 +353,10 @@ proptest! {
                 }
                 Happening::Drain => cluster.workers_drain(),
             }
+
             prop_assert_eq!(cluster.state.validate(), Ok(()));
         }
+
         cluster.settle(balance);
 
         // nothing is left to do: each source for which there is room has a worker, and its subtask
@@ -356,11 +373,13 @@ proptest! {
             worker.health == Health::Healthy
                 && worker.capacity.is_none_or(|capacity| load < capacity as usize)
         });
+
         for (id, source) in &view.sources {
             prop_assert!(source.on.is_some() || !has_room, "{}: {}", id, explain(&view, id));
             let waits = source.moving_to.is_some();
             prop_assert!(source.on.is_none() || waits || source.n_waiting == 0, "{id}");
         }
+
         prop_assert!(view.workers.values().all(|worker| worker.health != Health::Lost));
     }
 
@@ -368,6 +387,7 @@ proptest! {
     fn a_move_has_a_reason_in_its_view(happenings in prop::collection::vec(happening(), 0..20)) {
         let mut cluster = Cluster::new(4, 6);
         cluster.settle(Balance::Never);
+
         for happening in happenings {
             if let Happening::Health(n, health @ (Health::Healthy | Health::Suspect), capacity) =
                 happening
@@ -375,6 +395,7 @@ proptest! {
                 cluster.set(n, health, capacity);
             }
         }
+
         // all sources are on live workers that need not give them away
         prop_assert!(cluster.plan(Balance::Never).is_empty());
     }

@@ -49,11 +49,13 @@ pub async fn mirror_catalog(migration: &Migration, source: &Source) -> Result<Mi
     let mut server = source.connect().await?;
     let mut target = migration.connect_target().await?;
     let catalog = Catalog::read(&inventory, (0, source), &mut server, &mut target).await?;
+
     // A proxy does not rewrite statements, so the application would not find a table under another
     // name.
     let keeps_name = |name: &TableName| {
         catalog.routes.get(name).is_some_and(|routed| catalog.source.key(routed) == *name)
     };
+
     Ok(MirrorCatalog {
         source: Some(catalog.source.to_message(keeps_name)),
         target: Some(catalog.target.to_message(|_| true)),
@@ -77,6 +79,7 @@ impl Catalog {
             version: Some(facts.version_in_comments()),
             tidb_comments: false,
         };
+
         let mut own = Objects::read(server).await?;
         let mut other = Objects::read(target).await?;
         let route = |view: &TableName| {
@@ -85,16 +88,19 @@ impl Catalog {
                 source.rules.router.route_table(view, source.id().as_str()).ok()?.table,
             ))
         };
+
         let views =
             own.relations.keys().filter(|it| source.rules.block_allow.allows_schema(&it.schema));
         let mut routes: BTreeMap<_, _> = views.filter_map(route).collect();
         let mut pairs = BTreeMap::new();
         let mut shards = BTreeSet::new();
+
         for table in inventory.tables.values() {
             for shard in table.shards.iter().filter(|it| it.source_idx == source_idx) {
                 let key = own.key(&shard.name);
                 routes.insert(key.clone(), table.name.clone());
                 shards.extend((table.shards.len() > 1).then(|| key.clone()));
+
                 let target =
                     table.create_sql.as_ref().and_then(|sql| other.add_table(&table.name, sql));
                 if let Some((source, target)) =
@@ -102,9 +108,11 @@ impl Catalog {
                 {
                     pairs.insert(key, TablePair { name: table.name.clone(), source, target });
                 }
+
                 tokio::task::yield_now().await;
             }
         }
+
         Ok(Self { source: own, target: other, routes, pairs, shards, context })
     }
 
@@ -131,9 +139,11 @@ impl Catalog {
                 tx.send(dm_statement::analyze(it, database, &self.context, &*self)).is_ok()
             })
         });
+
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start the analysis of statements");
         }
+
         rx
     }
 
@@ -177,27 +187,32 @@ impl Objects {
                 .relations
                 .insert(objects.key(&TableName::new(schema, name)), Relation::View { definition });
         }
+
         let sql = "SELECT routine_schema, routine_name FROM information_schema.routines \
                    WHERE routine_type = 'FUNCTION'";
         let functions = server.query::<(String, String)>(sql).await?.into_iter();
         objects.functions =
             functions.map(|(schema, name)| lower_case(&TableName::new(schema, name))).collect();
+
         Ok(objects)
     }
 
     fn add_table(&mut self, name: &TableName, create_sql: &str) -> Option<Table> {
         let (.., table) = parse_create(create_sql, SqlMode::default()).ok()?;
         table.engine.as_ref().filter(|it| LOCAL_ENGINES.contains(&it.to_lowercase().as_str()))?;
+
         let not_null = |on: &IndexOn| match on {
             IndexOn::Column(name) => {
                 table.column(name).filter(|(_, it)| !it.nullable).map(|_| name.clone())
             }
             IndexOn::Expression(_) => None,
         };
+
         let key = |index: &Index| index.parts.iter().map(|it| not_null(&it.on)).collect();
         let unique_keys = table.unique_keys().filter_map(key).collect();
         let columns =
             table.columns.iter().filter(|it| !it.invisible).map(|it| it.name.clone()).collect();
+
         let exact_numbers = table
             .columns
             .iter()
@@ -209,6 +224,7 @@ impl Objects {
             unique_keys,
             exact_numbers,
         });
+
         Some(table)
     }
 
@@ -218,6 +234,7 @@ impl Objects {
             name: name.table.clone(),
             view_definition,
         };
+
         let relations =
             self.relations.iter().filter(|(name, _)| is_wanted(name)).map(|(name, relation)| {
                 match relation {
@@ -225,6 +242,7 @@ impl Objects {
                     Relation::View { definition } => object(name, Some(definition.clone())),
                 }
             });
+
         MirrorObjects {
             relations: relations.collect(),
             functions: self.functions.iter().map(|name| object(name, None)).collect(),

@@ -24,6 +24,7 @@ pub(crate) async fn read(
         tally.add_gap(Unchecked::PerformanceSchemaOff { source: id }, 0);
         return Ok(workload);
     }
+
     if server
         .try_execute(&format!("SELECT 1 FROM {DIGESTS} LIMIT 0"), "read the statement digests")
         .await?
@@ -37,8 +38,10 @@ pub(crate) async fn read(
         tally.add_gap(Unchecked::DigestsDenied { source: id, grant }, 0);
         return Ok(workload);
     }
+
     let has_samples =
         server.facts().product() == Product::MySql && server.facts().is_at_least(8, 0);
+
     // A sample is cut at a character, which has up to four bytes.
     let sample = if has_samples {
         "query_sample_text, LENGTH(query_sample_text) + 4 < \
@@ -46,10 +49,12 @@ pub(crate) async fn read(
     } else {
         "'', 0"
     };
+
     let sql = format!(
         "SELECT schema_name, digest_text, count_star, {sample} FROM {DIGESTS} \
          WHERE count_star > sum_errors ORDER BY count_star DESC"
     );
+
     let limit = "SELECT LEAST(@@max_digest_length, @@performance_schema_max_digest_length)";
     let limit_bytes = server.query::<usize>(limit).await?.pop().unwrap_or(0);
     let record = |row: &[Option<&[u8]>]| {
@@ -70,15 +75,18 @@ pub(crate) async fn read(
             () if is_complete == "1" && !sample.is_empty() => (sample, Form::Complete),
             () => (digest.clone(), Form::of_digest(&digest, limit_bytes)),
         };
+
         workload.record(
             &database,
             Sample { sql: Sql::new(sql), form, settings: Settings::default() },
             n_calls,
         );
     };
+
     if server.read_rows(&sql, record).await? == 0 {
         tally.add_gap(Unchecked::NoDigests { source: id }, 0);
     }
+
     // The first counter includes the second: EXECUTE in SQL, which this check uses.
     let counters: Vec<(String, u64)> =
         server.query("SHOW GLOBAL STATUS LIKE 'Com%execute%'").await?;
@@ -86,6 +94,7 @@ pub(crate) async fn read(
     if let n_calls @ 1.. = count("Com_stmt_execute").saturating_sub(count("Com_execute_sql")) {
         tally.add_gap(Unchecked::PreparedStatements, n_calls);
     }
+
     Ok(workload)
 }
 

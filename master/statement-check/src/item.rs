@@ -61,6 +61,7 @@ pub async fn checklist_item(
         time_limit: TIME_LIMIT,
         throttles,
     };
+
     let began = Instant::now();
     let (mut report, errors) =
         match Box::pin(crate::check(migration, inventory, status, request)).await {
@@ -74,6 +75,7 @@ pub async fn checklist_item(
     {
         inherit(&mut report, earlier);
     }
+
     let found = report.findings.iter().map(|it| {
         let severity = match it.cause.effect {
             Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
@@ -81,10 +83,12 @@ pub async fn checklist_item(
         };
         let finding =
             Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));
+
         Finding { fix: it.cause.fix.clone(), ..finding }
             .about([&it.cause.text])
             .with_command(migration.target_address().script(it.cause.commands.clone()))
     });
+
     let command = format!("dmctl check-statements {}", shell_word(migration.task.as_str()));
     let gaps = report.gaps.iter().take(MAX_GAPS).map(|it| Finding {
         fix: it.remedy.replace("with --log", &format!("with `{command} --log FILE`")),
@@ -93,17 +97,20 @@ pub async fn checklist_item(
             &StatementProblem::NotChecked(with_calls(&it.reason, it.count)),
         )
     });
+
     let errors = errors.into_iter().map(|it| Finding { severity: Severity::NotChecked, ..it });
     let findings: Vec<_> = found.chain(gaps).chain(errors).collect();
     let mut summary = coverage(&report);
     if !findings.is_empty() && report.total.n_kinds > 0 {
         summary += &format!(" `{command}` shows examples.");
     }
+
     let mut item = Item::new(Topic::Statements, summary, findings);
     if report.checked.n_kinds > 0 {
         let calls = plural(report.total.n_calls, "recorded call");
         item = item.with_evidence(format!("{}% of {calls}", report.checked_percent()));
     }
+
     (item, report)
 }
 

@@ -128,16 +128,19 @@ pub fn decode_proxied(mut answers: Vec<(String, Option<impl AsRef<[u8]>>)>) -> P
             proxied.silent.push(name);
             continue;
         };
+
         let period = Duration::from_millis(period_ms);
         if follows_restart {
             proxied.restarted.push((name.clone(), period));
         }
+
         if workload.n_calls() > 0 {
             proxied.workload.merge(&workload);
             proxied.names.push(name);
             proxied.period = Some(proxied.period.map_or(period, |others| others.min(period)));
         }
     }
+
     proxied
 }
 

@@ -90,6 +90,7 @@ pub async fn check(
             return Ok(report);
         }
     }
+
     let log = request.workload.map(|it| (it, "the last --log file".to_owned()));
     Ok(check_workload(migration, inventory, cluster, &request, log).await?.0)
 }
@@ -107,9 +108,11 @@ async fn check_workload(
     let mut tally = Tally::default();
     let mut origins = Vec::new();
     let mut uses_task = false;
+
     for name in request.proxied.silent.iter().filter(|_| request.workload.is_none()) {
         tally.add_gap(Unchecked::SilentProxy { name: name.clone() }, 0);
     }
+
     for (name, ago) in &request.proxied.restarted {
         if request.workload.is_none() && *ago < RESTART_MATTERS_FOR {
             tally.add_gap(
@@ -118,10 +121,12 @@ async fn check_workload(
             );
         }
     }
+
     if let Some((workload, origin)) = &given {
         origins.push(origin.clone());
         add_omitted(workload, &mut tally);
     }
+
     for (source_idx, source) in migration.sources.iter().enumerate() {
         let share = (source_idx + 1) as f64 / migration.sources.len() as f64;
         let deadline = began + request.time_limit.min(MAX_TIME_LIMIT).mul_f64(share);
@@ -135,6 +140,7 @@ async fn check_workload(
             add_omitted(&recorded, &mut tally);
             &recorded
         };
+
         let settings = request.throttles.get(source.id()).cloned().unwrap_or_default();
         let settings = Throttle { copy: settings.validation, ..settings };
         let throttle = dm_throttle::Throttle::default();
@@ -152,6 +158,7 @@ async fn check_workload(
             }
         }
     }
+
     Ok((tally.into_report(origins), uses_task))
 }
 

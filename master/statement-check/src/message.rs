@@ -26,6 +26,7 @@ impl Job {
             summary,
             ..Default::default()
         };
+
         // A job sets its outcome before it cancels itself, so this must be read first.
         let has_ended = self.cancel.is_cancelled();
         let message = match self.outcome.get() {
@@ -37,6 +38,7 @@ impl Job {
             ),
             None => brief(StatementCheckState::Running, self.progress.borrow().clone()),
         };
+
         pb::StatementCheck { id: self.id, began_at: self.began_at.0, ..message }
     }
 }
@@ -70,6 +72,7 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
         count: Some(count(it.count)),
         statements: shown(&it.statements),
     });
+
     let gaps = report.gaps.iter().map(|it| pb::StatementGroup {
         effect: StatementEffect::NotChecked.into(),
         msg: it.reason.clone(),
@@ -78,6 +81,7 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
         statements: shown(&it.statements),
         ..Default::default()
     });
+
     let (state, verdict) = match report.verdict() {
         Verdict::Ok => (StatementCheckState::Ok, "No findings.".to_owned()),
         Verdict::Findings => {
@@ -90,6 +94,7 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
             (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned())
         }
     };
+
     pb::StatementCheck {
         state: state.into(),
         summary: format!("{verdict} {}", coverage(report)),

@@ -87,9 +87,11 @@ impl Mirror {
                 "the mirror was abandoned before it had a result".to_owned(),
             );
         }
+
         if detail == Detail::Causes {
             remove_values(&mut report);
         }
+
         let for_ms = self.duration.as_millis().try_into().unwrap_or(u64::MAX);
         pb::MirrorReport { id: self.id, began_at: self.began_at.0, for_ms, ..report }
     }

@@ -61,11 +61,13 @@ impl<S: TaskStatus> Run<'_, S> {
         let migration = self.migration;
         let source = &self.migration.sources[self.source_idx];
         migration.say(format!("the analysis of the statements of {}", source.side()));
+
         let mut target = migration.connect_target().await?;
         let catalog = Arc::new(
             Catalog::read(inventory, (self.source_idx, source), &mut self.server, &mut target)
                 .await?,
         );
+
         let tables = Vec::from_iter(catalog.pairs.values());
         let is_new = has_uuid(target.facts()) && !has_uuid(self.server.facts());
         if let Some(cause) =
@@ -73,15 +75,18 @@ impl<S: TaskStatus> Run<'_, S> {
         {
             tally.add_cause(cause);
         }
+
         let mut trials = self.analyze(workload, &catalog).await;
         if trials.is_empty() {
             return Ok(false);
         }
+
         let collations = tables.iter().flat_map(|it| it.collations()).collect();
         let known: Vec<String> =
             target.query("SELECT collation_name FROM information_schema.collations").await?;
         let settings =
             checklist::session_differences(&mut self.server, &mut target, collations).await?;
+
         let tidb = if target.facts().product() == Product::TiDb {
             Some(TiDb::new(target.query::<(String, String)>(TIDB_VARIABLES).await?))
         } else {
@@ -95,9 +100,11 @@ impl<S: TaskStatus> Run<'_, S> {
             limiter,
             explained_errors: [].into(),
         };
+
         let deadline = self.deadline;
         let tried = Box::pin(self.try_all(&mut trials, &mut servers, target.facts().product()));
         timeout_at(deadline, tried).await.unwrap_or(Ok(()))?;
+
         for (sql, refusal) in &servers.target.refused_settings {
             // The statement that has assigned the setting usually has its own finding.
             if !servers.source.refused_settings.contains_key(sql)
@@ -106,6 +113,7 @@ impl<S: TaskStatus> Run<'_, S> {
                 tally.add_cause(refusal.of_setting(sql));
             }
         }
+
         if let Some(tidb) = &servers.differences.tidb {
             for (trial, analysis) in &mut trials {
                 match analysis.as_ref() {
@@ -118,8 +126,10 @@ impl<S: TaskStatus> Run<'_, S> {
                 }
             }
         }
+
         add_outcomes(&trials, tally);
         add_sessions(&trials, tally);
+
         Ok(trials.iter().filter_map(|it| it.1.as_ref()).any(uses_task))
     }
 
@@ -134,6 +144,7 @@ impl<S: TaskStatus> Run<'_, S> {
         let mut analyses = Arc::clone(catalog).analyze(kinds.iter().copied().cloned().collect());
         let deadline = Instant::now() + self.remaining() / 2;
         let mut is_late = false;
+
         for kind in kinds {
             for sample in &kind.samples {
                 let analysis = if is_late {
@@ -141,12 +152,14 @@ impl<S: TaskStatus> Run<'_, S> {
                 } else {
                     timeout_at(deadline, analyses.recv()).await.ok().flatten()
                 };
+
                 is_late = analysis.is_none();
                 if !matches!(analysis, Some(Analysis::Irrelevant)) {
                     trials.push((Trial::new(kind, sample), analysis));
                 }
             }
         }
+
         trials
     }
 
@@ -161,6 +174,7 @@ impl<S: TaskStatus> Run<'_, S> {
         let n_trials = trials.len();
         let mut suspects = Vec::new();
         let mut confirmed_at = Instant::now();
+
         for (trial_idx, (trial, analysis)) in trials.iter_mut().enumerate() {
             self.migration.say(format!("the check of statement {} of {n_trials}", trial_idx + 1));
             match &*analysis {
@@ -189,6 +203,7 @@ impl<S: TaskStatus> Run<'_, S> {
                     if !is_current {
                         trial.close(Unchecked::NotCaughtUp);
                     }
+
                     if trial.outcome.is_none() {
                         trial.compare_plans(read, servers).await?;
                         if read.statement().tables().iter().any(|it| servers.catalog.is_shard(it)) {
@@ -197,14 +212,17 @@ impl<S: TaskStatus> Run<'_, S> {
                             trial.read(read, servers).await?;
                         }
                     }
+
                     suspects.extend(trial.outcome.is_none().then_some((trial, read)));
                 }
             }
+
             if confirmed_at.elapsed() >= CONFIRM_EVERY {
                 self.confirm(std::mem::take(&mut suspects), servers).await?;
                 confirmed_at = Instant::now();
             }
         }
+
         self.confirm(suspects, servers).await
     }
 
@@ -227,6 +245,7 @@ impl<S: TaskStatus> Run<'_, S> {
                 suspects.iter_mut().for_each(|(trial, _)| trial.close(Unchecked::NotCaughtUp));
                 break;
             };
+
             // A source without writes needs only a few rounds: a commit is in the binlog just
             // before it is visible.
             if *first_end.get_or_insert_with(|| end.position.clone()) == end.position
@@ -234,12 +253,15 @@ impl<S: TaskStatus> Run<'_, S> {
             {
                 break;
             }
+
             for (trial, read) in &mut suspects {
                 trial.read(read, servers).await?;
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
+
         suspects.into_iter().for_each(|(trial, read)| trial.conclude(read, servers));
+
         Ok(())
     }
 
@@ -248,6 +270,7 @@ impl<S: TaskStatus> Run<'_, S> {
     async fn catch_up(&mut self) -> Result<Option<Location>> {
         let source = &self.migration.sources[self.source_idx];
         self.migration.say(format!("the replication of {}", source.side()));
+
         let end = if source.is_replicated() { self.server.binlog_end().await? } else { None };
         let Some(end) = end else { return Ok(None) };
         let waited = timeout(
@@ -279,6 +302,7 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
             ) {
                 continue;
             }
+
             let outcome =
                 trial.outcome.clone().unwrap_or((Unchecked::OutOfTime.into(), String::new()));
             for (outcome, observation) in trial.full_scan.clone().into_iter().chain([outcome]) {
@@ -288,6 +312,7 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
                 ));
             }
         }
+
         let database = kind.database.clone();
         let text = kind.pattern.clone();
         tally.add(

@@ -73,6 +73,7 @@ impl TrialConnection {
         // The application's sessions do not have the task's variables.
         let config = DbConfig { session: [].into(), ..config.clone() };
         let connector = Connector::new(&config, Purpose::Check).with_max_packet(MAX_BYTES);
+
         Self {
             connector,
             side,
@@ -114,6 +115,7 @@ impl TrialConnection {
         };
         let parse =
             |row: Row| Access::parse(&plan.columns.iter().zip(row).filter_map(field).collect());
+
         Ok(plan.rows.into_iter().filter_map(parse).collect())
     }
 
@@ -139,6 +141,7 @@ impl TrialConnection {
         };
         self.refused_settings.extend(link.set(&self.settings, mode).await?);
         link.is_busy = true;
+
         let result = timeout(KILL_AFTER, link.query(statements)).await;
         let reply = match result {
             Ok(Ok(Some(result))) => Ok(result),
@@ -157,8 +160,10 @@ impl TrialConnection {
                 return Ok(Err(ErrorReply { number: INTERRUPTED, message }));
             }
         };
+
         link.is_busy = false;
         self.link = Some(link);
+
         Ok(reply)
     }
 }
@@ -174,11 +179,13 @@ impl Link {
             }
         };
         let mut own = vec![&time_limit, "SET lock_wait_timeout = 1"];
+
         // SERIALIZABLE would lock rows.
         own.push("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ");
         for sql in own {
             dm_mysql::connector::set_if_known(&mut conn, sql).await?;
         }
+
         Ok(Self { conn, facts, config: connector.config().clone(), state: None, is_busy: false })
     }
 
@@ -195,18 +202,22 @@ impl Link {
                 "SET NAMES utf8mb4, sql_mode = @@global.sql_mode, time_zone = @@global.time_zone",
             )
             .await?;
+
             for sql in assignments(settings) {
                 if let Err(mysql_async::Error::Server(error)) = self.conn.query_drop(&sql).await {
                     refused.push((sql, ErrorReply { number: error.code, message: error.message }));
                 }
             }
+
             self.execute("SET character_set_client = utf8mb4, character_set_results = utf8mb4")
                 .await?;
         }
+
         if old_mode != Some(mode) && !self.facts.is_tidb {
             let access = if mode == Mode::Reading { "ONLY" } else { "WRITE" };
             self.execute(&format!("SET SESSION TRANSACTION READ {access}")).await?;
         }
+
         Ok(refused)
     }
 
@@ -220,6 +231,7 @@ impl Link {
         for sql in statements {
             let mut result = self.conn.query_iter(sql).await?;
             set.columns = result.columns_ref().iter().map(column).collect();
+
             while let Some(row) = result.next().await? {
                 // The text protocol has only bytes and NULL.
                 let bytes =
@@ -228,11 +240,13 @@ impl Link {
                 set.size_bytes +=
                     size_of_val(&row[..]) + row.iter().flatten().map(Vec::len).sum::<usize>();
                 set.rows.push(row);
+
                 if set.rows.len() > MAX_ROWS || set.size_bytes > MAX_BYTES {
                     return Ok(None);
                 }
             }
         }
+
         Ok(Some(set))
     }
 }
@@ -243,11 +257,14 @@ impl Drop for Link {
         else {
             return;
         };
+
         let config = self.config.clone();
         let facts = self.facts.clone();
+
         // Detached, because the check may have been cancelled.
         runtime.spawn(async move {
             let mut server = Box::pin(Inspector::connect(&config)).await?;
+
             // After a restart or behind a load balancer, the ID may be somebody else's.
             let now = server.facts();
             if now.identity() == facts.identity()
@@ -258,6 +275,7 @@ impl Drop for Link {
                     .try_execute(&format!("{kill} {}", facts.connection_id), "kill a statement")
                     .await?;
             }
+
             dm_mysql::Result::Ok(())
         });
     }
@@ -272,6 +290,7 @@ fn assignments(settings: &Settings) -> impl Iterator<Item = String> + use<> {
         settings.charset().filter(is_utf8).map(|it| format!("SET NAMES '{it}'")),
         settings.collation().filter(is_utf8).map(|it| format!("SET collation_connection = '{it}'")),
     ];
+
     all.into_iter().flatten()
 }
 

@@ -83,6 +83,7 @@ impl<'a> Trial<'a> {
         else {
             return;
         };
+
         self.outcome = Some(match self.outcome.take() {
             Some((Outcome::Found(_), observation)) if matches!(known, Outcome::Found(_)) => {
                 (known, observation)
@@ -129,12 +130,14 @@ impl<'a> Trial<'a> {
             self.close(Outcome::Accepted);
             return Ok(());
         };
+
         let own = servers.source.configure(statement).await?.err();
         self.outcome = Some((
             refusal.of_session_statement(statement.sql(), own.as_ref()),
             refusal.observation(),
         ));
         servers.explained_errors.insert(refusal.number);
+
         Ok(())
     }
 
@@ -150,6 +153,7 @@ impl<'a> Trial<'a> {
         let tables = aliases.filter_map(|(alias, table)| {
             Some((alias.to_lowercase(), servers.catalog.pair(table)?))
         });
+
         self.full_scan = plan::full_scan(&source, &target, &tables.collect())
             .map(|(it, seen)| (Outcome::Found(it), seen));
         Ok(())
@@ -159,6 +163,7 @@ impl<'a> Trial<'a> {
     /// or one is missing.
     pub(crate) async fn read(&mut self, read: &PlainRead, servers: &mut Servers<'_>) -> Result<()> {
         self.begin(servers).await;
+
         let target = match answer(&mut servers.target, read, &Limiter::default()).await? {
             Ok(answer) => answer,
             Err(refusal) => {
@@ -172,6 +177,7 @@ impl<'a> Trial<'a> {
                 Answer::default().with(Aspect::Error, self.error.insert(refusal).number.into())
             }
         };
+
         match answer(&mut servers.source, read, servers.limiter).await? {
             Ok(source) => {
                 self.evidence.add(source, target);
@@ -189,6 +195,7 @@ impl<'a> Trial<'a> {
                     Some((reason.into(), format!("in the source, {}", refusal.observation())));
             }
         }
+
         Ok(())
     }
 
@@ -197,6 +204,7 @@ impl<'a> Trial<'a> {
         let Comparison::Differs(difference) = self.evidence.compare() else {
             return self.close(Unchecked::Unstable);
         };
+
         let diagnosis = self.diagnosis(read.statement(), servers);
         self.outcome.get_or_insert(
             match self.error.as_ref().filter(|_| difference.aspect == Aspect::Error) {
@@ -222,6 +230,7 @@ impl<'a> Trial<'a> {
             ("time_zone", own.time_zone()),
             ("collation_connection", own.collation()),
         ];
+
         Diagnosis {
             text: &self.kind.pattern,
             names: statement.names(),
@@ -246,6 +255,7 @@ async fn answer(
         limiter.charge(0, result.size_bytes as u64);
         Answer::new(read.answer(), result.columns, &result.rows)
     });
+
     if let Ok(answer) = &reply
         && read.answer().certainty != Certainty::Nothing
         && read.statement().names().contains("sql_calc_found_rows")
@@ -255,11 +265,13 @@ async fn answer(
             .await?
             .map(|it| answer.clone().with(Aspect::FoundRows, it));
     }
+
     if let Some(n_before) = n_before {
         let n_rows = session.sum(ROWS_EXAMINED).await?.unwrap_or(0).saturating_sub(n_before);
         // The counters of a killed session are lost.
         let is_killed = reply.as_ref().is_err_and(|it| it.obstacle() == Some(Unchecked::OverLimit));
         limiter.charge(if is_killed { n_rows.max(MAX_ROWS as u64) } else { n_rows }, 0);
     }
+
     Ok(reply)
 }

@@ -25,6 +25,7 @@ fn main() -> ExitCode {
     let all = status(1_000);
     let one = status(1);
     let tables = tables(10_000);
+
     let mut last_known = LastKnown::default();
     let mut slowest = Duration::ZERO;
     for query in ["", "q=99", "sort=lag&page=20"] {
@@ -33,12 +34,14 @@ fn main() -> ExitCode {
             overview::render(frame, &all, &[])
         }));
     }
+
     for query in ["", "q=99", "sort=rows&page=200"] {
         let render = |frame: &Frame| {
             task::render(frame, &one, &Setup::default(), &tables).unwrap_or_default()
         };
         slowest = slowest.max(measure("10,000 tables", query, render));
     }
+
     if slowest < GOAL { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -54,12 +57,14 @@ fn measure(title: &str, query: &str, mut render: impl FnMut(&Frame) -> String) -
         may_migrate: true,
         allows: Box::new(|_| true),
     };
+
     let mut rounds = [(); N_ROUNDS].map(|()| {
         let began = Instant::now();
         let n_bytes = render(&frame).len();
         (began.elapsed(), n_bytes)
     });
     rounds.sort();
+
     let (median, n_bytes) = rounds[N_ROUNDS / 2];
     println!("{title:14} {query:20} {median:>8.1?} {n_bytes:>7} bytes");
     median
@@ -84,6 +89,7 @@ fn status(n_tasks: i64) -> pb::QueryStatusListResponse {
         })),
         ..Default::default()
     };
+
     let source = |n| pb::QueryStatusResponse {
         result: true,
         source_status: Some(pb::SourceStatus {
@@ -93,6 +99,7 @@ fn status(n_tasks: i64) -> pb::QueryStatusListResponse {
         sub_task_status: (0..n_tasks).map(subtask).collect(),
         ..Default::default()
     };
+
     pb::QueryStatusListResponse {
         result: true,
         sources: (0..2).map(source).collect(),
@@ -109,10 +116,12 @@ fn tables(n_tables: u64) -> Tab {
         compared_at: "2026-01-01 00:00:00".into(),
         ..Default::default()
     };
+
     let known = Fetched {
         value: Arc::new((0..n_tables).map(table).collect()),
         time_ms: Some(0),
         error: None,
     };
+
     Tab::Tables(Tables { known, ..Tables::default() })
 }

@@ -117,6 +117,7 @@ impl Action {
             .iter()
             .chain(verb.options)
             .chain(verb.switches.iter().map(|(name, _)| name));
+
         // Each checkbox of the checklist submits its own ids, and that of a whole item repeats
         // those of its findings.
         let value = |name: &str| match name {
@@ -129,6 +130,7 @@ impl Action {
             }
             _ => params.get(name).to_owned(),
         };
+
         let names = names.chain(&["task", cutover::CUTOVER_ID]);
         Some(names.fold(Self::new(verb), |action, name| action.with(name, &value(name))))
     }
@@ -154,6 +156,7 @@ impl Action {
                 action.with(verb.switches.iter().find(|(name, _)| is_named(name))?.0, "on")
             };
         }
+
         Some(action)
     }
 
@@ -234,6 +237,7 @@ impl Action {
         let positional = arguments
             .iter()
             .map(|it| if self.has(it) { shell_word(self.get(it)) } else { format!("<{it}>") });
+
         let options =
             options.iter().filter(|it| self.has(it)).map(|&option| match self.get(option) {
                 value if value.starts_with('-') => format!("--{option}={}", shell_word(value)),
@@ -242,6 +246,7 @@ impl Action {
             });
         let flags = options
             .chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
+
         // The manual writes the mode of a cutover after the task.
         let (name, mode) =
             name.strip_prefix("cutover --").map_or((*name, None), |mode| ("cutover", Some(mode)));
@@ -251,6 +256,7 @@ impl Action {
         } else {
             positional.chain(flags).collect()
         };
+
         format!("dmctl {name} {}", words.join(" "))
     }
 
@@ -274,6 +280,7 @@ impl Action {
             }
             _ => return None,
         }
+
         Some(request)
     }
 }

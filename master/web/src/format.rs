@@ -31,5 +31,6 @@ pub fn sentence(text: &str) -> String {
     {
         first.make_ascii_uppercase();
     }
+
     text
 }

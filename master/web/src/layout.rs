@@ -91,6 +91,7 @@ pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String 
             }
         }
     };
+
     page.into_string()
 }
 

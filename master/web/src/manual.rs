@@ -14,6 +14,7 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
     let mut events = Vec::new();
     let mut start_idx = 0;
     let mut text = String::new();
+
     for mut event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
         match &mut event {
             Event::Start(Tag::Heading { .. } | Tag::Image { .. }) => {
@@ -33,10 +34,13 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
             Event::Start(Tag::Table(columns)) => columns.fill(Alignment::None),
             _ => {}
         }
+
         events.push(event);
     }
+
     let mut body = String::new();
     pulldown_cmark::html::push_html(&mut body, events.into_iter());
+
     layout::document(
         frame,
         Kind::Form,

@@ -138,10 +138,12 @@ impl<'a> Task<'a> {
                 by_name.entry(&status.name).or_default().push(subtask);
             }
         }
+
         let mut tasks: Vec<Self> =
             by_name.into_iter().map(|(name, subtasks)| Self { name, subtasks }).collect();
         tasks.iter_mut().for_each(|task| task.subtasks.sort_by_key(|it| it.state));
         tasks.sort_by_key(|task| task.state().min(State::Unknown));
+
         tasks
     }
 

@@ -37,6 +37,7 @@ fn running(name: &str, lag: i64) -> pb::SubTaskStatus {
         lag_seconds: lag,
         ..Default::default()
     });
+
     pb::SubTaskStatus {
         name: name.into(),
         state,
@@ -62,6 +63,7 @@ fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
     subtasks[700].result =
         Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
     subtasks[700].state.as_mut().unwrap().condition = "retrying".into();
+
     let status = response(subtasks);
     for (query, first, n_rows) in [
         ("", "t700", 50),
@@ -91,11 +93,13 @@ fn the_mirror_tab_draws_both_servers_to_one_scale() {
         target,
         ..Default::default()
     };
+
     let report =
         pb::MirrorReport { state: "findings".into(), digests: vec![digest], ..Default::default() };
     let status = response(vec![running("t", 0)]);
     let tab = task::Tab::Mirror(Some(report));
     let html = task::render(&frame(""), &status, &task::Setup::default(), &tab).unwrap();
+
     for part in [
         "data-mirror=\"Slower\"",
         "width=\"25.00%\"",
@@ -122,6 +126,7 @@ fn hostile_names_survive_the_link_and_the_shell() {
         assert_eq!(linked.request(), action.request());
         assert_eq!(Action::parse(&action.command_line()).unwrap().request(), action.request());
     }
+
     assert!(
         !overview::render(&frame("q=<b>"), &response(vec![running(&name, 1)]), &[]).contains("<b>")
     );
@@ -139,6 +144,7 @@ fn a_workaround_becomes_commands_for_the_failed_statement() {
                 .into(),
         ..Default::default()
     };
+
     let actions = suggested(&error, &[("task", "shop"), ("source", "s1")], Some(&verbs::RESUME));
     assert_eq!(
         actions.iter().map(Action::command_line).collect::<Vec<_>>(),
@@ -179,11 +185,13 @@ fn a_report_is_remembered_with_its_age_until_its_task_is_gone() {
         known.complete(&mut stale, 9_000);
         stale.sources[0].sub_task_status.remove(0)
     };
+
     let mut known = LastKnown::default();
     known
         .record(response(vec![pb::SubTaskStatus { report_age_ms: 500, ..running("t", 7) }]), 1_000);
     known.record(unreported.clone(), 5_000);
     assert_eq!(shown(&known), pb::SubTaskStatus { report_age_ms: 8_500, ..running("t", 7) });
+
     known.record(response(Vec::new()), 6_000);
     assert_eq!(shown(&known), unreported.sources[0].sub_task_status[0]);
 }
@@ -195,6 +203,7 @@ fn an_unknown_lag_is_a_gap_in_the_chart() {
         lag_seconds: if (20..30).contains(&n) { -1 } else { 90 },
         ..Default::default()
     };
+
     let series =
         vec![pb::LagSeries { samples: (0..60).map(sample).collect(), ..Default::default() }];
     let timeline = pb::GetTimelineResponse { series, interval_ms: 5_000, ..Default::default() };
@@ -257,6 +266,7 @@ fn the_main_button_of_an_error_can_help() {
             .into();
         let errors =
             vec![pb::ProcessError { message, workaround: workaround.into(), ..Default::default() }];
+
         let result = Some(pb::ProcessResult { errors, ..Default::default() });
         let status =
             response(vec![pb::SubTaskStatus { result, resumes_in_seconds: -1, ..running("t", 0) }]);
@@ -274,9 +284,11 @@ fn a_week_of_merged_samples_is_one_line_with_dates() {
         lag_seconds: 8 - day,
         ..Default::default()
     };
+
     let series =
         vec![pb::LagSeries { samples: (1..=7).map(sample).collect(), ..Default::default() }];
     let timeline = pb::GetTimelineResponse { series, ..Default::default() };
+
     let now_ms = 7 * span_ms;
     let chart =
         Chart::new(Measure::Lag, &timeline, now_ms, Chart::whole_span_ms(&timeline, now_ms));

@@ -222,11 +222,13 @@ pub(crate) fn freshness<T>(frame: &Frame, what: &str, fetched: &Fetched<T>) -> M
         (None, None) => return notice(Tone::Busy, format!("Reading {what}…")),
         (None, Some(_)) => format!("Cannot read {what}."),
     };
+
     let cause = fetched
         .error
         .as_deref()
         .filter(|_| frame.leaderless_since_ms.is_none())
         .map(error_text::parse_or_plain);
+
     notice(
         Tone::Warn,
         html! { strong data-stale { (text) } @if let Some(cause) = cause { (error(&cause)) } },

@@ -32,12 +32,14 @@ const STEPS: [(Step, &str, &str); 5] = [
     (Step::Review, "review", "Review"),
     (Step::Started, "started", "Start"),
 ];
+
 /// The pages of the manual that every step links to.
 const READING: [(&str, &str); 3] = [
     ("move/migrate.md", "Migrate a production database"),
     ("move/grants.md", "Privileges"),
     ("special/shard-merge.md", "Merge shards"),
 ];
+
 /// The address of the page that waits for a job, and then redirects to its result.
 const WAIT: &str = "wait";
 
@@ -117,9 +119,11 @@ impl Wizard {
                     (Step::Review, Some(review)) => review.render(self, &frame.url),
                     (Step::Started, Some(review)) => review.render_started(),
                 };
+
                 (step, Kind::Form, content)
             }
         };
+
         let subtitle =
             if self.is_started { "" } else { "No table is copied until you start the task." };
         let body = html! {
@@ -141,6 +145,7 @@ impl Wizard {
                 }
             }
         };
+
         Ok(layout::document(
             frame,
             kind,
@@ -156,10 +161,12 @@ impl Wizard {
             Ok(step) => step,
             Err(other) => return (other, None),
         };
+
         let is_current = form.get("revision") == self.revision.to_string();
         (self.submitted, self.error) = (step, None);
         self.revision += 1;
         self.review.take_if(|_| step < Step::Review);
+
         let next = match step {
             Step::Connect => connect::submit(self, form),
             Step::Tables => tables::submit(self, url, form),
@@ -168,6 +175,7 @@ impl Wizard {
             Step::Review => self.begin(Job::Check),
             Step::Started => self.url(step),
         };
+
         (next, self.job)
     }
 
@@ -175,6 +183,7 @@ impl Wizard {
         if self.job.is_some() {
             return Err(self.url(self.submitted).with("step", WAIT));
         }
+
         let available = match &self.review {
             _ if self.is_started => Step::Started..=Step::Started,
             _ if self.draft.catalog.is_empty() => Step::Connect..=Step::Connect,
@@ -182,6 +191,7 @@ impl Wizard {
             Some(_) => Step::Connect..=Step::Review,
         };
         let last = *available.end();
+
         match url.params.get("step") {
             "" if last == Step::Connect => Ok(last),
             WAIT if self.submitted == Step::Connect => Err(self.url(last.min(Step::Tables))),
@@ -217,6 +227,7 @@ fn waiting(job: Job) -> Markup {
         Job::Check => "Checking servers and tables…",
         Job::Start => "Starting the task…",
     };
+
     html! {
         div.card {
             (ui::empty(

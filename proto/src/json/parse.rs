@@ -29,6 +29,7 @@ pub fn parse(
             if unknown == UnknownFields::Ignore {
                 continue;
             }
+
             let known: Vec<_> = descriptor.fields().map(|field| field.name().to_owned()).collect();
             return Err(format!(
                 "unknown field {name:?}; {} has {}",
@@ -36,6 +37,7 @@ pub fn parse(
                 known.join(", ")
             ));
         };
+
         let kind = field.kind();
         let value = match given {
             Json::Array(all) => all
@@ -52,6 +54,7 @@ pub fn parse(
             ));
         }
     }
+
     Ok(message)
 }
 

@@ -11,6 +11,7 @@ pub fn render(message: &DynamicMessage, indent: &str) -> String {
     let mut fields: Vec<FieldDescriptor> = message.descriptor().fields().collect();
     fields.retain(|field| field.containing_oneof().is_none() || message.has_field(field));
     fields.sort_by_key(FieldDescriptor::number);
+
     let member = |field: &FieldDescriptor| {
         let text = match &*message.get_field(field) {
             Value::Message(_) if !message.has_field(field) => "null".to_owned(),
@@ -18,6 +19,7 @@ pub fn render(message: &DynamicMessage, indent: &str) -> String {
         };
         format!("{}: {text}", string(field.json_name()))
     };
+
     object(fields.iter().map(member).collect(), indent)
 }
 

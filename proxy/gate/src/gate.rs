@@ -114,18 +114,22 @@ impl Gate {
         let Status { directive: old, phase, .. } = self.0;
         let keeps_side = old.is_none_or(|old| old.side == new.side);
         let is_serving = matches!(phase, Phase::Forwarding | Phase::Holding);
+
         // A backup or a new cluster does not know all that has happened, so it can only confirm
         // what the proxy does anyway.
         let confirms =
             is_serving && keeps_side && matches!(new.order, Order::Forward | Order::Prepare(_));
         self.0.is_contradicted = is_of_other_log && !confirms;
+
         if self.0.is_contradicted {
             return Vec::new();
         }
+
         self.0.directive = Some(new);
         if keeps_side && old.is_some_and(|old| old.order == new.order) {
             return Vec::new();
         }
+
         let forward = Action::Forward(new.side);
         let (phase, mut actions) = match (new.order, phase) {
             (Order::Forward, _) => (Phase::Forwarding, vec![forward]),
@@ -145,11 +149,13 @@ impl Gate {
             }
             (Order::Wait | Order::Close, _) => (Phase::Closed, vec![Action::Close]),
         };
+
         // An operator has removed this proxy, and the application has moved without it.
         if is_serving && !keeps_side && phase != Phase::Closed {
             actions.insert(0, Action::Close);
         }
         self.0.phase = phase;
+
         actions
     }
 

@@ -36,9 +36,11 @@ fn only_a_newer_directive_ends_a_complete_hold() {
 fn a_failed_hold_is_neither_repeated_nor_reported() {
     let mut gate = holding();
     assert_eq!(gate.on_hold_failed(hold(1))[0], Action::Forward(Source));
+
     gate.on_held(hold(1));
     assert_eq!(gate.on_directive(at(3, Source, Order::Hold(hold(1)))), []);
     assert_eq!(gate.status().phase, Phase::Forwarding);
+
     gate.on_directive(at(5, Source, Order::Hold(hold(2))));
     gate.on_held(hold(1));
     assert_eq!(gate.status().phase, Phase::Holding);
@@ -68,10 +70,12 @@ fn a_restored_cluster_neither_changes_the_side_nor_ends_a_hold() {
     let mut held = holding();
     moved.on_directive(at(9, Target, Order::Forward));
     held.on_held(hold(1));
+
     for gate in [&mut moved, &mut held] {
         assert_eq!(gate.on_directive(restored(Source)), []);
         assert_eq!(gate.status().as_str(), "contradicted");
     }
+
     moved.on_directive(restored(Target));
     assert_eq!(moved.status().as_str(), "forwarding");
 }
@@ -79,6 +83,7 @@ fn a_restored_cluster_neither_changes_the_side_nor_ends_a_hold() {
 #[test]
 fn a_successor_resumes_only_while_no_hold_can_have_been_counted() {
     assert_eq!(Gate::default().status().resumable(), None);
+
     let mut gate = holding();
     let mut successor = Gate::default();
     assert_eq!(
@@ -89,12 +94,16 @@ fn a_successor_resumes_only_while_no_hold_can_have_been_counted() {
         successor.on_directive(at(3, Source, Order::Hold(hold(1)))).last(),
         Some(&Action::Hold(hold(1)))
     );
+
     gate.on_held(hold(1));
     assert_eq!(gate.status().resumable(), None);
+
     gate.on_directive(at(3, Target, Order::Wait));
     assert_eq!(gate.status().resumable(), None);
+
     gate.on_directive(at(4, Target, Order::Forward));
     assert_eq!(gate.status().resumable().map(|directive| directive.side), Some(Target));
+
     gate.on_directive(at(5, Source, Order::Close));
     assert_eq!(gate.status().resumable(), None);
 }
@@ -105,6 +114,7 @@ fn a_new_cluster_is_obeyed_once_it_confirms_the_side() {
     gate.on_directive(at(900, Source, Order::Forward));
     assert_eq!(gate.on_foreign_directive(at(950, Target, Order::Forward)), []);
     assert!(gate.status().is_contradicted);
+
     gate.on_foreign_directive(at(4, Source, Order::Forward));
     assert!(!gate.status().is_contradicted);
     assert_eq!(

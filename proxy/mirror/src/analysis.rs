@@ -56,6 +56,7 @@ pub(crate) fn start(
             }
         }
     };
+
     thread::Builder::new()
         .name("mirror".to_owned())
         .stack_size(dm_statement::STACK_BYTES)
@@ -69,9 +70,11 @@ fn work(call: &Call, rules: &mut Rules) -> Work {
             "the statement is longer than 64 KiB, or a parameter was sent as long data".to_owned(),
         );
     };
+
     let (Ok(sql), Ok(database)) = (str::from_utf8(sql), str::from_utf8(&call.database)) else {
         return Work::Untried("the statement is not UTF-8".to_owned());
     };
+
     let setup = call.state.setup(rules);
     let adapted = call.is_set.then(|| call.state.adapt(sql));
     match rules.decide(adapted.as_deref().unwrap_or(sql), database, &setup.settings) {

@@ -29,10 +29,12 @@ pub(crate) fn rules(message: MirrorCatalog) -> Box<Rules> {
         version: Some(message.version),
         tidb_comments: false,
     };
+
     let catalog = Catalog {
         source: Objects::decode(message.source.unwrap_or_default()),
         target: Objects::decode(message.target.unwrap_or_default()),
     };
+
     Box::new(Rules::new(source, catalog))
 }
 
@@ -82,10 +84,12 @@ impl Objects {
             };
             (TableName::new(database, name), relation)
         };
+
         let functions = message
             .functions
             .into_iter()
             .map(|function| TableName::new(function.database, function.name));
+
         Self {
             relations: message.relations.into_iter().map(relation).collect(),
             functions: functions.collect(),

@@ -91,6 +91,7 @@ impl Outcome {
         if !matches!(self, Self::TimedOut) || source_latency <= MAX_SOURCE_LATENCY {
             return self;
         }
+
         let source_ms = MAX_SOURCE_LATENCY.as_millis();
         let target_ms = TIME_LIMIT.as_millis();
         Self::Untried(format!(
@@ -105,6 +106,7 @@ impl Connection {
     pub(crate) async fn log_in(server: &Server, identity: &Arc<Identity>) -> login::Result<Self> {
         let login::Connection { stream, id, version, .. } =
             server.sessions.connect(identity, server.side).await?;
+
         Ok(Self {
             server: server.clone(),
             identity: Arc::clone(identity),
@@ -163,9 +165,11 @@ impl Connection {
             }
             self.sets.push((set.clone(), error));
         }
+
         if !missing.is_empty() {
             self.restrict().await?;
         }
+
         Ok(refused)
     }
 
@@ -190,6 +194,7 @@ impl Connection {
                 self.transact(before, trial.sql(), after).await
             }
         };
+
         match outcome {
             Ok(outcome) => (outcome, Ok(())),
             Err(broken) => (Outcome::Untried(broken.to_string()), Err(broken)),
@@ -216,6 +221,7 @@ impl Connection {
         if let Err(broken) = self.set_access(Access::ReadOnly).await {
             return (Outcome::Untried(broken.to_string()), Err(broken));
         }
+
         let sent_at = Instant::now();
         match self.send(Command::Execute(sql)).await {
             Ok(Ok(_)) => (Outcome::Answered(sent_at.elapsed()), Ok(())),
@@ -242,10 +248,12 @@ impl Connection {
         for sql in before {
             let _decided_below = self.send(Command::Execute(sql)).await?;
         }
+
         let error = self.send(Command::Execute(sql)).await?.err();
         for sql in after {
             let _decided_above = self.send(Command::Execute(sql)).await?;
         }
+
         self.require(Command::Execute("ROLLBACK AND NO CHAIN NO RELEASE")).await?;
         Ok(outcome_of(error.filter(|error| error.code != ER_XID_IN_USE)))
     }
@@ -259,6 +267,7 @@ impl Connection {
                 format!("max_execution_time = {}", TIME_LIMIT.as_millis())
             }
         };
+
         // `net_write_timeout` frees the locks of a statement whose rows a stopped proxy does not
         // read.
         let sql = format!(
@@ -266,6 +275,7 @@ impl Connection {
              character_set_results = utf8mb4, lock_wait_timeout = 1, net_write_timeout = 1, \
              wait_timeout = 3600, {time_limit}"
         );
+
         self.access = None;
         self.require(Command::Execute(&sql)).await.map(drop)
     }
@@ -291,13 +301,16 @@ impl Connection {
         if let Ok(reply) = timeout(KILL_AFTER, exchange.as_mut()).await {
             return answer_of(reply);
         }
+
         // An account may kill its own connections without any privilege.
         let Ok(mut killer) = self.server.sessions.connect(&self.identity, self.server.side).await
         else {
             return Err(Broken::Killed);
         };
+
         let kill =
             format!("KILL {}{}", if self.dialect == Dialect::TiDb { "TIDB " } else { "" }, self.id);
+
         // If the connection has ended meanwhile, the server may have restarted and given its ID to
         // somebody else.
         if exchange.now_or_never().is_none() {
@@ -305,6 +318,7 @@ impl Connection {
                 timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Execute(&kill)))
                     .await;
         }
+
         let _may_be_gone =
             timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Quit)).await;
         Err(Broken::Killed)

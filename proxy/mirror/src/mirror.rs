@@ -48,10 +48,12 @@ impl Mirror {
             }
             return Ok(run.result());
         }
+
         let rules = rules.filter(|_| !order.finish).ok_or(Error::Unknown)?;
         let side = self.sessions.steady_side().ok_or(Error::NotForwarding)?;
         let run = Run::start(order.id, order.percent, rules, &self.tap, &self.sessions, side)
             .map_err(Error::Thread)?;
+
         Ok(last.insert(run).result())
     }
 }

@@ -77,23 +77,29 @@ impl Pool {
         if let Some(connection) = self.take_fitting(setup, need) {
             return Ok(connection);
         }
+
         let mut refusals = self.refusals.lock().await;
+
         // One may have been returned during the wait.
         if let Some(connection) = self.take_fitting(setup, need) {
             return Ok(connection);
         }
+
         let user = setup.identity.user();
         if let Some(refusal) = refusals.get(&user)
             && refusal.until.is_none_or(|until| Instant::now() < until)
         {
             return Err(Failure::Refused(refusal.reason.clone()));
         }
+
         if !refusals.contains_key(&user) {
             self.wait_for_secret(&setup.identity).await;
         }
+
         if self.stop.is_cancelled() {
             return Err(Failure::Unavailable("the mirror has ended".to_owned()));
         }
+
         if let Some(mut oldest) = self.take_surplus() {
             if oldest.identity.is_like(&setup.identity) && oldest.is_resettable() {
                 oldest.reset().await?;
@@ -101,6 +107,7 @@ impl Pool {
             }
             oldest.close().await;
         }
+
         let error = match Connection::log_in(&self.server, &setup.identity).await {
             Ok(mut connection) => {
                 connection.open().await?;
@@ -108,6 +115,7 @@ impl Pool {
             }
             Err(error) => error,
         };
+
         let reason = error.to_string();
         if error.is_unavailable() {
             // The queue stays full meanwhile, so the sessions drop their statements without any
@@ -115,10 +123,12 @@ impl Pool {
             sleep(LOGIN_PAUSE).await;
             return Err(Failure::Unavailable(reason));
         }
+
         let is_denied =
             matches!(&error, login::Error::Refused(refusal) if refusal.code == ER_ACCESS_DENIED);
         let until = (!is_denied).then(|| Instant::now() + LOGIN_PAUSE);
         refusals.insert(user, Refusal { reason: reason.clone(), until });
+
         Err(Failure::Refused(reason))
     }
 
@@ -149,6 +159,7 @@ impl Pool {
                 && (need == Need::Answers || connection.n_sets() <= setup.sets.len());
             Some((connection.n_common_sets(&setup.sets).filter(|_| is_usable)?, idx))
         };
+
         let mut idle = self.idle.lock();
         let (_, idx) = idle.iter().enumerate().filter_map(fit).max()?;
         Some(idle.remove(idx))

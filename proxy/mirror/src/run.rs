@@ -97,6 +97,7 @@ impl Run {
         let (queue, inputs) = mpsc::channel();
         let (job_tx, job_rx) = unbounded_channel();
         analysis::start(rules, inputs, job_tx)?;
+
         let shared = Arc::new(Shared {
             tap: tap.clone(),
             intake: Arc::new(Intake::new(percent, queue)),
@@ -110,11 +111,14 @@ impl Run {
             done: CancellationToken::new(),
             interruption: OnceLock::new(),
         });
+
         tap.open(&shared.intake);
         info!(id, percent, "mirror starts");
+
         // It ends by itself after `stop`. Nobody joins it, because a login to a server that hangs
         // would delay the caller.
         tokio::spawn(Box::pin(Arc::clone(&shared).drive(job_rx)));
+
         Ok(Self { id, _stops: shared.stop.clone().drop_guard(), shared })
     }
 
@@ -137,9 +141,11 @@ impl Run {
         let ended = stop.is_cancelled();
         let unsampled = intake.n_unsampled.load(Relaxed);
         let n_statements = intake.n_statements.load(Relaxed);
+
         // What was still queued at the end counts as dropped.
         let n_missing = n_statements.saturating_sub(unsampled + tally.n_statements());
         let measured = tally.to_message();
+
         MirrorResult {
             id: self.id,
             ended,
@@ -161,11 +167,13 @@ impl Shared {
         for _ in 0..N_EXECUTORS {
             executors.push(Box::pin(self.execute_jobs(&pool, &jobs)));
         }
+
         tokio::select! {
             biased;
             _ = join(Box::pin(self.supervise()), join_all(executors)) => {}
             never = self.pause_regularly() => match never {},
         }
+
         pool.close().await;
     }
 
@@ -173,14 +181,17 @@ impl Shared {
         let _done = self.done.drop_guard_ref();
         let interruption = self.watch().await;
         self.tap.close(&self.intake);
+
         if let Some(reason) = interruption {
             self.interruption.get_or_init(|| reason);
         } else {
             self.drain().await;
         }
+
         self.stop.cancel();
         let _may_have_ended = self.intake.queue.send(Input::End);
         info!(interruption, "mirror ends");
+
         if interruption.is_none() {
             Box::pin(self.read_plans()).await;
         }
@@ -192,6 +203,7 @@ impl Shared {
             if self.stop.is_cancelled() {
                 return Some("another mirror has replaced it");
             }
+
             if !self.is_steady() {
                 return Some("a cutover has begun");
             }
@@ -199,6 +211,7 @@ impl Shared {
                 return Some("the leader has stopped asking for its result");
             }
         }
+
         None
     }
 
@@ -230,6 +243,7 @@ impl Shared {
             else {
                 return;
             };
+
             match work {
                 Work::Unrelated => self.count(Tally::add_unrelated),
                 Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
@@ -264,11 +278,13 @@ impl Shared {
         } else {
             Need::State
         };
+
         let mut connection = Box::pin(pool.take(setup, need)).await?;
         let refused = connection.restore(&setup.sets).await?;
         for (set, error) in &refused {
             self.count(|tally| tally.add_refused_set(set, setup, error));
         }
+
         let _turn = self.turn.read().await;
         let (outcome, health) = if self.stop.is_cancelled() {
             (Outcome::Untried("the mirror has ended".to_owned()), Ok(()))
@@ -278,6 +294,7 @@ impl Shared {
         if health.is_ok() {
             pool.give_back(connection);
         }
+
         Ok(outcome)
     }
 
@@ -295,10 +312,12 @@ impl Shared {
         let examples = self.tally.lock().worst(N_PLANS);
         let source = self.pool(self.side, CancellationToken::new());
         let target = self.pool(self.side.other(), CancellationToken::new());
+
         for example in &examples {
             if began.elapsed() > PLANS_LIMIT || !self.is_steady() {
                 break;
             }
+
             let plans =
                 join(Box::pin(explain(&source, example)), Box::pin(explain(&target, example)))
                     .await;

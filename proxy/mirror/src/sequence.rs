@@ -44,6 +44,7 @@ impl Reservation {
                 return Some(guard);
             }
         }
+
         None
     }
 }
@@ -67,6 +68,7 @@ mod tests {
         let mut second = pin!(without_deadline(&session).wait(|| false));
         assert!(timeout(3 * POLL, &mut second).await.is_err());
         assert!(without_deadline(&Sequence::default()).wait(|| false).await.is_some());
+
         drop(first);
         assert!(second.await.is_some());
     }

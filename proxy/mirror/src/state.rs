@@ -45,11 +45,14 @@ impl Journal {
         let Some(text) = str::from_utf8(sql).ok().filter(|text| text.len() <= MAX_SET_BYTES) else {
             return;
         };
+
         let shape = Shape::of(&[], &Settings::default(), sql);
+
         // A call, as in `sql_mode = CONCAT(@@sql_mode, …)`, may build on the earlier value.
         let is_constant = !text.contains('(');
         self.sets
             .retain(|(known, earlier)| *known != shape || !(is_constant || **earlier == *text));
+
         if self.sets.len() == MAX_SETS {
             self.sets.remove(MAX_SETS / 2);
         }
@@ -83,14 +86,17 @@ impl State {
                 }
                 settings.apply(text);
             }
+
             Arc::new(Setup { identity: Arc::clone(&self.identity), settings, sets })
         };
+
         Arc::clone(self.setup.get_or_init(decide))
     }
 
     /// The SET statement as the application would send it to the target.
     pub(crate) fn adapt(&self, set: &str) -> String {
         let mut set = set.to_owned();
+
         // MySQL 8 lacks this mode, so an application that copies the server's modes would not name
         // it there.
         if self.journal.has_read_sql_mode {
@@ -98,10 +104,12 @@ impl State {
                 set = set.replace(mode, "");
             }
         }
+
         // The rules accept no host in the name of a role, and `%` is the default.
         if set.split_whitespace().nth(1).is_some_and(is_role) {
             set = set.replace("@`%`", "").replace("@'%'", "");
         }
+
         set
     }
 }
@@ -142,6 +150,7 @@ mod tests {
             (kept.len(), kept[0], kept[MAX_SETS - 1]),
             (MAX_SETS, "SET NAMES latin1", "SET @a99 = 1")
         );
+
         journal.reset();
         assert_eq!(texts(&journal), ["SET ROLE clerk"]);
     }

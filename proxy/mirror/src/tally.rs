@@ -68,6 +68,7 @@ impl Tally {
             return self
                 .add_gap(format!("the mirror already has {MAX_DIGESTS} digests"), String::new());
         };
+
         entry.message.calls += 1;
         match outcome {
             Outcome::Answered(latency) => entry.measure(trial, setup, source_latency, latency),
@@ -94,6 +95,7 @@ impl Tally {
         let total = |latency: &Option<MirrorLatency>| {
             latency.as_ref().map_or(0, |latency| latency.total_micros)
         };
+
         let mut entries: Vec<_> = self.digests.values().collect();
         entries.sort_by_key(|entry| {
             Reverse(total(&entry.message.target).saturating_sub(total(&entry.message.source)))
@@ -124,6 +126,7 @@ impl Tally {
                 refused_user: user.clone(),
             });
         }
+
         for entry in self.digests.values() {
             let mut digest = entry.message.clone();
             for error in digest.errors.iter_mut().filter(|error| error.calls == 0) {
@@ -133,6 +136,7 @@ impl Tally {
             }
             result.digests.push(digest);
         }
+
         result
     }
 
@@ -150,6 +154,7 @@ impl Entry {
             Method::Prepare { .. } => MirrorMethod::Prepared,
             Method::Set | Method::Role | Method::Transaction { .. } => MirrorMethod::Session,
         };
+
         let digest = trial.digest();
         let message = MirrorDigest {
             id: digest.id,
@@ -158,6 +163,7 @@ impl Entry {
             method: method.into(),
             ..MirrorDigest::default()
         };
+
         Self { message, worst: None }
     }
 
@@ -166,6 +172,7 @@ impl Entry {
         add_latency(self.message.target.get_or_insert_default(), target);
         self.message.slower_calls += u64::from(target > source);
         let added = target.saturating_sub(source);
+
         // TiDB's plans show the values of a statement.
         if added > self.worst.as_ref().map_or(Duration::ZERO, |worst| worst.added)
             && !trial.digest().has_secrets
@@ -187,6 +194,7 @@ impl Entry {
             };
             errors.push(MirrorError { number, calls: 0, message, user: setup.identity.user() });
         }
+
         &mut errors[idx]
     }
 }
@@ -205,6 +213,7 @@ fn excerpt(text: &str) -> String {
     if n_chars <= 2 * EXCERPT_CHARS {
         return text.to_owned();
     }
+
     let head = text.chars().take(EXCERPT_CHARS);
     let tail = text.chars().skip(n_chars - EXCERPT_CHARS);
     head.chain(" … ".chars()).chain(tail).collect()
@@ -220,6 +229,7 @@ fn render(table: &Table) -> String {
             .max()
             .unwrap_or(0)
     };
+
     let mut lines = Vec::new();
     for row in table {
         let mut line = String::new();
@@ -229,6 +239,7 @@ fn render(table: &Table) -> String {
         }
         lines.push(line.trim_end().to_owned());
     }
+
     lines.join("\n")
 }
 
@@ -242,6 +253,7 @@ mod tests {
         for micros in [0, 31, 1_000, 1_001, 300_000] {
             add_latency(&mut histogram, Duration::from_micros(micros));
         }
+
         assert_eq!(histogram.total_micros, 302_032);
         assert_eq!(
             Vec::from_iter(BTreeMap::from_iter(histogram.calls)),
@@ -254,6 +266,7 @@ mod tests {
         let table =
             [["id", "type"], ["100", "ALL"]].map(|row| row.map(str::to_owned).to_vec()).to_vec();
         assert_eq!(render(&table), "id   type\n100  ALL");
+
         let long = excerpt(&format!("SELECT {} WHERE a = ?", "é, ".repeat(1_000)));
         assert!(
             long.starts_with("SELECT é")

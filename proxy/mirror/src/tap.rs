@@ -84,6 +84,7 @@ impl Tap {
     pub fn recorder(&self) -> Box<dyn Recorder> {
         let mut intakes = self.0.subscribe();
         intakes.mark_changed();
+
         Box::new(SessionTap {
             intakes,
             intake: None,
@@ -130,12 +131,14 @@ impl Intake {
             self.n_unsampled.fetch_add(1, Relaxed);
             return None;
         }
+
         let slot = (self.slots.available_permits() > 0)
             .then(|| Arc::clone(&self.slots).try_acquire_owned().ok())
             .flatten();
         if slot.is_none() {
             self.n_dropped.fetch_add(1, Relaxed);
         }
+
         slot
     }
 }
@@ -156,14 +159,17 @@ impl Recorder for SessionTap {
             (self.state, self.n_statements) = (None, 0);
             return;
         }
+
         if self.intakes.has_changed().unwrap_or(false) {
             self.intake.clone_from(&self.intakes.borrow_and_update());
         }
+
         let admitted = self
             .intake
             .as_ref()
             .and_then(|intake| Some((intake, intake.admit()?, sent_at.elapsed())));
         self.n_statements = self.n_statements.saturating_add(1);
+
         if statement.is_set {
             self.journal.add(&statement.sql().unwrap_or_default());
             self.state = None;
@@ -172,10 +178,12 @@ impl Recorder for SessionTap {
         {
             (self.journal.has_read_sql_mode, self.state) = (true, None);
         }
+
         let Some((intake, slot, latency)) = admitted else { return };
         let state = Arc::clone(
             self.state.get_or_insert_with(|| Arc::new(State::new(identity, &self.journal))),
         );
+
         let database = session.database().unwrap_or_default().to_vec();
         let reservation = self.sequence.reserve();
         let call = Call {

@@ -52,6 +52,7 @@ impl Diagnostics {
                 hex::encode(value.bytes.as_deref().unwrap_or_default())
             )
         };
+
         let condition = |[level, code, message]: &[Value; 3]| Condition {
             is_error: level.to_text() == "Error",
             row: format!(
@@ -61,6 +62,7 @@ impl Diagnostics {
                 text(message)
             ),
         };
+
         self.found_rows.get_or_insert(found_rows.to_text().parse().unwrap_or(0));
         self.conditions
             .get_or_insert_with(|| conditions.iter().take(MAX_CONDITIONS).map(condition).collect());
@@ -71,13 +73,17 @@ impl Diagnostics {
         (self.last_row_count, self.row_count) =
             (outcome.n_affected_rows.map_or(-1, |n_rows| n_rows as i64), None);
         self.has_lost_sequences &= !effects.advances_sequence;
+
         if effects.is_diagnostic && effects.n_statements == 1 {
             return;
         }
+
         if outcome.n_columns > 0 || (effects.uses_tables && !effects.writes) {
             self.found_rows = None;
         }
+
         let has_conditions = outcome.has_warnings || outcome.error.is_some();
+
         // MariaDB keeps the warnings during a statement without tables.
         if has_conditions || effects.uses_tables || effects.writes || dialect != Dialect::MariaDb {
             (self.may_have_conditions, self.conditions) = (has_conditions, None);
@@ -121,6 +127,7 @@ impl Diagnostics {
                     .map(|(condition, n)| format!(" UNION ALL SELECT {n},{}", condition.row))
                     .collect();
                 let empty = "SELECT 0 n, '' l, 0 c, '' m FROM DUAL WHERE 0";
+
                 (
                     format!(
                         "SELECT l `Level`, c `Code`, m `Message` FROM ({empty}{rows}) w ORDER BY n"
@@ -142,6 +149,7 @@ impl Diagnostics {
             }
             _ => return self.substitute_values(text, tokens),
         };
+
         [&text[..tokens[0].span.start], replacement.as_bytes(), &text[last.span.end..]].concat()
     }
 
@@ -150,12 +158,14 @@ impl Diagnostics {
         let mut offset = 0;
         let mut depth = 0;
         let mut is_select_list = false;
+
         for (before_idx, before) in tokens.iter().enumerate() {
             depth += i32::from(before.is("(")) - i32::from(before.is(")"));
             if depth == 0 {
                 is_select_list = before.is("select")
                     || (is_select_list && !before.is("from") && !before.is("by"));
             }
+
             let (value, span, rest) = match &tokens[before_idx + 1..] {
                 [name, open, close, rest @ ..]
                     if open.is("(") && close.is(")") && !before.is(".") =>
@@ -173,12 +183,14 @@ impl Diagnostics {
                 _ => continue,
             };
             let Some(value) = value else { continue };
+
             // The product makes it a BIGINT on MariaDB, too.
             out.extend(
                 [&text[offset..span.start], format!(" ({value}+0*10000000000)").as_bytes()]
                     .concat(),
             );
             offset = span.end;
+
             // A client may look the column up by its name.
             let ends_column =
                 rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));
@@ -190,6 +202,7 @@ impl Diagnostics {
                 out.extend(quoting::client_identifier(&text[span]));
             }
         }
+
         [&out, &text[offset..]].concat()
     }
 

@@ -59,6 +59,7 @@ impl Pin {
         use Pin::{
             Command, Cursor, IdleTransaction, InsertId, LongData, NextTransaction, Transaction,
         };
+
         matches!(
             self,
             Command

@@ -18,6 +18,7 @@ const TOO_LARGE: Pin = Pin::Untracked(Untracked::Size);
 pub trait Link: Send {
     /// Writes and flushes all bytes.
     fn send(&mut self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> + Send;
+
     /// Appends what has arrived, and returns its length: 0 if the server has closed the connection.
     fn receive(&mut self, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<usize>> + Send;
 }
@@ -59,14 +60,17 @@ impl<'a, L: Link> Client<'a, L> {
         if body.len() > MAX_EXCHANGE_BYTES {
             return Err(TOO_LARGE.into());
         }
+
         let mut bytes = Vec::new();
         if command == code::QUERY && packet::has_attributes(self.capabilities) {
             packet::query(packet::NO_ATTRIBUTES, body, &mut bytes);
         } else {
             packet::command(command, body, &mut bytes);
         }
+
         self.link.send(&bytes).await?;
         bytes.clear();
+
         let mut response = Response::to(command, body, self.capabilities);
         while !response.is_done() {
             bytes.truncate(MAX_EXCHANGE_BYTES);
@@ -74,11 +78,13 @@ impl<'a, L: Link> Client<'a, L> {
             if self.link.receive(&mut bytes).await? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
+
             response.feed(&mut bytes[offset..])?;
             if response.wants_file {
                 return Err(MALFORMED.into());
             }
         }
+
         self.status = response.outcome.status.unwrap_or(self.status);
         if bytes.len() > MAX_EXCHANGE_BYTES {
             Err(TOO_LARGE.into())
@@ -109,6 +115,7 @@ impl<'a, L: Link> Client<'a, L> {
         if groups.is_empty() {
             return Ok(Vec::new());
         }
+
         let typed_and_raw = |expression: &Vec<u8>| {
             [&expression[..], b" t,CAST(", expression, b" AS BINARY) v"].concat()
         };
@@ -116,12 +123,15 @@ impl<'a, L: Link> Client<'a, L> {
         let sql = [&b"SELECT /* dm-proxy */ "[..], &columns.join(&b','), b" LIMIT 1"].concat();
         let row = self.run(code::QUERY, &sql).await?.rows()?.pop();
         let row = row.filter(|row| row.len() == 2 * columns.len()).ok_or(MALFORMED)?;
+
         // CAST returns NULL for a value above `max_allowed_packet`.
         if row.chunks(2).any(|pair| pair[0].bytes.is_some() && pair[1].bytes.is_none()) {
             return Err(TOO_LARGE.into());
         }
+
         let values: Vec<_> =
             row.chunks(2).map(|pair| Value { bytes: pair[1].bytes.clone(), ..pair[0] }).collect();
+
         Ok(values.as_chunks().0.to_vec())
     }
 
@@ -142,6 +152,7 @@ impl Reply {
     pub(crate) fn accepted(self, object: impl FnOnce() -> String) -> Result<Outcome, Pin> {
         /// Header, marker, code and SQLSTATE.
         const MESSAGE_OFFSET: usize = 13;
+
         let cause = match self.outcome.error {
             None => return Ok(self.outcome),
             // These messages name privileges, objects and settings. Others may quote a value.
@@ -156,6 +167,7 @@ impl Reply {
             Some(1064) => "error 1064: syntax error".to_owned(),
             Some(code) => format!("error {code}"),
         };
+
         Err(Pin::Refused { object: object(), cause })
     }
 
@@ -170,12 +182,14 @@ impl Reply {
         const UNSIGNED_FLAG: u64 = 0x20;
         /// 65,535 warnings have fewer.
         const MAX_VALUES: usize = 200_000;
+
         let mut stream = Fields(&self.bytes);
         let mut packets = std::iter::from_fn(|| {
             let size_bytes = stream.integer(3)?;
             let _sequence = stream.integer(1)?;
             stream.bytes(size_bytes as usize).map(Fields)
         });
+
         let mut columns = Vec::new();
         for _ in 0..packets.next()?.length()? {
             // After the names and MariaDB's extended metadata: the type, the flags, the decimals
@@ -184,6 +198,7 @@ impl Reply {
             columns
                 .push((definition.integer(1)? as u8, definition.integer(2)? & UNSIGNED_FLAG != 0));
         }
+
         let decode = |mut row: Fields<'_>| {
             let values = columns.iter().map(|&(column_type, is_unsigned)| {
                 let bytes = if row.0.starts_with(&[0xfb]) {
@@ -195,6 +210,7 @@ impl Reply {
             });
             values.collect()
         };
+
         packets
             .filter(|packet| !packet.0.starts_with(&[0xfe]))
             .take(MAX_VALUES / columns.len().max(1))

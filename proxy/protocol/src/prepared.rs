@@ -82,11 +82,13 @@ impl Statements {
         if self.size_bytes + definition.size_bytes() > MAX_KEPT_BYTES {
             definition.text = Vec::new();
         }
+
         self.size_bytes += definition.size_bytes();
         self.by_id.insert(
             id,
             Statement { definition: Arc::new(definition), server_id, ..Statement::default() },
         );
+
         if self.size_bytes > 4 * MAX_KEPT_BYTES {
             Err(Violation("the client keeps too many prepared statements"))
         } else {
@@ -154,6 +156,7 @@ impl Statement {
         let Some(TypesField { n_values, flag_idx, flag, offset }) = self.types_field(head) else {
             return;
         };
+
         let has_names = self.definition.has_attributes;
         if head[flag_idx] & flag != 0 {
             let sent = read_types(&mut Fields(&head[offset..]), n_values, has_names);
@@ -177,6 +180,7 @@ impl Statement {
                 TypesField { n_values: n_parameters, flag_idx, flag: BULK_HAS_TYPES, offset };
             return (head.len() >= offset).then_some(field);
         }
+
         let (n_values, mut fields) = self.definition.values(head)?;
         let _nulls = fields.bytes(n_values.div_ceil(8))?;
         let _flag = fields.bytes(1)?;
@@ -197,6 +201,7 @@ impl Statement {
         } else {
             &self.types[..]
         };
+
         let mut values =
             read_values(&mut fields, *n_parameters, nulls, types, *has_attributes)?.into_iter();
         let mut rendered = Vec::new();
@@ -205,6 +210,7 @@ impl Statement {
             rendered.extend([&text[offset..marker.span.start], values.next()?.as_bytes()].concat());
             offset = marker.span.end;
         }
+
         rendered.extend_from_slice(&text[offset..]);
         Some(rendered)
     }
@@ -225,12 +231,14 @@ pub(crate) fn attribute_bytes(body: &[u8]) -> Option<usize> {
     let mut fields = Fields(body);
     let n_values = usize::try_from(fields.length()?).ok()?;
     let _n_sets = fields.length()?;
+
     if n_values > 0 {
         let nulls = fields.bytes(n_values.div_ceil(8))?;
         let _has_types = fields.bytes(1)?;
         let types = read_types(&mut fields, n_values, true)?;
         read_values(&mut fields, n_values, nulls, types, true)?;
     }
+
     Some(body.len() - fields.0.len())
 }
 
@@ -243,6 +251,7 @@ fn read_types<'a>(fields: &mut Fields<'a>, n_values: usize, has_names: bool) -> 
             fields.string()?;
         }
     }
+
     Some(&start[..start.len() - fields.0.len()])
 }
 
@@ -265,12 +274,14 @@ fn read_values(
             literal(column_type, flags & 0x80 != 0, fields)?
         });
     }
+
     Some(values)
 }
 
 /// Decodes a value of the binary protocol.
 fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Option<String> {
     use mysql_common::constants::ColumnType as Type;
+
     let mut integer = |n_bytes: usize| {
         let value = fields.integer(n_bytes)?;
         let n_unused_bits = 64 - 8 * n_bytes;
@@ -280,6 +291,7 @@ fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Optio
             ((value << n_unused_bits) as i64 >> n_unused_bits).to_string()
         })
     };
+
     Some(match Type::try_from(column_type).ok()? {
         Type::MYSQL_TYPE_NULL => "NULL".to_owned(),
         Type::MYSQL_TYPE_TINY => integer(1)?,
@@ -295,6 +307,7 @@ fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Optio
             let [year, month, day, hour, minute, second, micros] =
                 [2, 1, 1, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
             let time = format!(" {hour:02}:{minute:02}:{second:02}.{micros:06}");
+
             format!(
                 "'{year:04}-{month:02}-{day:02}{}'",
                 if temporal == Type::MYSQL_TYPE_DATE { "" } else { &time }
@@ -304,6 +317,7 @@ fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Optio
             let mut parts = Fields(fields.string()?);
             let [sign, days, hour, minute, second, micros] =
                 [1, 4, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
+
             format!(
                 "'{}{:02}:{minute:02}:{second:02}.{micros:06}'",
                 if sign == 0 { "" } else { "-" },

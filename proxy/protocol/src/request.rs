@@ -33,9 +33,11 @@ impl Head {
                 }
             }
         }
+
         let head_bytes = self.packet_bytes.min(HEAD_BYTES);
         self.payload.extend_from_slice(take(input, head_bytes - self.payload.len()));
         let is_complete = self.payload.len() == head_bytes;
+
         Ok(is_complete.then(|| (mem::take(&mut self.payload), mem::take(&mut self.packet_bytes))))
     }
 }
@@ -83,6 +85,7 @@ impl Tail {
                 self.begin(packet_bytes, sequence, out);
                 continue;
             }
+
             let chunk = Some(take(input, self.missing_bytes)).filter(|chunk| !chunk.is_empty())?;
             self.missing_bytes -= chunk.len();
             observe(chunk);
@@ -90,15 +93,18 @@ impl Tail {
             out.extend_from_slice(chunk);
             self.carry = out.split_off(out.len() - self.carry.len());
         }
+
         let Some((fitting, excess)) =
             self.carry.split_at_checked(MAX_PAYLOAD_BYTES - self.packet_bytes)
         else {
             out.extend_from_slice(&self.carry);
             return Some(0);
         };
+
         out.extend(
             [fitting, &header(excess.len(), self.sequence.wrapping_add(1)), excess].concat(),
         );
+
         Some(1)
     }
 
@@ -108,6 +114,7 @@ impl Tail {
         } else {
             packet_bytes < MAX_PAYLOAD_BYTES
         };
+
         (self.packet_bytes, self.missing_bytes, self.sequence) =
             (packet_bytes, packet_bytes, sequence);
         out.extend(header(MAX_PAYLOAD_BYTES.min(packet_bytes + self.carry.len()), sequence));

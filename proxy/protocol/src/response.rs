@@ -90,8 +90,10 @@ impl Response {
             code::STATISTICS => Phase::Statistics,
             _ => Phase::Result,
         };
+
         let may_open_cursor =
             command == code::EXECUTE && body.get(4).is_some_and(|flags| flags & 1 != 0);
+
         Self {
             phase,
             may_open_cursor,
@@ -111,6 +113,7 @@ impl Response {
         while !self.is_done() {
             offset += self.complete_rows(&bytes[offset..]);
             let Some(first) = bytes.get_mut(offset) else { break };
+
             if self.missing_bytes == 0 {
                 offset += 1;
                 let Some((size_bytes, sequence)) = self.header.push(*first) else { continue };
@@ -118,6 +121,7 @@ impl Response {
                 (self.missing_bytes, self.is_continued) =
                     (size_bytes, size_bytes == MAX_PAYLOAD_BYTES);
             }
+
             let n_bytes = self.missing_bytes.min(bytes.len() - offset);
             for (byte_idx, byte) in
                 (self.seen_bytes..PREFIX_BYTES).zip(&mut bytes[offset..offset + n_bytes])
@@ -130,14 +134,17 @@ impl Response {
                     *byte = self.client_statement_id.to_le_bytes()[byte_idx - 1];
                 }
             }
+
             offset += n_bytes;
             self.seen_bytes = self.seen_bytes.saturating_add(n_bytes);
             self.missing_bytes -= n_bytes;
+
             if self.missing_bytes == 0 && !self.is_continued {
                 self.phase = self.on_packet().ok_or(MALFORMED)?;
                 self.seen_bytes = 0;
             }
         }
+
         Ok(())
     }
 
@@ -149,24 +156,30 @@ impl Response {
         while !bytes.is_empty() && !self.is_done() {
             let is_definition =
                 matches!(self.phase, Phase::Columns(_) | Phase::Definitions(_) | Phase::FieldList);
+
             // Whole rows, the rest of a packet, or one byte of a header.
             let n_bytes = self.complete_rows(bytes).max(self.missing_bytes).clamp(1, bytes.len());
             let (piece, rest) = mem::take(&mut bytes).split_at_mut(n_bytes);
             bytes = rest;
             self.feed(piece)?;
+
             if !is_definition {
                 out.extend_from_slice(piece);
                 continue;
             }
+
             self.definition.extend_from_slice(piece);
             if self.definition.len() >= MAX_PAYLOAD_BYTES {
                 return Err(MALFORMED);
             }
+
             if self.is_between_packets() {
                 extend_definition(&mem::take(&mut self.definition), &mut out).ok_or(MALFORMED)?;
             }
         }
+
         out.extend_from_slice(bytes);
+
         Ok(out)
     }
 
@@ -185,6 +198,7 @@ impl Response {
                 rest = next;
             }
         }
+
         bytes.len() - rest.len()
     }
 
@@ -192,6 +206,7 @@ impl Response {
         let prefix = self.prefix;
         let prefix = &prefix[..self.seen_bytes.min(PREFIX_BYTES)];
         let mut fields = Fields(prefix);
+
         // A row begins with 0xfe if its first value has 16 MB or more.
         let is_short = self.seen_bytes < MAX_PAYLOAD_BYTES;
         Some(match (self.phase, fields.integer(1)) {
@@ -237,6 +252,7 @@ impl Response {
                 let counts = [fields.integer(2)?, fields.integer(2)?];
                 (self.outcome.n_columns, self.outcome.n_parameters) =
                     (counts[0], counts[1] as usize);
+
                 match counts
                     .iter()
                     .map(|count| count + u64::from(*count > 0 && self.has_eof_packets))
@@ -262,6 +278,7 @@ impl Response {
             (n_rows, _, flags, n_warnings) =
                 (fields.length()?, fields.length()?, fields.integer(2)?, fields.integer(2)?);
         }
+
         self.outcome.n_affected_rows = (self.prefix[0] == 0).then_some(n_rows);
         self.outcome.has_warnings |= n_warnings > 0;
         self.outcome.status = Some(flags as u16);
@@ -276,11 +293,13 @@ fn extend_definition(packet: &[u8], out: &mut Vec<u8>) -> Option<()> {
         out.extend_from_slice(packet);
         return Some(());
     }
+
     let mut rest = Fields(payload);
     (0..6).try_for_each(|_| rest.string().map(drop))?;
     out.extend(header(payload.len() + 1, sequence));
     out.extend_from_slice(&payload[..payload.len() - rest.0.len()]);
     out.push(0);
     out.extend_from_slice(rest.0);
+
     Some(())
 }

@@ -148,17 +148,21 @@ impl SessionTracker {
             if head[0] == code::CHANGE_USER && head.len() == packet_bytes {
                 return Ok(Step::ChangeUser(head));
             }
+
             let is_quit = head[0] == code::QUIT;
             self.examine(head, packet_bytes, to_server, kill_id)?;
+
             if self.needs_prelude() {
                 self.phase = Phase::Prelude;
                 return Ok(Step::Prelude);
             }
+
             self.dispatch(to_server)?;
             if is_quit {
                 return Ok(Step::Quit);
             }
         }
+
         if let Phase::Sending(tail) = &mut self.phase
             && let Some(n_added) =
                 tail.forward(input, to_server, |payload| self.command.on_tail(payload))
@@ -167,6 +171,7 @@ impl SessionTracker {
             self.phase = Phase::Receiving;
             self.advance()?;
         }
+
         Ok(Step::Forward)
     }
 
@@ -184,6 +189,7 @@ impl SessionTracker {
             self.command.response.feed(bytes)?;
             Cow::Borrowed(&*bytes)
         };
+
         self.advance()?;
         Ok(to_client)
     }
@@ -222,6 +228,7 @@ impl SessionTracker {
             statement.server_id = standby.statements.get(id).map_or(0, |(_, server_id)| *server_id);
             (statement.substitute_id, statement.server_has_types) = (None, false);
         }
+
         // The other server may lack the program that has set a variable.
         if let Some(Snapshot(state)) = self.snapshot.take() {
             state
@@ -234,6 +241,7 @@ impl SessionTracker {
                 self.footprint.add(Trace::Variable(name.clone()));
             }
         }
+
         self.transaction.on_switch(standby.status);
         self.diagnostics.has_lost_sequences |= self.dialect == Dialect::MariaDb;
         Standby::former(mem::replace(&mut self.dialect, standby.dialect), self.database.clone())
@@ -269,6 +277,7 @@ impl SessionTracker {
         let is_prepared = *code == code::EXECUTE;
         let is_reset = *code == code::RESET_CONNECTION;
         let has_succeeded = self.is_idle() && response.outcome.error.is_none();
+
         (has_succeeded && (is_prepared || is_reset || *code == code::QUERY)).then_some(Executed {
             session: self,
             is_prepared,

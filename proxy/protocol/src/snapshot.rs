@@ -93,6 +93,7 @@ pub(crate) async fn variables(
             groups.push([format!("@@session.{name}").into_bytes(), is_unset.into_bytes()]);
         }
     }
+
     let mut variables = BTreeMap::new();
     for (name, values) in names.into_iter().zip(evaluate_valid(client, &groups).await?) {
         match values {
@@ -106,6 +107,7 @@ pub(crate) async fn variables(
             Some([value, _]) => drop(variables.insert(name.clone(), setting(&value))),
         }
     }
+
     Ok(variables)
 }
 
@@ -126,6 +128,7 @@ pub(crate) async fn user_variables(
             );
         }
     }
+
     let values = evaluate_valid(client, &groups).await?;
     Ok(names
         .into_iter()
@@ -161,6 +164,7 @@ async fn evaluate_valid<const N: usize>(
 ) -> Result<Vec<Option<[Value; N]>>, Error> {
     /// Stays below the servers' limit of 4,096 columns.
     const GROUPS_PER_QUERY: usize = 256;
+
     let mut values = Vec::new();
     let mut pending: Vec<_> = groups.chunks(GROUPS_PER_QUERY).rev().collect();
     while let Some(batch) = pending.pop() {
@@ -175,6 +179,7 @@ async fn evaluate_valid<const N: usize>(
             result => values.extend(result?.into_iter().map(Some)),
         }
     }
+
     Ok(values)
 }
 
@@ -192,11 +197,13 @@ pub(crate) async fn probe(
             &quoting::client_identifier(name),
         ]
         .concat();
+
         let is_temporary = |[_, definition]: &[Value; 2]| {
             definition.to_text().replace('\0', "").starts_with("CREATE TEMPORARY")
         };
         let pin =
             Pin::TemporaryTable(format!("{}.{}", sql::printable(database), sql::printable(name)));
+
         Ok(or_absent(client.rows(&query).await.map(|rows| rows.iter().any(is_temporary)))?
             .then_some(pin))
     } else if let Trace::Lock(name) = resource {
@@ -218,9 +225,11 @@ async fn probe_lock(
     if literals.is_empty() && str::from_utf8(name).is_err() {
         return Ok(Some(Pin::Untracked(Untracked::Charset)));
     }
+
     if !name.is_ascii() {
         literals.push(quoting::standard_binary(name).into_bytes());
     }
+
     for literal in literals {
         let groups = [[[&b"(IS_USED_LOCK("[..], &literal, b")=CONNECTION_ID())"].concat()]];
         let rows = client.evaluate(&groups).await;
@@ -228,6 +237,7 @@ async fn probe_lock(
             return Ok(Some(Pin::UserLock));
         }
     }
+
     Ok(None)
 }
 

@@ -25,6 +25,7 @@ pub(crate) fn excerpt(text: &[u8], escapes: Escapes) -> String {
         if is_value { "?".to_owned() } else { printable(&text[token.span.clone()]) }
     };
     let words: Vec<_> = tokens(&text[..text.len().min(4096)], escapes).iter().map(mask).collect();
+
     format!("{:.120}", words.join(" "))
 }
 
@@ -50,5 +51,6 @@ pub(crate) fn redirect_kill(
             text.splice(target.span.clone(), format!(" {}", kill_id(id)).into_bytes());
         }
     }
+
     text
 }

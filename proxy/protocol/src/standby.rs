@@ -72,6 +72,7 @@ impl Standby {
             needs_reset: false,
             ..Self::former(self.dialect, self.settings.database.take())
         };
+
         Ok(())
     }
 
@@ -85,13 +86,16 @@ impl Standby {
         snapshot: &Snapshot,
     ) -> Result<(), Error> {
         let state = &*snapshot.0;
+
         // `LAST_INSERT_ID(0)` has no effect.
         if self.needs_reset || (state.last_insert_id == 0 && self.last_insert_id != 0) {
             self.reset(link).await?;
         }
+
         let client = &mut Client::new(link, state.capabilities);
         client.status = self.status;
         let result = self.restore_parts(client, state).await;
+
         // Without autocommit, TiDB may have begun a transaction, whose snapshot would miss the last
         // replicated rows.
         if matches!(result, Ok(()) | Err(Error::Pinned(_)))
@@ -102,6 +106,7 @@ impl Standby {
                 .await?
                 .accepted(|| "ROLLBACK".to_owned())?;
         }
+
         self.status = client.status;
         result
     }
@@ -119,17 +124,21 @@ impl Standby {
                 .accepted(|| format!("the role {}", sql::printable(role)))?;
             self.role.clone_from(&state.role);
         }
+
         if let Some(option) = state.option.as_ref().filter(|_| state.option != self.option) {
             client.run(code::SET_OPTION, option).await?.accepted(|| "COM_SET_OPTION".to_owned())?;
             self.option.clone_from(&state.option);
         }
+
         self.prepare(client, state).await?;
         self.apply(client, &state.settings, state).await?;
+
         if state.settings.database.is_none() && self.settings.database.is_some() {
             let object = "to leave the default database".to_owned();
             let cause = "the session has dropped it".to_owned();
             return Err(Pin::Refused { object, cause }.into());
         }
+
         let changed = changes(&self.user_variables, &state.user_variables, "NULL");
         let assignments = changed
             .iter()
@@ -139,6 +148,7 @@ impl Standby {
             .collect();
         self.assign(client, assignments, state).await?;
         self.user_variables.clone_from(&state.user_variables);
+
         if self.last_insert_id != state.last_insert_id {
             let query = format!("DO LAST_INSERT_ID({})", state.last_insert_id);
             client
@@ -147,6 +157,7 @@ impl Standby {
                 .accepted(|| "LAST_INSERT_ID()".to_owned())?;
             self.last_insert_id = state.last_insert_id;
         }
+
         Ok(())
     }
 
@@ -173,14 +184,18 @@ impl Standby {
                     }
                     None => client.run(code::CLOSE, &server_id.to_le_bytes()).await?,
                 };
+
                 self.statements.remove(&id);
             }
         }
+
         for (id, (definition, context)) in &state.statements {
             if self.statements.contains_key(id) {
                 continue;
             }
+
             self.apply(client, context.as_deref().unwrap_or(&state.settings), state).await?;
+
             let object = || {
                 format!(
                     "the prepared statement `{}`",
@@ -188,9 +203,11 @@ impl Standby {
                 )
             };
             let command = if definition.name.is_some() { code::QUERY } else { code::PREPARE };
+
             // BEGIN runs as text, but the client may still reset or close its id.
             let text = if definition.is_begin() { b"DO 0" } else { &definition.text[..] };
             let outcome = client.run(command, text).await?.accepted(object)?;
+
             // The columns may differ: each execution describes them again, as it does after ALTER
             // TABLE.
             if outcome.n_parameters != definition.n_parameters {
@@ -201,8 +218,10 @@ impl Standby {
                 }
                 .into());
             }
+
             self.statements.insert(*id, (definition.clone(), outcome.statement_id));
         }
+
         Ok(())
     }
 
@@ -224,8 +243,10 @@ impl Standby {
             assignments
                 .push((format!("@@session.{}", self.dialect.variable(&name)).into_bytes(), value));
         }
+
         self.assign(client, assignments, state).await?;
         self.settings.variables.clone_from(&settings.variables);
+
         if let Some(database) =
             settings.database.as_ref().filter(|_| settings.database != self.settings.database)
         {
@@ -235,6 +256,7 @@ impl Standby {
                 .accepted(|| format!("the database {}", sql::printable(database)))?;
             self.settings.database.clone_from(&settings.database);
         }
+
         Ok(())
     }
 
@@ -257,9 +279,11 @@ impl Standby {
         {
             return Ok(());
         }
+
         self.needs_reset = true;
         for assignment in &assignments {
             let mut reply = client.run(code::QUERY, &set(std::slice::from_ref(assignment))).await?;
+
             // A client that never named a collation gets the default of its charset, as it would
             // after a new login.
             if reply.outcome.error == Some(UNKNOWN_COLLATION)
@@ -268,9 +292,12 @@ impl Standby {
             {
                 reply = client.run(code::QUERY, &set(&[default])).await?;
             }
+
             reply.accepted(|| format!("the variable {}", sql::printable(&assignment.0)))?;
         }
+
         self.needs_reset = false;
+
         Ok(())
     }
 }

@@ -28,6 +28,7 @@ fn send(session: &mut SessionTracker, bytes: &[u8]) -> Vec<u8> {
                 && chunk.is_empty()
         );
     }
+
     output
 }
 
@@ -42,6 +43,7 @@ fn prepared(text: &str) -> SessionTracker {
     let mut session = session();
     let n_parameters = text.matches('?').count();
     send(&mut session, &frame(&[b"\x16", text.as_bytes()].concat(), 0));
+
     let mut reply = [
         frame(&[0, 9, 0, 0, 0, 0, 0, n_parameters as u8, 0], 1),
         frame(b"\x03def", 2).repeat(n_parameters),
@@ -49,6 +51,7 @@ fn prepared(text: &str) -> SessionTracker {
     .concat();
     reply.chunks_mut(1).for_each(|byte| drop(session.on_server(byte).unwrap()));
     assert_eq!(Fields(&reply[5..]).integer(4), Some(1));
+
     session
 }
 
@@ -61,6 +64,7 @@ fn a_pipelined_command_waits_for_the_response() {
     let mut session = session();
     let ping = frame(b"\x0e", 0);
     let both = ping.repeat(2);
+
     let mut output = Vec::new();
     let mut input = &both[..];
     for _ in 0..2 {
@@ -104,15 +108,18 @@ fn the_intent_of_a_waiting_command_is_guessed() {
         session.on_login(status);
         session.intent(&[frame(payload, 0), frame(b"\x03BEGIN", 0)].concat())
     };
+
     let autocommit = 2;
     let insert = b"\x03INSERT INTO t VALUES (1)";
     assert_eq!([intent(autocommit, insert), intent(0, b"\x0e")], [Intent::Statement; 2]);
     assert_eq!(intent(0, insert), Intent::Transaction);
+
     for payload in
         [&b"\x03start transaction"[..], b"\x03XA START 'a'", b"\x03DO GET_LOCK('job', 0)"]
     {
         assert_eq!(intent(autocommit, payload), Intent::Transaction);
     }
+
     assert_eq!(intent(0, b"\x03XA COMMIT 'a'"), Intent::XaDecision);
 }
 
@@ -124,6 +131,7 @@ fn xa_steps_have_their_xids() {
         b"\x03XA END 'a','b'; XA PREPARE 'a','b'; XA START 'c'; XA END 'c'; \
           xa commit 'c' one phase",
     );
+
     let steps: Vec<_> =
         session.xa_steps().iter().map(|step| (step.is_prepare, &step.xid[..])).collect();
     assert_eq!(steps, [(true, &b"a,b"[..]), (false, &b"c"[..])]);
@@ -134,9 +142,11 @@ fn a_file_is_no_command() {
     let mut session = session();
     send(&mut session, &frame(b"\x03LOAD DATA LOCAL INFILE 'f' INTO TABLE t", 0));
     session.on_server(&mut frame(b"\xfbf", 1)).unwrap();
+
     // An empty packet after a full one only continues it. The sequence number wraps.
     let file = [frame(&vec![1; MAX_PAYLOAD_BYTES], 254), frame(b"\x01", 0), frame(b"", 1)].concat();
     assert!(send(&mut session, &file) == file && !session.wants_client());
+
     session.on_server(&mut frame(OK, 2)).unwrap();
     assert!(session.is_idle());
 }
@@ -149,6 +159,7 @@ fn types_are_inserted_at_every_packet_boundary() {
         let mut session = prepared("DO ?");
         run(&mut session, &execute(1, &[0, 1, 0xfc, 0, 0]));
         session.switch(Standby::new(Dialect::MySql));
+
         let value = &b"1234567".repeat(size_bytes / 7)[..size_bytes - 12];
         let output = send(&mut session, &frame(&execute(1, &[&[0, 0], value].concat()), 0));
         assert!(
@@ -174,12 +185,14 @@ fn a_sample_has_its_parameters() {
 #[test]
 fn attributes_pass_unread_and_unchanged() {
     let mut session = SessionTracker::new(1 << 27, Dialect::MySql, None);
+
     // The string `'` and a NULL.
     let attributes = b"\x03\x02\x01\x02\x01\xfe\0\x01a\x08\0\x01b\x01'";
     let query = |text: &str| [&attributes[..], text.as_bytes()].concat();
     assert_eq!(run(&mut session, &query("DO 1")), query("DO 1"));
     assert_eq!(session.last_statement().unwrap().sql().unwrap(), b"DO 1");
     assert_eq!(run(&mut session, b"\x03\0\x01KILL 5"), b"\x03\0\x01KILL  1005");
+
     let long =
         query(&format!("DO '{}'; LOCK TABLES t READ", "x".repeat(crate::request::HEAD_BYTES)));
     assert!(run(&mut session, &long) == long);
@@ -221,6 +234,7 @@ fn extended_metadata_is_added_however_the_bytes_are_split() {
         ]
         .concat()
     };
+
     for read_bytes in 1..=response(b"").len() {
         let mut session = session().with_extended(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
         send(&mut session, &frame(b"\x03SELECT 'def' a", 0));
@@ -241,6 +255,7 @@ fn tables_are_found() {
           INSERT INTO o.d (i) VALUES (1)",
     );
     run(&mut session, b"\x03USE p; UPDATE e SET i = 1, j = 2 -- FROM s");
+
     let tables: Vec<_> =
         session.tables().map(|(database, name)| format!("{database}.{name}")).collect();
     assert_eq!(tables, ["o.b", "o.d", "p.e", "shop.a", "shop.c"]);

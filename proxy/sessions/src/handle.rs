@@ -65,6 +65,7 @@ impl Handle {
                 self.0.order(|registry| registry.survey = None);
             }
         }
+
         let _turn = self.0.surveys.acquire().await;
         let _running = Running(&self.0);
         let round = self.0.order(|registry| {
@@ -72,6 +73,7 @@ impl Handle {
             // The order may be the same as before, but the answers must be new.
             registry.round += u64::from(registry.hold.is_none());
         });
+
         let present = ..self.0.lock().next_key;
         let answers = self.0.until(|registry| {
             registry
@@ -82,6 +84,7 @@ impl Handle {
         });
         let _ = timeout(SURVEY_LIMIT, answers).await;
         let registry = self.0.lock();
+
         registry
             .entries
             .values()
@@ -166,6 +169,7 @@ impl Attempt {
         let mut relief = Relief::new(hold, self.started);
         let limit = Duration::from_millis(policy.max_hold_ms);
         let mut closed = Vec::new();
+
         // A running statement is closed last: it may only be waiting for a lock of an idle session.
         for (wait, spared) in
             [(limit * 3 / 4, &[Stage::Pinned(Pin::Command), Stage::Login][..]), (limit, &[])]
@@ -176,17 +180,21 @@ impl Attempt {
                 closed.extend(self.evict_pinned(&shared.lock(), spared));
             }
         }
+
         shared.until(have_evicted_ended).await;
         let mut registry = shared.lock();
         registry.admitting_round.take_if(|round| *round == self.round);
+
         if registry.round != self.round || !self.is_complete(&registry) {
             return Err(self.obstacles(&registry));
         }
+
         registry
             .entries
             .values()
             .filter(|entry| entry.stage == Stage::Login)
             .for_each(Entry::evict);
+
         let connections = registry.entries.values().map(|entry| entry.report.connection);
         Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed })
     }
@@ -197,16 +205,19 @@ impl Attempt {
         loop {
             let _ =
                 timeout(SILENCE_POLL, shared.until(|registry| self.is_complete(registry))).await;
+
             let mut registry = shared.lock();
             if self.is_complete(&registry) {
                 registry.admitting_round.take_if(|round| *round == self.round);
                 return;
             }
+
             if registry.round == self.round {
                 let decision = relief.decide(&self.situation(&registry), Instant::now());
                 for key in decision.passes {
                     registry.entries.entry(key).and_modify(Entry::let_through);
                 }
+
                 registry.admitting_round = decision.admits_logins.then_some(self.round);
                 if decision.admits_logins {
                     shared.orders.notify_waiters();
@@ -230,6 +241,7 @@ impl Attempt {
                 Stage::Login | Stage::Unchecked | Stage::Denied | Stage::Unavailable => {}
             }
         }
+
         situation
     }
 
@@ -244,12 +256,15 @@ impl Attempt {
                 is_running: false,
                 duration: prepared_at.elapsed(),
             };
+
             let report = registry.entries.get(&key).map(|entry| entry.report.clone());
             reports.extend(report.map(|report| Report { obstacle: Some(obstacle), ..report }));
         }
+
         reports.sort_by_key(|report| {
             Reverse(report.obstacle.as_ref().map_or(Duration::MAX, |it| it.duration))
         });
+
         reports
     }
 
@@ -284,6 +299,7 @@ impl Attempt {
         if registry.round != self.round || self.awaited(registry).any(is_undecided) {
             return Vec::new();
         }
+
         let pinned = self.awaited(registry).filter(|entry| !spared.contains(&entry.stage));
         pinned.inspect(|entry| entry.evict()).map(|entry| entry.to_report(self.round)).collect()
     }

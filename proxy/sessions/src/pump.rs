@@ -69,6 +69,7 @@ impl<'a> Pump<'a> {
         )
         .with_extended(identity.login.extended);
         protocol.on_login(server.status);
+
         Self {
             registration,
             identity,
@@ -101,24 +102,30 @@ impl<'a> Pump<'a> {
         if !self.client.is_flushed() {
             return self.client.poll_flush(cx).map_err(End::from);
         }
+
         let n_bytes = ready!(self.server.poll_read(cx, buffer))?;
         let was_idle = self.protocol.is_idle();
         let to_client = self.protocol.on_server(&mut buffer[..n_bytes])?;
+
         if self.protocol.has_read_connection_id() {
             self.registration.claim(self.connection_id);
         }
+
         let is_answered = !was_idle && self.protocol.is_idle();
+
         // Before the client knows, so that no other session can end the transaction first.
         if is_answered {
             self.protocol.xa_steps().iter().for_each(|step| self.registration.on_xa(step));
         }
         self.client.write(cx, &to_client)?;
+
         if is_answered {
             self.registration.shared.n_commands.fetch_add(1, Ordering::Relaxed);
             if let Some(recorder) = &mut self.recorder {
                 recorder.record(&self.protocol, &self.identity, self.active_at);
             }
         }
+
         Poll::Ready(Ok(()))
     }
 
@@ -135,11 +142,13 @@ impl<'a> Pump<'a> {
                 .map_ok(|()| Step::Forward)
                 .map_err(|_| End::CommandRejected);
         }
+
         if !self.protocol.wants_client() || !self.client.is_flushed() {
             // The server must notice a client that leaves during its statement.
             ready!(self.poll_waiting(cx, buffer))?;
             return Poll::Pending;
         }
+
         let waiting = mem::take(&mut self.waiting);
         let mut input = &waiting[..];
         if input.is_empty() {
@@ -147,10 +156,12 @@ impl<'a> Pump<'a> {
             input = &buffer[..n_bytes];
         }
         output.clear();
+
         let step = self
             .protocol
             .on_client(&mut input, output, &|id| self.registration.kill_id(id, self.side))?;
         self.waiting.extend(input);
+
         // Before the write, during which a server on this host may already execute the command.
         self.active_at = Instant::now();
         self.server.write(cx, output).map_err(|_| End::CommandRejected)?;
@@ -198,6 +209,7 @@ impl<'a> Pump<'a> {
                     Err(login::Error::Refused(_)) if self.protocol.survives_refused_user() => {}
                     Err(error) => return Err(error.into()),
                 }
+
                 self.recorder =
                     self.registration.shared.options.recorder.as_ref().map(|create| create());
             }
@@ -210,6 +222,7 @@ impl<'a> Pump<'a> {
             }
             Err(end) => return Err(end),
         }
+
         Ok(())
     }
 
@@ -222,6 +235,7 @@ impl<'a> Pump<'a> {
         if self.protocol.is_idle() && !self.is_idle() {
             return Ok(Err(Pin::Command));
         }
+
         let idle = if policy.moves_idle_transactions {
             IdleTransactions::Move
         } else {

@@ -56,6 +56,7 @@ impl Registration {
         let side = registry.side.filter(|_| {
             registry.hold.is_none() || registry.admitting_round == Some(registry.round)
         })?;
+
         let key = registry.next_key;
         let signal = Arc::<Signal>::default();
         let report = Report {
@@ -70,6 +71,7 @@ impl Registration {
             is_locked: false,
             loses_tls: false,
         };
+
         let stage = Stage::Login;
         let since = Instant::now();
         registry.entries.insert(
@@ -87,6 +89,7 @@ impl Registration {
                 report,
             },
         );
+
         registry.next_key += 1;
         Some((Self { shared: shared.clone(), key, signal }, side))
     }
@@ -96,6 +99,7 @@ impl Registration {
         self.publish(|entry| {
             (entry.report.connection, entry.silent_since) = (server_id.into(), Some(Instant::now()))
         });
+
         let mut registry = self.shared.lock();
         let mut candidates = [server_id ^ id_mask(side)].into_iter().chain((0..1 << 31).rev());
         let id = candidates.find(|id| registry.owners(*id).next().is_none()).unwrap_or(server_id);
@@ -158,6 +162,7 @@ impl Registration {
         self.publish(|entry| {
             entry.waiter = Some(Waiter { key: self.key, intent, since: Instant::now() })
         });
+
         let is_passed = || {
             self.shared.lock().entries.get(&self.key).is_some_and(|entry| entry.waiter.is_none())
         };
@@ -227,6 +232,7 @@ impl Drop for Registration {
         {
             registry.announced.remove(&(id, self.key));
         }
+
         self.shared.progress.notify_waiters();
     }
 }

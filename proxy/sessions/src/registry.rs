@@ -138,11 +138,13 @@ impl Shared {
         if before == (registry.round, registry.side, registry.order()) {
             return registry.round;
         }
+
         registry.round += 1;
         for Entry { signal, .. } in registry.entries.values() {
             signal.has_order.store(true, Ordering::Release);
             signal.waker.wake();
         }
+
         self.orders.notify_waiters();
         self.progress.notify_waiters();
         registry.round
@@ -212,6 +214,7 @@ impl Entry {
             Stage::Pinned(pin) => (pin.to_string(), pin.is_transient()),
             Stage::Denied | Stage::Unavailable | Stage::Ready => return self.report.clone(),
         };
+
         let is_idle_transaction = *stage == Stage::Pinned(Pin::IdleTransaction);
         let is_running = *stage == Stage::Pinned(Pin::Command);
         let obstacle = Obstacle {
@@ -221,6 +224,7 @@ impl Entry {
             is_running,
             duration: self.since.elapsed(),
         };
+
         Report { obstacle: Some(obstacle), ..self.report.clone() }
     }
 }

@@ -68,6 +68,7 @@ impl Relief {
     pub(crate) fn decide(&mut self, situation: &Situation, now: Instant) -> Decision {
         let silences = situation.silent.iter().map(|(_, since)| now - self.started.max(*since));
         self.longest_silence = silences.fold(self.longest_silence, Duration::max);
+
         // What is let through needs time to finish, before the hold fails or closes sessions.
         let end = self.started + self.percent(if self.hold.policy.closes_pinned { 60 } else { 90 });
         let is_stalled =
@@ -77,14 +78,17 @@ impl Relief {
             Intent::Statement => is_stalled,
             Intent::Transaction => false,
         };
+
         let mut passes: Vec<u64> =
             situation.waiters.iter().filter(is_harmless).map(|waiter| waiter.key).collect();
+
         // A client that is merely slow is better served by patience, and a large pool by an early
         // start. The attempts alternate, so that each meets one that suits it.
         let patience = self.percent(if self.hold.attempt.is_multiple_of(2) { 20 } else { 50 });
         if is_stalled && self.longest_silence >= patience && !self.hold.policy.closes_pinned {
             passes.extend(self.next_transaction(situation, now));
         }
+
         Decision { passes, admits_logins: is_stalled }
     }
 
@@ -101,6 +105,7 @@ impl Relief {
         {
             return None;
         }
+
         let silent = || situation.silent.iter().map(|(key, _)| *key);
         let is_root_busy = self.root.is_some_and(|root| {
             situation.running.contains(&root) || silent().any(|key| key == root)
@@ -116,6 +121,7 @@ impl Relief {
                 oldest
             }
         };
+
         self.outer.extend(silent());
         self.passed_at = Some(now);
         Some(key)
@@ -149,6 +155,7 @@ mod tests {
             next_key += 1;
             Waiter { key: next_key, intent, since }
         };
+
         let mut workers = Vec::new();
         for key in 0..n_workers {
             let outer = key.is_multiple_of(2).then_some((key, started));
@@ -157,6 +164,7 @@ mod tests {
                 waiter: waiter(outer.map_or(Intent::Transaction, |_| inner), started),
             });
         }
+
         let mut relief =
             Relief::new(Hold { cutover: 1, attempt: 1, policy, max_wait_ms: 0 }, started);
         for elapsed_ms in (0..policy.max_hold_ms).step_by(2) {
@@ -168,6 +176,7 @@ mod tests {
             if situation.silent.is_empty() {
                 return true;
             }
+
             let now = started + Duration::from_millis(elapsed_ms);
             let passes = relief.decide(&situation, now).passes;
             let later = now + Duration::from_millis(1);
@@ -176,6 +185,7 @@ mod tests {
                 worker.waiter = waiter(worker.outer.map_or(Intent::Transaction, |_| inner), later);
             }
         }
+
         false
     }
 

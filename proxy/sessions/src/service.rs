@@ -59,6 +59,7 @@ impl Service {
                 Comparison::start(authenticator.clone(), source.clone(), target.clone()).await;
             let logins = Arc::new(Semaphore::new(MAX_LOGINS));
             let mut tasks = JoinSet::new();
+
             loop {
                 let accept =
                     async { (logins.clone().acquire_owned().await, listener.accept().await) };
@@ -78,10 +79,12 @@ impl Service {
                     },
                 }
             }
+
             drop(listener);
             while let Some(Some(result)) = drain.run_until_cancelled(tasks.join_next()).await {
                 log_panic(result);
             }
+
             shared.order(|registry| registry.is_draining = true);
             while let Some(result) = tasks.join_next().await {
                 log_panic(result);
@@ -123,6 +126,7 @@ async fn serve(
             .await;
         return;
     };
+
     let options = &shared.options;
     let announce = |id| registration.announce(id, side);
     let on_response = || registration.publish(|entry| entry.silent_since = None);
@@ -141,8 +145,10 @@ async fn serve(
             return debug!(%address, %error, "login failed");
         }
     };
+
     drop(permit);
     shared.lock().counters.n_logins += 1;
+
     let Err(end) = registration.supervise(session.run()).await;
     match end {
         End::Quit
@@ -157,5 +163,6 @@ async fn serve(
             warn!(user = session.pump.identity.user(), %address, reason = %end, "session closed");
         }
     }
+
     session.pump.close(&end);
 }

@@ -49,12 +49,14 @@ impl<'a> Session<'a> {
         let mut held = None;
         loop {
             let round = self.registration.take_order();
+
             // The futures are boxed, so that an idle session does not keep their memory.
             match (round.side, held.take()) {
                 (Some(side), _) if side == self.pump.side => {}
                 (Some(_), Some((snapshot, hold))) => Box::pin(self.switch(snapshot, hold)).await?,
                 (None, _) | (_, None) => return Err(End::Evicted),
             }
+
             match round.order {
                 Order::Forward => Box::pin(self.dismiss_standby()).await?,
                 Order::Drain => Box::pin(self.drain(&round)).await?,
@@ -65,6 +67,7 @@ impl<'a> Session<'a> {
                     continue;
                 }
             }
+
             self.forward(|_, _, _| false).await?;
         }
     }
@@ -90,6 +93,7 @@ impl<'a> Session<'a> {
                 Poll::Ready(None)
             });
             let Some(step) = unusual.await else { return Ok(()) };
+
             if matches!(step, Ok(Step::ChangeUser(_))) {
                 self.standby = Standby::default();
             }
@@ -110,6 +114,7 @@ impl<'a> Session<'a> {
                 self.standby = Standby::default();
             }
         }
+
         Ok(())
     }
 
@@ -128,6 +133,7 @@ impl<'a> Session<'a> {
         let since = self.pump.active_at;
         let mut patience = pin!(sleep(Duration::from_millis(policy.max_hold_ms).min(MAX_PATIENCE)));
         let mut lasting_pin = None;
+
         while !self.registration.has_order() {
             let (snapshot, pin) = match self.pump.capture(&round.programs, policy).await? {
                 Ok(snapshot) => (Some(snapshot), None),
@@ -142,8 +148,10 @@ impl<'a> Session<'a> {
                     continue;
                 }
             };
+
             self.start_trial(snapshot);
             self.forward_while_standby_works().await?;
+
             // COM_CHANGE_USER discards the trial.
             if self.standby.verdict.is_some() {
                 let tables = self.pump.protocol.tables().collect();
@@ -152,6 +160,7 @@ impl<'a> Session<'a> {
                 break;
             }
         }
+
         Ok(())
     }
 
@@ -168,9 +177,11 @@ impl<'a> Session<'a> {
                     if matches!(self.stage(None), Stage::Ready | Stage::Unchecked) {
                         registration.publish(|entry| entry.stage = Stage::Unchecked);
                     }
+
                     if registration.until_order(self.restore(&snapshot)).await.is_none() {
                         break;
                     }
+
                     self.publish(round.number, self.stage(None), since);
                     if self.stage(None) == Stage::Ready {
                         if registration
@@ -185,8 +196,10 @@ impl<'a> Session<'a> {
                     }
                 }
             }
+
             self.forward(|_, _, is_boundary| is_boundary).await?;
         }
+
         Ok(None)
     }
 
@@ -217,9 +230,11 @@ impl<'a> Session<'a> {
             if let Some(connection) = restored {
                 break connection;
             }
+
             self.start_trial(Some(snapshot.clone()));
             self.standby.finished().await;
             restored = self.standby.take_restored();
+
             match self.standby.verdict.take() {
                 _ if restored.is_some() => {}
                 Some(Ok(()) | Err(Failure::Unavailable(_)))
@@ -233,6 +248,7 @@ impl<'a> Session<'a> {
                 }
             }
         };
+
         // The checklist has not seen a session that began after it.
         if self.pump.is_encrypted() && !connection.socket.stream.is_tls() {
             warn!(
@@ -240,9 +256,11 @@ impl<'a> Session<'a> {
                 "session continues without TLS, which its new server lacks"
             );
         }
+
         self.standby = Standby::former(self.pump.switch(connection));
         self.registration.shared.lock().counters.n_moved += 1;
         self.publish(0, Stage::Unchecked, started);
+
         Ok(())
     }
 
@@ -275,12 +293,14 @@ impl<'a> Session<'a> {
             )) => Some(error.clone()),
             Some(Ok(()) | Err(Failure::Pinned(_))) | None => None,
         };
+
         let user = pump.identity.user();
         let database = String::from_utf8_lossy(pump.protocol.database().unwrap_or_default())
             .replace(char::is_control, "?");
         registration.publish(|entry| {
             (entry.side, entry.round, entry.stage, entry.since) = (pump.side, round, stage, since);
             (entry.published_at, entry.waiter) = (Instant::now(), None);
+
             let report = &mut entry.report;
             report.loses_tls = pump.is_encrypted() && standby.is_plaintext();
             (report.user, report.database) = (user, database);

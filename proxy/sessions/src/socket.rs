@@ -67,9 +67,11 @@ impl Socket {
                 Poll::Pending => break,
             }
         }
+
         if !bytes.is_empty() || Pin::new(&mut self.stream).poll_flush(cx)?.is_pending() {
             self.unsent = Some(bytes.to_vec());
         }
+
         Ok(())
     }
 

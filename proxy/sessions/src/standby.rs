@@ -184,6 +184,7 @@ async fn trial(
             shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
         let socket = Socket::new(login.stream);
         let state = dm_proxy_protocol::Standby::new(Dialect::of(&login.version));
+
         slot.insert(Box::new(StandbyConnection {
             socket,
             id: login.id,
@@ -192,6 +193,7 @@ async fn trial(
             answered_at: Instant::now(),
         }))
     };
+
     let Some(snapshot) = snapshot else { return Ok(()) };
     let reason =
         match timeout(RESTORE_LIMIT, connection.state.restore(&mut connection.socket, &snapshot))
@@ -202,6 +204,7 @@ async fn trial(
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("the server has not restored the session within {RESTORE_LIMIT:?}"),
         };
+
     *slot = None;
     Err(Failure::Unavailable(reason))
 }

@@ -26,15 +26,18 @@ async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()
         ];
         curl(&format!("http://{addr}{path}"), &args).await
     };
+
     for path in [PAGE, "/dashboard/login", "/api/v1/tasks", "/pb.Master/ListConfigs"] {
         has(post(path, "Origin: http://127.0.0.1:1").await?, "61033");
         has(post(path, "Sec-Fetch-Site: same-site").await?, "61033");
         has(post(path, "Host: evil.example").await?, "61034");
     }
+
     for header in [format!("Origin: http://{addr}").as_str(), "Host: dm.example:80"] {
         let answer = post(PAGE, header).await?;
         assert!(answer.starts_with("HTTP/1.1") && !answer.contains("code=610"), "{answer}");
     }
+
     has(
         curl(&format!("http://{addr}/api/v1/tasks"), &["-H", "Host: evil.example"]).await?,
         "61034",
@@ -43,6 +46,7 @@ async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()
         call(&cluster.peer_addr("master1")?, None, JOIN, &[("origin", "null")]).await?,
         Code::PermissionDenied
     );
+
     Ok(())
 }
 
@@ -55,10 +59,12 @@ async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
         Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() },
     )
     .await?;
+
     let addr = cluster.master_addr("master1")?;
     let get = async |path: &str, cookie: &str| {
         curl(&format!("http://{addr}{path}"), &["-H", &format!("Cookie: é=1; {cookie}")]).await
     };
+
     foreign_pages_are_refused(&cluster, "").await?;
     has(get(PAGE, "").await?, PASSED);
 
@@ -70,8 +76,10 @@ async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
     let token = create_token(&admin, "vi", "viewer").await?;
     has(get(PAGE, "").await?, "location: /dashboard/login?next=%2Fdashboard%2Fnothing");
     has(get("/dashboard/?token=wrong", "").await?, "next=%2Fdashboard%2F&reason=invalid");
+
     let answer = get(&format!("{PAGE}?token={token}&a=1"), "").await?;
     has(answer.clone(), "location: /dashboard/nothing?a=1\r");
+
     let cookie = answer
         .lines()
         .find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next())
@@ -84,6 +92,7 @@ async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
     has(get(PAGE, &format!("{name}={}", cookie_of_1970(&token)?)).await?, "reason=expired");
     admin.ok(&words("access revoke vi")).await?;
     has(get(PAGE, cookie).await?, "location: /dashboard/login");
+
     Ok(())
 }
 
@@ -91,6 +100,7 @@ fn cookie_of_1970(token: &str) -> Result<String> {
     let grant =
         Change::Grant { name: "vi".into(), role: Role::Admin, token: Some(Digest::of(token)) };
     let rules = Rules::default().changed(&[grant], Digest::default())?;
+
     Ok(session::begin(
         &Policy { rules: &rules, admin_token: None, cluster_token: None, has_tls: false },
         token,

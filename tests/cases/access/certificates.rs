@@ -30,6 +30,7 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
     let ca = Authority::create(folder.path(), "ca")?;
     let (worker_args, worker) = sign(&ca, "dm-worker")?;
     let (_, prometheus) = sign(&ca, "prometheus")?;
+
     let options = Options {
         n_masters: 1,
         n_workers: 1,
@@ -37,10 +38,12 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         worker_args,
         ..Options::default()
     };
+
     let mut cluster = Cluster::start(folder.path(), options).await?;
     let addr = cluster.master_addr("master1")?;
     let admin = cluster.dmctl().with_flags(sign(&ca, "ada")?.0);
     assert_eq!(call(&addr, Some(&prometheus), "pb.Master/ListConfigs", &[]).await?, Code::Ok);
+
     has(output(&admin, "access grant dm-worker --role admin").await?, "61044");
     wait::until("the first rule", LIMIT, || async {
         admin.ok(&words("access grant ada.example --role admin")).await.map(Some)
@@ -63,8 +66,10 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
             );
         }
     }
+
     assert_eq!(call(&addr, Some(&prometheus), ATTACH, &[]).await?, Code::PermissionDenied);
     assert_eq!(call(&addr, Some(&worker), ATTACH, &[]).await?, Code::Ok);
+
     let files = ca.path_of("prometheus");
     let flags = format!(
         "--cacert {} --cert {} --key {}",
@@ -83,8 +88,10 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         Ok(cluster.log_lines_with("refuses this worker").pop())
     })
     .await?;
+
     admin.ok(&words("access disable --yes")).await?;
     assert_eq!(call(&addr, Some(&prometheus), "pb.Master/ListConfigs", &[]).await?, Code::Ok);
+
     Ok(())
 }
 
@@ -99,14 +106,18 @@ async fn the_web_port_needs_a_token_and_no_certificate() -> Result<()> {
         Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() },
     )
     .await?;
+
     let get = async |path: &str| {
         curl(&format!("https://{web}{path}"), &["--cacert", &ca.ca().to_string_lossy()]).await
     };
     has(get("/api/v1/tasks").await?, "61030");
+
     for path in ["/metrics", "/pb.Master/ListConfigs"] {
         has(get(path).await?, "only the console");
     }
+
     let token = create_token(&cluster.dmctl(), "ada", "admin").await?;
     has(get(&format!("/dashboard/?token={token}")).await?, "HttpOnly; SameSite=Strict; Secure");
+
     Ok(())
 }

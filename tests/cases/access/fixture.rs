@@ -59,10 +59,12 @@ pub(crate) async fn audited(dmctl: &Dmctl, expected: &[&str]) -> Result<()> {
                     .join(" ")
             })
             .collect();
+
         ensure!(
             expected.iter().all(|it| lines.iter().any(|line| line.starts_with(it))),
             "{lines:#?}"
         );
+
         Ok(Some(()))
     })
     .await
@@ -92,6 +94,7 @@ pub(crate) async fn call(
     for (name, value) in headers {
         request.metadata_mut().insert(*name, value.parse()?);
     }
+
     client.ready().await?;
     let answer = client
         .server_streaming(request, format!("/{method}").parse()?, ProstCodec::<(), ()>::default())

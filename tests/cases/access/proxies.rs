@@ -51,6 +51,7 @@ impl Thief {
         outbox
             .send(Up::Hello(Hello { name, instance_uuid, address, task, ..Hello::default() }))
             .await?;
+
         let messages = ReceiverStream::new(queue).map(|body| ProxyMessage { body: Some(body) });
         Ok(Self { outbox, inbox: client.attach_proxy(messages).await?.into_inner() })
     }
@@ -91,10 +92,12 @@ impl Thief {
                 .unwrap_or_default()
                 .into(),
         };
+
         loop {
             let Down::Question(Question { id, body: Some(question) }) = self.next().await? else {
                 bail!("no question")
             };
+
             let body = match question {
                 question::Body::Survey(survey) => return Ok(survey),
                 question::Body::Logins(_) => {
@@ -123,6 +126,7 @@ async fn every_method_is_denied(
             "pb.Worker" => worker,
             _ => master,
         };
+
         let paths =
             service.methods().map(|method| format!("{}/{}", service.full_name(), method.name()));
         for path in paths.filter(|path| path != ATTACH_PROXY) {
@@ -134,9 +138,12 @@ async fn every_method_is_denied(
             n_methods += 1;
         }
     }
+
     assert!(n_methods > 70, "only {n_methods} methods were found");
+
     // The content type of gRPC must not lead around the checks of HTTP.
     assert_eq!(call(master, tls, "metrics", headers).await?, Code::PermissionDenied);
+
     Ok(())
 }
 
@@ -149,17 +156,20 @@ async fn only_the_application_has_its_hash_handed_out(shop: &Shop, thief: Thief)
         "GRANT CREATE USER ON *.* TO boss",
         "GRANT SELECT ON crm.* TO tenant IDENTIFIED BY 't'",
     ];
+
     let logins =
         [("app", "a"), ("guessed", "wrong"), ("boss", "b"), ("tenant", "t"), ("mover", "s3cret")];
     let dry_run = async {
         shop.source.execute_as_root(&accounts).await?;
         output(&shop.dmctl(), "cutover shop --dry-run").await
     };
+
     let survey = tokio::select! {
         survey = thief.show(&logins) => survey?,
         report = dry_run => bail!("the dry run has not asked the proxy: {report:?}"),
     };
     assert_eq!(Vec::from_iter(survey.hashes.iter().map(|hash| hash.user.as_str())), ["app"]);
+
     Ok(())
 }
 
@@ -169,16 +179,19 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["GRANT ALL ON *.* TO mover IDENTIFIED BY 's3cret'"]).await?;
     }
+
     let run = shop
         .migrate("mysql://mover:s3cret@SRC/shop mysql://mover:s3cret@DST")?
         .prints("dm-proxy --")
         .await?;
     let file = shop.folder().join("dm/migrate/shop/proxy-token");
     assert_eq!(fs::metadata(&file)?.permissions().mode() & 0o777, 0o600);
+
     let token = fs::read_to_string(&file)?.trim().to_owned();
     let ports = addresses(&shop)?;
     let owner = shop.dmctl();
     assert!(!run.output().contains(&token));
+
     let master = ports[0].as_str();
     let bearer = format!("Bearer {token}");
     let attach = |task| Thief::attach(master, None, Bearer::new(&token), task);
@@ -187,8 +200,10 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
     let mut thief = attach("shop").await?;
     let welcome = format!("{:?}", thief.next().await?);
     assert!(!welcome.contains("s3cret") && !welcome.contains("mover"), "{welcome}");
+
     has(welcome, &format!("127.0.0.1:{}", shop.target.port()));
     Box::pin(only_the_application_has_its_hash_handed_out(&shop, thief)).await?;
+
     let records = [
         "admin token admin done access create-token migrate-proxy",
         "migrate-proxy proxy denied attach-proxy thief --task crm",
@@ -198,6 +213,7 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
 
     let headers = [("authorization", bearer.as_str())];
     every_method_is_denied(&ports, None, &headers).await?;
+
     for path in ["api/v1/sources", "dashboard/", "metrics", "status"] {
         has(
             curl(&format!("http://{master}/{path}"), &["-H", &format!("Authorization: {bearer}")])
@@ -205,13 +221,16 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
             "61039",
         );
     }
+
     has(curl(&format!("http://{master}/dashboard/?token={token}"), &[]).await?, "reason=invalid");
 
     let mut thief = attach("shop").await?;
     assert!(matches!(thief.next().await?, Down::Welcome(_)));
+
     let revoke = words("access revoke migrate-proxy");
     has(tokio::try_join!(thief.rejection(), owner.ok(&revoke))?.0, "61038");
     assert_eq!(call(master, None, ATTACH_PROXY, &headers).await?, Code::PermissionDenied);
+
     Ok(())
 }
 
@@ -225,6 +244,7 @@ async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_n
     let options =
         Options { n_masters: 1, n_workers: 1, master_args, worker_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
+
     let admin = cluster.dmctl().with_flags(sign(&ca, "ada")?.0);
     let web = sign(&ca, "web")?.1;
     let grant =
@@ -246,13 +266,16 @@ async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_n
             files.cert.display(),
             files.key.display()
         );
+
         curl(&format!("https://{}/metrics", ports[2]), &words(&flags)).await
     };
+
     // A worker learns of a rule with the answer to its next heartbeat.
     wait::until("the worker to refuse the proxy", LIMIT, || async {
         Ok(scrape("web").await.ok().filter(|answer| answer.contains("gets nothing from a worker")))
     })
     .await?;
+
     has(scrape("ada").await?, "dm_worker_cpu_usage");
     every_method_is_denied(&ports, Some(&web), &[]).await?;
     has(
@@ -261,7 +284,9 @@ async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_n
     );
     assert_eq!(call(&ports[0], Some(&web), ATTACH_PROXY, &[]).await?, Code::Ok);
     assert_eq!(call(&ports[0], Some(&worker), ATTACH_PROXY, &[]).await?, Code::PermissionDenied);
+
     admin.ok(&words("access revoke web")).await?;
     assert_eq!(call(&ports[0], Some(&web), ATTACH_PROXY, &[]).await?, Code::PermissionDenied);
+
     Ok(())
 }

@@ -20,6 +20,7 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
         worker_env: env,
         ..Options::default()
     };
+
     let mut cluster = Cluster::start(folder.path(), options).await?;
     let leader = cluster.wait_leader(LIMIT).await?;
     let follower = cluster
@@ -27,6 +28,7 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
         .into_iter()
         .find(|name| *name != leader)
         .context("find the follower")?;
+
     let addr = cluster.master_addr(&leader)?;
     let anonymous = cluster.dmctl().at(cluster.master_addr(&follower)?);
     let admin =
@@ -40,6 +42,7 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
     has(output(&viewer, "rebalance off").await?, "60315");
     has(output(&operator, "backup --output b").await?, "60315");
     has(output(&admin, "access revoke ada").await?, "61040");
+
     operator.ok(&words("rebalance off")).await?;
     viewer.ok(&words("config worker worker1")).await?;
     viewer.ok(&["config", "master", &leader]).await?;
@@ -49,12 +52,14 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
 
     assert_eq!(call(&addr, None, ATTACH, &[]).await?, Code::PermissionDenied);
     assert_eq!(call(&cluster.peer_addr(&leader)?, None, JOIN, &[]).await?, Code::PermissionDenied);
+
     let guess =
         Policy { rules: &Rules::default(), admin_token: None, cluster_token: None, has_tls: false };
     let forged = Client { identity: Identity::AdminToken, ..Client::default() }.sign(&guess);
     let as_member = format!("Bearer {}", "c".repeat(32));
     let headers =
         [("authorization", as_member.as_str()), ("dm-forwarded", "1"), ("dm-caller", &forged)];
+
     assert_eq!(
         call(&addr, None, "pb.Master/ListConfigs", &headers).await?,
         Code::FailedPrecondition
@@ -65,6 +70,7 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
     );
 
     admin.ok(&["transfer-leader", &follower]).await?;
+
     let records = [
         "anonymous admin done access create-token ada --role admin",
         "vi viewer denied rebalance off",
@@ -74,10 +80,12 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
         "ada admin done backup",
         "ada admin done transfer-leader",
     ];
+
     audited(&viewer, &records).await?;
     cluster.process(&leader)?.kill()?;
     audited(&viewer, &records).await?;
     has(output(&anonymous, "audit").await?, "61030");
+
     Ok(())
 }
 
@@ -89,16 +97,19 @@ async fn a_lost_admin_token_is_replaced_after_a_restart() -> Result<()> {
             .await?;
     let anonymous = cluster.dmctl();
     let rescue = "r".repeat(32);
+
     create_token(&anonymous, "lost", "admin").await?;
     cluster.process("master1")?.kill()?;
     cluster.master_env(vec![("DM_ADMIN_TOKEN".to_owned(), rescue.clone())]);
     cluster.start_master("master1")?;
+
     let token =
         create_token(&with_token(&anonymous, folder.path(), &rescue)?, "new", "admin").await?;
     let admin = with_token(&anonymous, folder.path(), &token)?;
     admin.ok(&words("access revoke lost")).await?;
     has(output(&admin, "access list").await?, "Set DM_CLUSTER_TOKEN");
     assert!(cluster.log_lines_with(&token).is_empty());
+
     audited(
         &admin,
         &[

@@ -61,6 +61,7 @@ impl Application {
 /// The part of a general log that sets up the connection, followed by the statements of one action.
 pub(crate) fn log_of(action: &str, log: &str) -> Result<String> {
     const MARKER: &str = "SET @action = ";
+
     let mut parts = log.split(MARKER);
     let setup = parts.next().unwrap_or_default();
     let own = parts

@@ -41,10 +41,12 @@ impl Migration {
             ),
         )?;
         let grant = format!("GRANT ALL ON {name}.* TO app");
+
         for server in [&source, &target] {
             server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'app'", &grant]).await?;
         }
         source.execute_as_root(&[&format!("CREATE DATABASE {name}")]).await?;
+
         Ok(Self { name, cluster, source, target, folder })
     }
 
@@ -57,10 +59,12 @@ impl Migration {
             config_text::task_head(self.name, "all", &to),
             self.name
         );
+
         fs::write(self.folder.path().join("source.yaml"), config_text::source("s", &from, true))?;
         fs::write(self.folder.path().join("task.yaml"), task)?;
         self.cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
         self.cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
+
         self.wait_until_synced().await
     }
 
@@ -87,6 +91,7 @@ impl Migration {
             format!("SET GLOBAL general_log_file = '{}', GLOBAL general_log = ON", file.display());
         let digests = "TRUNCATE performance_schema.events_statements_summary_by_digest";
         self.source.execute_as_root(&[digests, &enable]).await?;
+
         let result = usage.await?;
         self.source.execute_as_root(&["SET GLOBAL general_log = OFF"]).await?;
         Ok((result, String::from_utf8_lossy(&fs::read(file)?).into_owned()))
@@ -110,6 +115,7 @@ impl Migration {
     pub(crate) async fn mirror(&self, usage: impl Future<Output = Result<()>>) -> Result<Value> {
         start_mirror(&self.cluster, self.name).await?;
         usage.await?;
+
         let mut answer = self.cluster.dmctl().json(&["mirror", self.name, "--stop"]).await?;
         println!(
             "{}",
@@ -119,6 +125,7 @@ impl Migration {
                 .await?
                 .stdout
         );
+
         Ok(answer["mirror"].take())
     }
 
@@ -131,6 +138,7 @@ impl Migration {
             "--accept-items=schema,settings,statements",
         ];
         command.extend((self.target.version() == Version::TIDB).then_some("--no-reverse"));
+
         let answer = self.cluster.dmctl().ok(&command).await.context("cut over")?;
         for item in
             items(&answer["cutover"]["checklist"]["items"]).filter(|it| it["state"] == "accepted")
@@ -139,6 +147,7 @@ impl Migration {
                 println!("accepted in {}: {}", text(&item["title"]), text(&finding["msg"]));
             }
         }
+
         Ok(())
     }
 }
@@ -151,6 +160,7 @@ pub(crate) fn print(origin: &str, check: &Value) {
         "{origin}: {total} calls, {checked} checked ({}%), {compared} compared",
         check["checkedPercent"]
     );
+
     for group in items(&check["findings"]).chain(items(&check["gaps"])) {
         println!(
             "  {}, {} calls: {}",
@@ -159,6 +169,7 @@ pub(crate) fn print(origin: &str, check: &Value) {
             text(&group["msg"])
         );
         println!("    fix: {} {}", text(&group["fix"]), text(&group["command"]));
+
         if let Some(statement) = group["statements"].get(0) {
             println!("    {}\n      {}", text(&statement["text"]), text(&statement["observation"]));
         }

@@ -43,6 +43,7 @@ impl Chromium {
             .current_dir(folder.path())
             .env("TMPDIR", folder.path())
             .kill_on_drop(true);
+
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (input, output) =
             process.stdin.take().zip(process.stdout.take()).context("open the pipes")?;
@@ -57,12 +58,15 @@ impl Chromium {
             process,
             folder,
         };
+
         let tab = it.call("Target.createTarget", json!({"url": "about:blank"})).await?;
         let attach = json!({"targetId": tab["targetId"], "flatten": true});
         it.session = Some(it.call("Target.attachToTarget", attach).await?["sessionId"].take());
+
         for method in ["Network.enable", "Runtime.enable", "Log.enable"] {
             it.call(method, json!({})).await?;
         }
+
         Ok(it)
     }
 
@@ -72,6 +76,7 @@ impl Chromium {
         if let Some(session) = &self.session {
             request["sessionId"] = session.clone();
         }
+
         self.input.write_all(format!("{request}\0").as_bytes()).await?;
         let mut response = timeout(LIMIT, self.response())
             .await
@@ -96,6 +101,7 @@ impl Chromium {
             })?;
             let message: Value = serde_json::from_slice(&bytes)?;
             let event = &message["params"];
+
             match message["method"].as_str() {
                 None if message["id"] == self.n_calls => return Ok(message.clone()),
                 Some("Network.requestWillBeSent") => {

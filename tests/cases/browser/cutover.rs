@@ -13,6 +13,7 @@ use crate::browser::{fixture::*, operations::confirm, page::Page};
 
 const SUMMARY: &str = "task?name=billing";
 const TAB: &str = "task?name=billing&tab=cutover";
+
 const APPLICATION: [&str; 2] = [
     "CREATE USER app@'%' IDENTIFIED BY 's3cret'",
     "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'",
@@ -26,6 +27,7 @@ async fn an_application_moves_to_the_target_and_back() -> Result<()> {
     Box::pin(abort_a_stuck_cutover(&it)).await?;
     Box::pin(cut_over(&it)).await?;
     Box::pin(go_back(&it)).await?;
+
     it.page.finish().await
 }
 
@@ -40,11 +42,13 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
         page.all("#stages li", "dataset.step").await?,
         ["Migrate", "Prepare", "Mirror", "Cutover", "Rollback"]
     );
+
     let tops = page.all("#stages .button", "getBoundingClientRect().top.toFixed()").await?;
     ensure!(
         tops.len() == 4 && tops.iter().all(|top| *top == tops[0]),
         "the buttons are not in one row: {tops:?}"
     );
+
     page.follow("[data-step=Mirror] a").await?;
     ensure!(page.text("#proxy [data-command]").await?.contains("--task billing"));
 
@@ -53,6 +57,7 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     page.open(SUMMARY).await?;
     page.follow("[data-step=Mirror] [data-action=mirror]").await?;
     page.audit("confirm-mirror").await?;
+
     // Unlike the confirmation, this waits until the proxy mirrors.
     start_mirror(&it.cluster, "billing").await?;
     for id in 1..=12 {
@@ -60,6 +65,7 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
         conn.query_drop(format!("SELECT COUNT(*) FROM billing.payments WHERE amount > {id}"))
             .await?;
     }
+
     conn.ping().await?;
     page.open("task?name=billing&tab=mirror").await?;
     page.follow("[data-action='mirror --stop']").await?;
@@ -69,6 +75,7 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     page.audit("mirror").await?;
     page.open(SUMMARY).await?;
     page.audit("task-mirrored").await?;
+
     it.page.finish().await
 }
 
@@ -77,9 +84,11 @@ async fn replicate(it: &Fixture) -> Result<()> {
     for (table, n_rows) in [("invoices", 100), ("payments", 40)] {
         create_table(source, "billing", table, 1, n_rows).await?;
     }
+
     source.execute_as_root(&APPLICATION).await?;
     source.execute(&["CREATE INDEX by_amount ON billing.invoices (amount)"]).await?;
     it.create_sources().await?;
+
     let file = config_text::task_head("billing", "all", &config_text::database(it.target.port()))
         + "mysql-instances: [{source-id: db-eu, block-allow-list: b, validator-config-name: v}]\n\
            block-allow-list: {b: {do-dbs: [billing]}}\n\
@@ -87,6 +96,7 @@ async fn replicate(it: &Fixture) -> Result<()> {
     fs::write(it.cluster.folder().join("task.yaml"), file)?;
     it.dmctl("start-task task.yaml").await?;
     it.page.open("").await?;
+
     it.until_state("billing", "Replicating").await
 }
 
@@ -96,6 +106,7 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
     it.target.execute(&["DROP INDEX by_amount ON billing.invoices"]).await?;
     page.open(TAB).await?;
     assert_eq!(page.text("#readiness [data-command]").await?, "dmctl cutover billing");
+
     check(page).await?;
     let blocking = page.all("[data-item][data-state=blocks]", "dataset.item").await?;
     ensure!(
@@ -110,18 +121,22 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
         .evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())")
         .await?;
     ensure!(script.as_str().is_some_and(|it| it.contains("CREATE USER")), "{script}");
+
     page.follow("[data-action=prepare]").await?;
     ensure!(page.all("[data-details] li", "textContent").await?.concat().contains("CREATE USER"));
     page.audit("prepare").await?;
+
     let entries = "for (const [name, value] of [['administrator', 'root'], ['password-of-app@%', \
                    's3cret']]) document.getElementsByName(name).forEach(field => \
                    field.value = value)";
     page.evaluate(entries).await?;
+
     confirm(page, "prepare").await?;
     check(page).await?;
     page.text("[data-item=accounts][data-state=ok]").await?;
     page.click("[data-item=schema] [name=accept]").await?;
     check(page).await?;
+
     page.text("[data-item=schema][data-state=accepted]").await.map(drop)
 }
 
@@ -139,6 +154,7 @@ async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
         page.follow("[data-action='cutover abort']").await?;
         page.text("[data-cutover=Aborted]").await
     };
+
     tokio::try_join!(dmctl.run(&words), abort).map(drop)
 }
 

@@ -31,6 +31,7 @@ impl Fixture {
         for (server, shard) in [(&eu, 1), (&eu, 2), (&us, 3), (&us, 4)] {
             create_table(server, &format!("shop_0{shard}"), "orders", shard * 1000, 250).await?;
         }
+
         let folder = tempfile::tempdir()?;
         let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
         let mut cluster = Cluster::start(folder.path(), options).await?;
@@ -38,6 +39,7 @@ impl Fixture {
         let master =
             cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
         let page = Page::start(&cluster.master_addr(&master)?).await?;
+
         Ok(Self { page, cluster, sources: [eu, us], target, _folder: folder })
     }
 
@@ -71,24 +73,28 @@ impl Fixture {
         } else {
             ("", "")
         };
+
         file += throttle;
         file += if sources.len() > 1 {
             "shard-mode: pessimistic\nmysql-instances:\n"
         } else {
             "mysql-instances:\n"
         };
+
         for id in sources {
             file += &format!(
                 "  - {{source-id: {id}, block-allow-list: b, route-rules: [r], \
                  validator-config-name: v, mydumper: {{{dump}}}}}\n"
             );
         }
+
         file += &format!(
             "block-allow-list: {{b: {{do-dbs: ['{name}*']}}}}\n\
              validators: {{v: {{mode: full, budget: 100%}}}}\n\
              routes: {{r: {{schema-pattern: '{name}*', target-schema: {name}}}}}\n"
         );
         fs::write(self.cluster.folder().join("task.yaml"), file)?;
+
         // On a busy machine, the answer may come before the workers have started.
         let answer = self.cluster.dmctl().json(&["start-task", "task.yaml"]).await?;
         ensure!(answer["result"] == true, "{answer:#}");

@@ -12,30 +12,35 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let page = &it.page;
     it.create_sources().await?;
+
     page.open("").await?;
     it.start_task("shop", &SOURCES, "Replicating").await?;
     page.follow("[data-task=shop] a").await?;
     page.text("[data-node=source] [title^='shop_03 and 1 more on MariaDB']").await?;
     page.text("[data-node=target] [title^='shop on MariaDB']").await?;
     page.follow("[data-tab=shards]").await?;
+
     let ddls = [1, 2]
         .map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
     let ddls = ddls.each_ref().map(String::as_str);
     it.sources[0].execute(&ddls).await?;
     page.text("[data-shard*=shop_02] [data-cell=waiting]").await?;
     page.text("[data-shard*=shop_04] [data-cell=awaited]").await?;
+
     let locks = it.dmctl("shard-ddl-lock").await?["locks"].take();
     assert_eq!(page.all("[data-lock]", "dataset.lock").await?, strings(&locks, "/ID"));
     assert_eq!(
         page.all("tr:has([data-cell=waiting])", "dataset.shard").await?,
         strings(&locks[0]["arrived"], "")
     );
+
     page.audit("shard-ddl").await?;
 
     let offered = page.text("[data-missing] [data-code]").await?;
     it.sources[1].execute(&Vec::from_iter(offered.lines())).await?;
     page.text("[data-empty]").await?;
     it.until_rows("shop.orders WHERE `<xss>` = 'open'", 1000).await?;
+
     it.page.finish().await
 }
 
@@ -68,19 +73,23 @@ async fn skip_ddl(it: &Fixture) -> Result<()> {
         .execute(&["UPDATE billing.invoices SET amount = 14, note = '<xss>' WHERE id = 7"])
         .await?;
     it.sources[0].execute(&[ADD_KEY, "DELETE FROM billing.invoices WHERE id = 1"]).await?;
+
     let shown = page.text("[data-problem=Error] [data-error]").await?;
     assert_eq!(
         shown,
         format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"])
     );
+
     page.audit("refused-ddl").await?;
     page.follow("[data-action='binlog replace']").await?;
     ensure!(page.text("textarea").await?.contains("one_each"));
+
     page.audit("replace").await?;
     page.open("task?name=billing").await?;
     page.follow("[data-action='binlog skip']").await?;
     ensure!(page.text("[data-statement]").await?.contains("one_each"));
     assert_eq!(it.subtask("billing").await?["stage"], "Paused");
+
     confirm(page, "skip").await?;
     it.until_rows("billing.invoices", 99).await
 }
@@ -89,6 +98,7 @@ async fn repair(it: &Fixture) -> Result<()> {
     let page = &it.page;
     page.open("task?name=billing&tab=differences").await?;
     it.dmctl("validation start billing --again").await?;
+
     let shown = page.text("[data-difference][data-state=open]").await?;
     let listed = it.dmctl("validation show-error billing").await?["error"].take();
     assert_eq!(page.all("[data-difference]", "dataset.difference").await?, strings(&listed, "/id"));
@@ -97,9 +107,11 @@ async fn repair(it: &Fixture) -> Result<()> {
         page.all("[data-column] > *", "textContent").await?,
         ["amount", "49", "14", "note", "open", "<xss>"]
     );
+
     page.follow("[data-action='validation repair']").await?;
     confirm(page, "repair").await?;
     it.until_rows("billing.invoices WHERE note = 'open'", 99).await?;
+
     it.target.execute(&[ADD_KEY]).await
 }
 
@@ -110,11 +122,14 @@ async fn show_refused_row(it: &Fixture) -> Result<()> {
     it.target.execute(&["ALTER TABLE billing.invoices MODIFY note VARCHAR(4)"]).await?;
     it.sources[0].execute(&["INSERT INTO billing.invoices VALUES (500, 5000, 'overdue')"]).await?;
     assert_eq!(page.text("[data-problem=Error] .primary").await?, "Show refused row");
+
     page.audit("refused-row").await?;
     page.follow("[data-problem=Error] .primary").await?;
     ensure!(page.text("[data-details]").await?.contains("overdue"));
+
     page.audit("row").await?;
     it.target.execute(&["ALTER TABLE billing.invoices MODIFY note VARCHAR(200)"]).await?;
+
     // On a busy machine, the answer may come before the worker has resumed.
     it.cluster.dmctl().json(&["resume-task", "billing"]).await?;
     it.until_rows("billing.invoices", 100).await
@@ -123,12 +138,14 @@ async fn show_refused_row(it: &Fixture) -> Result<()> {
 async fn transfer_leader(it: &mut Fixture) -> Result<()> {
     let page = &it.page;
     page.follow("nav [href$=cluster]").await?;
+
     let old = it.cluster.wait_leader(LIMIT).await?;
     page.text(&format!("[data-master={old}][data-state=Leader]")).await?;
     page.follow("[data-action=transfer-leader]").await?;
     confirm(page, "transfer").await?;
     let new = it.cluster.wait_leader(LIMIT).await?;
     assert_ne!(new, old);
+
     page.open("cluster").await?;
     page.text(&format!("[data-master={new}][data-state=Leader]")).await.map(drop)
 }

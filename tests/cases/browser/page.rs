@@ -36,6 +36,7 @@ impl Page {
             "cannot get axe-core: {}",
             String::from_utf8_lossy(&axe.stderr)
         );
+
         let chromium = Mutex::new(Chromium::start().await?);
         let origin = format!("http://{master_addr}/");
         let page = Self {
@@ -45,6 +46,7 @@ impl Page {
             has_scripts: Cell::new(true),
         };
         page.emulate(LOOKS[1]).await?;
+
         Ok(page)
     }
 
@@ -79,12 +81,14 @@ impl Page {
                               const box = it.getBoundingClientRect(); \
                               const at = [box.x + box.width / 2, box.y + box.height / 2]; \
                               return it.contains(document.elementFromPoint(...at)) && at }";
+
         let at = self.on(selector, MIDDLE).await?;
         for kind in ["mousePressed", "mouseReleased"] {
             let event =
                 json!({"type": kind, "x": at[0], "y": at[1], "button": "left", "clickCount": 1});
             self.call("Input.dispatchMouseEvent", event).await?;
         }
+
         Ok(())
     }
 
@@ -117,13 +121,16 @@ impl Page {
             !html.contains(SECRET) && self.all("xss", "id").await?.is_empty(),
             "{name}: {html}"
         );
+
         if !self.has_scripts.get() {
             return Ok(());
         }
+
         self.evaluate(&format!("{}\n;0", self.axe)).await?;
         for &(scheme, width) in looks {
             let name = format!("{name}-{scheme}-{width}");
             self.emulate((scheme, width)).await?;
+
             let problems: Vec<String> =
                 serde_json::from_value(self.evaluate(include_str!("audit.js")).await?)?;
             self.chromium
@@ -131,10 +138,12 @@ impl Page {
                 .await
                 .errors
                 .extend(problems.iter().map(|problem| format!("{name}: {problem}")));
+
             if let Some(folder) = screenshot_folder() {
                 fs::write(folder.join(format!("{name}.png")), self.screenshot(width).await?)?;
             }
         }
+
         Ok(())
     }
 
@@ -147,6 +156,7 @@ impl Page {
         };
         let requests = chromium.requests.iter().filter(is_bad).map(|url| format!("request: {url}"));
         let problems: Vec<String> = requests.chain(chromium.errors.clone()).collect();
+
         chromium.close().await?;
         ensure!(problems.is_empty(), "{}", problems.join("\n"));
         Ok(())
@@ -158,6 +168,7 @@ impl Page {
             "returnByValue": true,
             "awaitPromise": self.has_scripts.get(),
         });
+
         let mut result = self.call("Runtime.evaluate", params).await?;
         ensure!(result["exceptionDetails"].is_null(), "{result}");
         Ok(result["result"]["value"].take())
@@ -175,6 +186,7 @@ impl Page {
                     .filter(|it| !matches!(it, Value::Null | Value::Bool(false))),
             )
         };
+
         match wait::until(selector, LIMIT, poll).await {
             Ok(value) => Ok(value),
             Err(error) => {
@@ -217,6 +229,7 @@ impl Page {
         let image = self
             .call("Page.captureScreenshot", json!({"clip": clip, "captureBeyondViewport": true}))
             .await?;
+
         Ok(STANDARD.decode(image["data"].as_str().context("read the screenshot")?)?)
     }
 
@@ -232,6 +245,7 @@ async fn the_checks_notice_a_bad_page() -> Result<()> {
                 style=width:20px;overflow-wrap:anywhere>Statements";
     page.evaluate(&format!("document.body.innerHTML = '{html}'")).await?;
     page.audit("bad").await?;
+
     let problems = page.finish().await.err().context("find the problems")?.to_string();
     ensure!(
         ["image-alt", "overflow", "broken word: Statements", "request: http://127.0.0.2"]
@@ -239,5 +253,6 @@ async fn the_checks_notice_a_bad_page() -> Result<()> {
             .all(|it| problems.contains(it)),
         "{problems}"
     );
+
     Ok(())
 }

@@ -48,18 +48,23 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
     it.create_sources().await?;
     page.open("").await?;
     let writer = Box::pin(replicate(&it)).await?;
+
     // The following updates must keep the focus.
     page.evaluate("document.getElementById('search').focus()").await?;
     Box::pin(cause_problems(&it)).await?;
     assert_eq!(page.evaluate("document.activeElement.id").await?, "search");
+
     let mut tasks = page.all("[data-task]", "dataset.task").await?;
     ensure!(tasks[..3] == ["billing", "crm", "shop"], "{tasks:?}");
+
     tasks.sort();
     assert_eq!(tasks, strings(&it.dmctl("query-status").await?["tasks"], "/taskName"));
+
     if screenshot_folder().is_some() {
         // Fills the charts.
         writer.go_on(60).await?;
     }
+
     for (name, path, element) in SCREENS {
         page.open(path).await?;
         page.text(element).await?;
@@ -68,6 +73,7 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
         page.audit_in(name, &OTHER_LOOKS).await?;
         page.audit(name).await?;
     }
+
     writer.stop().await?;
     it.page.finish().await
 }
@@ -79,8 +85,10 @@ async fn replicate(it: &Fixture) -> Result<Writer> {
         create_table(&it.sources[idx], database, table, 1, 300).await?;
         it.start_task(database, &[SOURCES[idx]], "Replicating").await?;
     }
+
     it.start_task("shop", &SOURCES, "Replicating").await?;
     let mut conn = it.sources[0].connect().await?;
+
     Ok(Writer::spawn(move |control| async move {
         let mut pace = tokio::time::interval(Duration::from_millis(500));
         while !control.is_stopped() {
@@ -92,8 +100,10 @@ async fn replicate(it: &Fixture) -> Result<Writer> {
                 ))
                 .await?;
             }
+
             control.count_change();
         }
+
         anyhow::Ok(())
     }))
 }
@@ -103,11 +113,13 @@ async fn cause_problems(it: &Fixture) -> Result<()> {
     for (table, n_rows) in [("campaigns", 4000), ("events", 9000), ("sessions", 90_000)] {
         create_table(&it.sources[1], "analytics", table, 1, n_rows).await?;
     }
+
     it.start_task("analytics", &SOURCES[1..], "Copying").await?;
     for shard in 0..3_usize {
         let ddl = format!("ALTER TABLE shop_0{}.orders CHANGE note remark VARCHAR(200)", shard + 1);
         it.sources[shard / 2].execute(&[ddl.as_str()]).await?;
     }
+
     it.target
         .execute(&[
             "UPDATE crm.contacts SET amount = 0 WHERE id = 17",
@@ -116,6 +128,7 @@ async fn cause_problems(it: &Fixture) -> Result<()> {
         .await?;
     it.dmctl("validation start crm --again").await?;
     it.until_state("crm", "Differences").await?;
+
     it.sources[1]
         .execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE crm.contacts ADD FULLTEXT (note)"])
         .await?;
@@ -123,9 +136,11 @@ async fn cause_problems(it: &Fixture) -> Result<()> {
     std::fs::write(it.cluster.folder().join("general.log"), GENERAL_LOG)?;
     it.cluster.dmctl().json(&["check-statements", "crm", "--log", "general.log"]).await?;
     it.until_state("shop", "Shard DDL").await?;
+
     it.target.execute(&["ALTER TABLE billing.invoices ADD remark TEXT"]).await?;
     it.sources[0]
         .execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"])
         .await?;
+
     it.until_state("billing", "Error").await
 }

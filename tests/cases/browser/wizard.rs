@@ -13,9 +13,11 @@ const PASSWORD: &str = "s3cret @/%41\"&";
 async fn shards_of_two_servers_are_merged() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let page = &it.page;
+
     for (source, privileges) in it.sources.iter().zip(["ALL", "SELECT"]) {
         create_user(source, privileges).await?;
     }
+
     create_user(&it.target, "ALL").await?;
     it.sources[0].execute(&["CREATE TABLE shop_01.`<xss>, *` (v INT)"]).await?;
     page.open("").await?;
@@ -23,6 +25,7 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     page.follow("[data-new]").await?;
     enter(page, "source1", &it.sources[0], PASSWORD).await?;
     page.follow("[value=add]").await?;
+
     enter(page, "source2", &it.sources[1], "wrong s3cret").await?;
     enter(page, "target", &it.target, PASSWORD).await?;
     page.follow(NEXT).await?;
@@ -35,11 +38,13 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     page.follow("[value=all]").await?;
     page.follow("[name=open][value=shop_01]").await?;
     assert_eq!(page.all("[data-pick]:has(.badge)", "dataset.pick").await?, ["<xss>, *"]);
+
     page.click("[data-pick]:has(.badge) label").await?;
     page.follow(NEXT).await?;
     page.audit("wizard-tables").await?;
     page.follow(NEXT).await?;
     ensure!(page.text(".choice").await?.starts_with("Merge shop_01.* … shop_04.* into shop.*"));
+
     page.click(".choice").await?;
     page.click("label:has([name=shard-keys])").await?;
     page.audit("wizard-routes").await?;
@@ -49,12 +54,14 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop.orders"]);
     ensure!(page.all(NEXT, "id").await?.is_empty());
     ensure!(page.text("[data-total]").await?.starts_with("4 tables, about "));
+
     page.audit("wizard-missing-privilege").await?;
     it.sources[1].execute_as_root(&[fix.as_str()]).await?;
     page.follow("[value=check]").await?;
     page.text("[value=start]").await?;
     page.audit("wizard-review").await?;
     ensure!(strings(&it.dmctl("operate-source show").await?["sources"], "/source").is_empty());
+
     page.follow("[value=start]").await?;
     compare_with_dmctl(&it).await?;
     page.audit("wizard-started").await?;
@@ -62,14 +69,17 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     page.follow(NEXT).await?;
     it.until_state("shop", "Replicating").await?;
     assert_eq!(it.subtask("shop").await?["stage"], "Running");
+
     it.sources[1].execute(&["INSERT INTO shop_04.orders VALUES (1, 1, 'new')"]).await?;
     it.until_rows("shop.orders WHERE shard LIKE 'shop-_:shop_0_'", 1001).await?;
     it.until_rows("information_schema.tables WHERE table_schema LIKE 'shop%'", 1).await?;
+
     let audit = it.dmctl("audit").await?;
     assert_eq!(strings(&audit["records"], "/interface"), ["console", "console"]);
     ensure!(
         !audit.to_string().contains("s3cret") && it.cluster.log_lines_with("s3cret").is_empty()
     );
+
     it.page.finish().await
 }
 
@@ -82,6 +92,7 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
     it.sources[0].execute(&empty.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     page.disable_scripts().await?;
     connect(&it).await?;
+
     page.follow(NEXT).await?;
     page.text("[data-error='60860']").await?;
     page.click("[data-pick=shop_02] label").await?;
@@ -91,6 +102,7 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
     page.fill("q", &["a159"]).await?;
     page.follow("[name=q]").await?;
     assert_eq!(page.all("[data-pick]", "dataset.pick").await?, ["a159"]);
+
     page.follow(NEXT).await?;
     page.follow(NEXT).await?;
 
@@ -98,6 +110,7 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
     page.click("[name=copy-only]").await?;
     page.follow(NEXT).await?;
     page.text("[data-error='60851']").await?;
+
     page.audit("wizard-bad-name").await?;
     page.fill("task", &["old"]).await?;
     page.follow(NEXT).await?;
@@ -110,15 +123,19 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
     page.follow("[value=start]").await?;
     page.text("[data-error='60856']").await?;
     it.target.execute(&["DROP DATABASE archive"]).await?;
+
     for button in ["[value=check]", "[value=start]", NEXT] {
         page.follow(button).await?;
     }
+
     it.until_state("old", "Finished").await?;
     it.until_rows("archive.orders", 500).await?;
     it.until_rows("information_schema.tables WHERE table_schema = 'archive'", 1).await?;
+
     page.open("action?do=stop-task&task=old").await?;
     page.follow("[data-confirm]").await?;
     ensure!(it.subtask("old").await.is_err());
+
     it.page.finish().await
 }
 
@@ -132,22 +149,27 @@ async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_c
     page.follow(NEXT).await?;
     page.follow(NEXT).await?;
     page.text("[value=start]").await?;
+
     ensure!(
         page.all("[data-finding] [data-code]", "textContent")
             .await?
             .concat()
             .contains("CREATE USER")
     );
+
     let warnings = page.all("[data-finding=Warning]", "textContent").await?;
     ensure!(warnings.is_empty(), "{warnings:?}");
     ensure!(page.all("[data-route]", "id").await?.is_empty());
+
     page.audit("wizard-grants").await?;
     page.follow("[data-unchanged='1'] a").await?;
     assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop_01.orders"]);
+
     page.follow("[value=start]").await?;
     it.until_rows("shop_01.orders", 250).await?;
     it.sources[0].execute(&["INSERT INTO shop_01.orders VALUES (1, 1, 'new')"]).await?;
     it.until_rows("shop_01.orders", 251).await?;
+
     it.page.finish().await
 }
 
@@ -156,12 +178,14 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
     let it = Box::pin(Fixture::start(1)).await?;
     let page = &it.page;
     connect(&it).await?;
+
     let draft: String = serde_json::from_value(page.evaluate("'new' + location.search").await?)?;
     let admin = it.dmctl("access create-token root --role admin").await?;
     std::fs::write(
         it.cluster.folder().join("token"),
         admin["token"].as_str().context("find the token")?,
     )?;
+
     let operator = it.dmctl("--token-file token access create-token ops --role operator").await?;
     for (user, status) in [(admin, 404), (operator, 403)] {
         page.open("").await?;
@@ -169,6 +193,7 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
         page.fill("token", &[user["token"].as_str().context("find the token")?]).await?;
         page.follow("[data-login]").await?;
         assert_eq!(page.all("[data-new]", "id").await?.is_empty(), status == 403);
+
         for method in ["GET", "POST"] {
             assert_eq!(
                 page.evaluate(&format!(
@@ -178,8 +203,10 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
                 status
             );
         }
+
         page.follow("[data-logout]").await?;
     }
+
     it.page.finish().await
 }
 
@@ -194,6 +221,7 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
         .with(format!("--ssl-key={}", signed.key.display()));
     it.sources[0] = Server::start(Version::MYSQL_8_4, options).await?;
     it.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
+
     let statements = [
         "CREATE DATABASE shop",
         "CREATE TABLE shop.orders_9 (id INT PRIMARY KEY)",
@@ -204,9 +232,11 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
         "GRANT ALL ON *.* TO migrator",
     ];
     it.sources[0].execute_as_root(&statements).await?;
+
     let page = &it.page;
     page.open("new").await?;
     enter(page, "source1", &it.sources[0], "s3cret").await?;
+
     page.click("#source1 details:last-child summary").await?;
     page.fill("source1-ca", &[std::fs::read_to_string(authority.ca())?.as_str()]).await?;
     page.fill(
@@ -216,6 +246,7 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
     .await?;
     page.follow(NEXT).await?;
     assert_eq!(page.text("[data-pick=shop] .badge").await?, "1 without a key");
+
     page.click("[data-pick=shop] label").await?;
     page.follow(NEXT).await?;
     page.click(".choice").await?;
@@ -223,10 +254,12 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
     page.text("[data-finding=Warning]").await?;
     page.audit("wizard-warnings").await?;
     page.follow("[value=start]").await?;
+
     compare_with_dmctl(&it).await?;
     it.until_rows("shop.orders", 1).await?;
     it.sources[0].execute(&["INSERT INTO shop.orders_10 VALUES (2)"]).await?;
     it.until_rows("shop.orders", 2).await?;
+
     it.page.finish().await
 }
 
@@ -257,13 +290,16 @@ async fn connect(it: &Fixture) -> Result<()> {
         );
         let grant =
             it.page.all(&blocks, "textContent").await?.join("\n").replace("'dm'", "migrator");
+
         for database in ["shop_01", "archive"] {
             server
                 .execute_as_root(&Vec::from_iter(grant.replace("mydb", database).lines()))
                 .await?;
         }
+
         enter(&it.page, role, server, PASSWORD).await?;
     }
+
     it.page.follow(NEXT).await?;
     it.page.text("[data-wizard=tables]").await.map(drop)
 }
@@ -281,9 +317,11 @@ async fn compare_with_dmctl(it: &Fixture) -> Result<()> {
         public(&shown),
         public(it.dmctl("config task shop").await?["cfg"].as_str().context("find the file")?)
     );
+
     let command =
         it.page.text("[data-command]").await?.replacen("dmctl", "\"$0\"", 1) + " --print-config";
     let output = Command::new("sh").arg("-c").arg(command).arg(binary("dmctl")?).output().await?;
     ensure!(String::from_utf8_lossy(&output.stdout).contains(&shown), "{output:?}");
+
     Ok(())
 }

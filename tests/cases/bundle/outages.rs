@@ -35,6 +35,7 @@ async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
         cluster.process(&format!("{kind}1"))?.signal(Signal::SIGSTOP)?;
         cluster.process(&format!("{kind}2"))?.kill()?;
     }
+
     let bundle = wait::until("the survivors", LIMIT, || async {
         Ok(Some(Unpacked::create(&dmctl, &[]).await?).filter(|bundle| bundle.missing.len() == 6))
     })
@@ -43,6 +44,7 @@ async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
         bundle.missing[2..],
         ["masters/master1", "masters/master2", "workers/worker1", "workers/worker2"]
     );
+
     bundle.expect("summary.txt", "workers/worker1: ")?;
     bundle.expect("status.json", "no leader")?;
     bundle.expect_member("masters/master3")?;
@@ -51,6 +53,7 @@ async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
     cluster.process("master3")?.kill()?;
     let refused = survivor.run(&["support-bundle"]).await?;
     ensure!(refused.code == Some(1) && refused.stderr.contains("code=61450"), "{refused:?}");
+
     let log = format!("--log-file={}", cluster.process("master3")?.log.display());
     Unpacked::create(&survivor, &[&log]).await?.expect("log-files/*", "[name=master3]")?;
     let refused = survivor.run(&["support-bundle", &log, "--output=masters.toml"]).await?;
@@ -58,6 +61,7 @@ async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
 
     cluster.start_master("master3")?;
     cluster.start_worker("worker2")?;
+
     wait::until("members that have restarted without a majority", LIMIT, || async {
         let bundle = Unpacked::create(&survivor, &[]).await?;
         bundle.expect_member("masters/master3")?;
@@ -75,6 +79,7 @@ async fn logs_need_the_operator_role_over_tls() -> Result<()> {
     let files = [("ca", authority.ca()), ("cert", member.cert), ("key", member.key)];
     let tls_args: Vec<_> =
         files.iter().map(|(flag, path)| format!("--ssl-{flag}={}", path.display())).collect();
+
     let options = Options { n_masters: 1, n_workers: 1, tls_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
     let dmctl = cluster.dmctl();
@@ -86,12 +91,15 @@ async fn logs_need_the_operator_role_over_tls() -> Result<()> {
         fs::write(folder.path().join(role), answer["token"].as_str().unwrap_or_default())?;
         flags = vec!["--token-file=admin"];
     }
+
     assert_eq!(
         Unpacked::create(&dmctl, &["--token-file=viewer"]).await?.missing,
         ["masters/master1", "workers/worker1"]
     );
+
     let bundle = Unpacked::create(&dmctl, &["--token-file=operator"]).await?;
     ensure!(!bundle.read("*")?.contains(&fs::read_to_string(folder.path().join("operator"))?));
     bundle.expect_member("masters/master1")?;
+
     bundle.expect_member("workers/worker1")
 }

@@ -35,6 +35,7 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
     start_tasks(&cluster, &source, &target).await?;
     cause_errors(&source, &target).await?;
     submit(&cluster, &["validation", "start", "compared", "--mode", "full"]).await?;
+
     for (command, value) in [
         ("config task compared", "PLANTED_filter"),
         ("validation show-error compared", "PLANTED_difference"),
@@ -47,11 +48,13 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
     ] {
         until_shown(&cluster, command, value).await?;
     }
+
     ensure!(!cluster.log_lines_with("PLANTED").is_empty(), "the logs have nothing to redact");
 
     let master = cluster.process("master1")?.log.clone();
     let worker = cluster.process("worker1")?.log.clone();
     let flags = ["--log-file", &master.to_string_lossy(), &worker.to_string_lossy()];
+
     let bundle = Unpacked::create(&cluster.dmctl(), &flags).await?;
     let all = bundle.read("*")?;
     let leaks: Vec<_> = all
@@ -59,6 +62,7 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
         .filter(|it| it.to_uppercase().contains("PLANTED") || it.contains(NUMBER))
         .collect();
     ensure!(leaks.is_empty() && bundle.missing.is_empty(), "{leaks:#?}");
+
     for (file, kept) in [
         ("sources/one/config.json", "migrator"),
         ("tasks/compared/config.json", "id = ? OR v = <redacted>"),
@@ -70,6 +74,7 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
     ] {
         bundle.expect(file, kept)?;
     }
+
     Ok(())
 }
 
@@ -106,6 +111,7 @@ async fn start_tasks(cluster: &Cluster, source: &Server, target: &Server) -> Res
     let to = create_account(target).await?;
     fs::write(cluster.folder().join("source.yaml"), config_text::source("one", &from, true))?;
     submit(cluster, &["operate-source", "create", "source.yaml"]).await?;
+
     for name in TASKS {
         source
             .execute(&[
@@ -116,17 +122,20 @@ async fn start_tasks(cluster: &Cluster, source: &Server, target: &Server) -> Res
             ])
             .await?;
     }
+
     for name in TASKS {
         fs::write(cluster.folder().join("task.yaml"), task_file(name, &to))?;
         submit(cluster, &["start-task", "task.yaml"]).await?;
         until_shown(cluster, &format!("query-status {name}"), "syncerBinlog").await?;
     }
+
     Ok(())
 }
 
 fn task_file(name: &str, target: &str) -> String {
     let head = config_text::task_head(name, "all", target);
     let shard_mode = if name == "merged" { "pessimistic" } else { "" };
+
     format!(
         r#"{head}shard-mode: "{shard_mode}"
 mysql-instances:
@@ -152,6 +161,7 @@ async fn cause_errors(source: &Server, target: &Server) -> Result<()> {
             "INSERT INTO duplicated.t VALUES (1, 'PLANTED_row')",
         ])
         .await?;
+
     source
         .execute_as_root(&[
             "CREATE USER other IDENTIFIED BY 'PLANTED'",

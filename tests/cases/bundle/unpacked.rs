@@ -19,6 +19,7 @@ impl Unpacked {
         let answer = dmctl.ok(&[&["support-bundle", &output], flags].concat()).await?;
         let lines: Vec<String> = serde_json::from_value(answer["missing"].clone())?;
         println!("missing: {lines:#?}");
+
         let missing =
             lines.iter().filter_map(|line| Some(line.split_once(": ")?.0.to_owned())).collect();
         Ok(Self { folder, missing })

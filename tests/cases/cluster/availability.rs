@@ -31,6 +31,7 @@ async fn start(options: Options) -> Result<Bench> {
     bench.make_rows("ha", 100).await?;
     bench.start_task("ha", "all", &["ha"], "ha").await?;
     bench.wait_stage("ha", "Running", "Sync").await?;
+
     Ok(bench)
 }
 
@@ -47,11 +48,14 @@ async fn any_master_takes_any_request() -> Result<()> {
         for command in ["pause-task", "resume-task"] {
             dmctl.ok(&[command, "ha"]).await.with_context(|| format!("{command} at {addr}"))?;
         }
+
         let status = dmctl.ok(&["query-status", "ha"]).await?;
         ensure!(status["sources"][0]["subTaskStatus"][0]["stage"] == "Running", "{status:#}");
+
         dmctl.ok(&["list-member"]).await?;
         dmctl.ok(&["config", "task", "ha"]).await?;
     }
+
     Ok(())
 }
 
@@ -60,6 +64,7 @@ async fn transfer_leader_restarts_nothing() -> Result<()> {
     let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 1_000_000);
     load.go_on(20).await?;
+
     let epochs = bench.epochs("ha").await?;
     for _ in 0..3 {
         let leader = bench.cluster.wait_leader(SOON).await?;
@@ -69,6 +74,7 @@ async fn transfer_leader_restarts_nothing() -> Result<()> {
             .into_iter()
             .find(|name| *name != leader)
             .context("another master")?;
+
         // on a busy machine another master may be elected, and then the answer says so
         let answer = bench.dmctl().json(&["transfer-leader", &next]).await?;
         ensure!(
@@ -80,18 +86,22 @@ async fn transfer_leader_restarts_nothing() -> Result<()> {
             "{answer:#}"
         );
         ensure!(answer["writeGapMs"].is_number(), "{answer:#}");
+
         println!("transfer-leader: {} ms", answer["writeGapMs"]);
         load.go_on(20).await?;
     }
+
     let answer = bench.dmctl().json(&["transfer-leader", "nobody"]).await?;
     ensure!(
         answer["result"] == false
             && answer["msg"].as_str().is_some_and(|msg| msg.starts_with("[code=")),
         "{answer:#}"
     );
+
     load.stop().await?;
     bench.same_rows("ha").await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -100,10 +110,12 @@ async fn a_killed_leader_restarts_nothing() -> Result<()> {
     let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 2_000_000);
     load.go_on(20).await?;
+
     let epochs = bench.epochs("ha").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     bench.cluster.process(&leader)?.kill()?;
     let begun = Instant::now();
+
     // until a new leader is elected, the others may still name the dead one
     let next = wait::until("another leader", SOON, || async {
         let answer = bench.dmctl().json(&["list-member", "-l"]).await?;
@@ -111,12 +123,14 @@ async fn a_killed_leader_restarts_nothing() -> Result<()> {
         Ok((name != leader && !name.is_empty()).then_some(name))
     })
     .await?;
+
     println!("leader killed: {next} leads after {:?}", begun.elapsed());
     load.go_on(50).await?;
     bench.cluster.start_master(&leader)?;
     bench.dmctl().ok(&["pause-task", "ha"]).await?;
     bench.dmctl().ok(&["resume-task", "ha"]).await?;
     load.stop().await?;
+
     bench.same_rows("ha").await?;
     bench.wait_masters().await?;
     ensure!(
@@ -124,6 +138,7 @@ async fn a_killed_leader_restarts_nothing() -> Result<()> {
         "the time without a leader was not measured"
     );
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -132,11 +147,13 @@ async fn a_frozen_leader_restarts_nothing() -> Result<()> {
     let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 2_500_000);
     load.go_on(20).await?;
+
     let epochs = bench.epochs("ha").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let others: Vec<String> =
         bench.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
     bench.cluster.process(&leader)?.signal(Signal::SIGSTOP)?;
+
     let dmctl = bench.dmctl().at(bench.cluster.master_addr(&others[0])?);
     let next = wait::until("another leader", SOON, || async {
         let answer = dmctl.json(&["list-member", "-l"]).await?;
@@ -144,9 +161,11 @@ async fn a_frozen_leader_restarts_nothing() -> Result<()> {
         Ok((name != leader && !name.is_empty()).then_some(name))
     })
     .await;
+
     load.go_on(20).await?;
     let paused = dmctl.ok(&["pause-task", "ha"]).await;
     let resumed = dmctl.ok(&["resume-task", "ha"]).await;
+
     bench.cluster.process(&leader)?.signal(Signal::SIGCONT)?;
     next?;
     paused.context("pause under the new leader")?;
@@ -155,6 +174,7 @@ async fn a_frozen_leader_restarts_nothing() -> Result<()> {
     bench.same_rows("ha").await?;
     bench.wait_masters().await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -162,36 +182,45 @@ async fn a_frozen_leader_restarts_nothing() -> Result<()> {
 async fn no_masters_for_a_while() -> Result<()> {
     let bench = &mut start(Options::default()).await?;
     let epochs = bench.epochs("ha").await?;
+
     for name in bench.cluster.master_names() {
         bench.cluster.process(&name)?.kill()?;
     }
+
     let out = bench.dmctl().run(&["query-status"]).await?;
     ensure!(out.code == Some(1) && out.stderr.contains("can't connect"), "{out:?}");
+
     let load = load::start(&bench.source, "ha", 3_000_000);
     load.go_on(100).await?;
+
     // the pause is longer than the lease of a worker
     let before = bench.count_at_target("ha").await?;
     wait::until("rows without masters", SOON, || async {
         Ok((bench.count_at_target("ha").await? > before).then_some(()))
     })
     .await?;
+
     tokio::time::sleep(Duration::from_secs(6)).await;
     let before = bench.count_at_target("ha").await?;
     wait::until("rows without masters", SOON, || async {
         Ok((bench.count_at_target("ha").await? > before).then_some(()))
     })
     .await?;
+
     for name in bench.cluster.master_names() {
         bench.cluster.start_master(&name)?;
     }
+
     bench.cluster.wait_leader(SOON).await?;
     load.go_on(20).await?;
     bench.wait_stage("ha", "Running", "Sync").await?;
+
     bench.dmctl().ok(&["pause-task", "ha"]).await?;
     bench.dmctl().ok(&["resume-task", "ha"]).await?;
     load.stop().await?;
     bench.same_rows("ha").await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -202,12 +231,14 @@ async fn worker_and_other(bench: &Bench) -> Result<(String, String)> {
         Ok(Some(worker).filter(|worker| !worker.is_empty()))
     })
     .await?;
+
     let other = bench
         .cluster
         .worker_names()
         .into_iter()
         .find(|name| *name != worker)
         .context("another worker")?;
+
     Ok((worker, other))
 }
 
@@ -237,16 +268,20 @@ async fn a_killed_worker_is_replaced() -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
     let load = load::start(&bench.source, "ha", 4_000_000);
     load.go_on(30).await?;
+
     let epochs = bench.epochs("ha").await?;
     bench.cluster.process(&worker)?.kill()?;
+
     let begun = Instant::now();
     wait_owner(bench, &other).await?;
     println!("worker killed: {other} runs after {:?}", begun.elapsed());
+
     // the leader has measured the interruption
     for metric in ["dm_failover_seconds_count", "dm_session_expired"] {
         let n_seen = total(bench, metric).await?;
         ensure!(n_seen >= 1.0, "{metric} is {n_seen}");
     }
+
     // this gauge is updated only from time to time, so masters that have just started may show an
     // old value
     let masters: &Bench = bench;
@@ -254,11 +289,13 @@ async fn a_killed_worker_is_replaced() -> Result<()> {
         Ok((total(masters, "dm_raft_log_sync_seconds").await? > 0.0).then_some(()))
     })
     .await?;
+
     load.go_on(30).await?;
     load.stop().await?;
     bench.same_rows("ha").await?;
     ensure!(bench.epochs("ha").await? != epochs, "a new owner has a new epoch");
     wait_worker_stage(bench, &worker, "offline").await?;
+
     bench.cluster.start_worker(&worker)?;
     wait_worker_stage(bench, &worker, "free").await?;
     bench.prove("ha", "ha", "ha").await
@@ -270,6 +307,7 @@ async fn a_leaving_worker_hands_over() -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
     let load = load::start(&bench.source, "ha", 5_000_000);
     load.go_on(30).await?;
+
     let begun = Instant::now();
     let code = bench.cluster.process(&worker)?.terminate(END_LIMIT)?;
     println!("worker told to leave: ended after {:?}", begun.elapsed());
@@ -279,12 +317,14 @@ async fn a_leaving_worker_hands_over() -> Result<()> {
         bench.cluster.process(&worker)?.log_tail(20)
     );
     wait_owner(bench, &other).await?;
+
     println!("worker told to leave: {other} runs after {:?}", begun.elapsed());
     load.go_on(30).await?;
     load.stop().await?;
     bench.same_rows("ha").await?;
     bench.cluster.start_worker(&worker)?;
     wait_worker_stage(bench, &worker, "free").await?;
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -295,29 +335,35 @@ async fn a_frozen_worker_is_fenced() -> Result<()> {
     let load = load::start(&bench.source, "ha", 6_000_000);
     load.go_on(30).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
+
     let begun = Instant::now();
     let taken = wait_owner(bench, &other).await;
     println!("worker frozen: {other} runs after {:?}", begun.elapsed());
+
     let went_on = load.go_on(30).await;
     bench.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
     taken?;
+
     went_on?;
     load.go_on(30).await?;
     load.stop().await?;
     bench.same_rows("ha").await?;
     wait_worker_stage(bench, &worker, "free").await?;
     ensure!(bench.worker_of("ha").await? == other);
+
     let log = std::fs::read_to_string(&bench.cluster.process(&worker)?.log)?;
     ensure!(
         log.contains("another owner holds the target") || log.contains("session expired"),
         "the thawed worker does not say what happened:\n{log}"
     );
+
     let owners = rows(
         &bench.target,
         "SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_applier_progress WHERE task = 'ha'",
     )
     .await?;
     ensure!(owners == ["1"], "{owners:?}");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -328,19 +374,23 @@ async fn stop_does_not_wait_for_a_frozen_worker() -> Result<()> {
     bench.make_rows("frozen", 20).await?;
     bench.start_task("frozen", "all", &["ha"], "frozen").await?;
     bench.wait_stage("frozen", "Running", "Sync").await?;
+
     let (worker, _) = worker_and_other(bench).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
+
     let stopped = bench.dmctl().ok(&["stop-task", "frozen"]).await;
     let before = bench.count_at_target("frozen").await;
     let added = bench.add_rows("frozen", 1000, 5).await;
     bench.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
     stopped?;
     added?;
+
     let before = before?;
     bench.wait_stage("ha", "Running", "Sync").await?;
     bench.add_rows("ha", 7_000_000, 5).await?;
     bench.same_rows("ha").await?;
     ensure!(bench.count_at_target("frozen").await? == before, "a stopped task wrote");
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -353,16 +403,19 @@ async fn leader_and_worker_die_together() -> Result<()> {
     load.go_on(30).await?;
     bench.cluster.process(&leader)?.kill()?;
     bench.cluster.process(&worker)?.kill()?;
+
     let begun = Instant::now();
     wait_owner(bench, &other).await?;
     println!("leader and worker killed: {other} runs after {:?}", begun.elapsed());
     load.go_on(30).await?;
     load.stop().await?;
+
     bench.same_rows("ha").await?;
     bench.cluster.start_master(&leader)?;
     bench.cluster.start_worker(&worker)?;
     wait_worker_stage(bench, &worker, "free").await?;
     bench.wait_masters().await?;
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -376,17 +429,20 @@ async fn leader_dies_while_a_worker_is_frozen() -> Result<()> {
     load.go_on(30).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
     bench.cluster.process(&leader)?.kill()?;
+
     let begun = Instant::now();
     let taken = wait_owner(bench, &other).await;
     println!("leader killed, worker frozen: {other} runs after {:?}", begun.elapsed());
     bench.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
     taken?;
+
     load.go_on(30).await?;
     load.stop().await?;
     bench.same_rows("ha").await?;
     bench.cluster.start_master(&leader)?;
     wait_worker_stage(bench, &worker, "free").await?;
     bench.wait_masters().await?;
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -395,9 +451,11 @@ async fn a_worker_dies_in_the_copy() -> Result<()> {
     let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     bench.make_rows("copied", 1).await?;
+
     for part in 0..20 {
         bench.add_rows("copied", 1000 + part * 10_000, 10_000).await?;
     }
+
     let text = bench
         .task("copied", "all", &["ha"], "copied")
         .replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
@@ -407,15 +465,18 @@ async fn a_worker_dies_in_the_copy() -> Result<()> {
         Ok((bench.count_at_target("copied").await? > 1000).then_some(()))
     })
     .await?;
+
     bench.cluster.process(&worker)?.kill()?;
     bench.add_rows("copied", 1_000_000, 100).await?;
     bench.at_source(&["UPDATE copied.t SET v = 'changed' WHERE id % 7 = 0"]).await?;
     wait_owner(bench, &other).await?;
+
     bench.same_rows("copied").await?;
     bench.wait_stage("copied", "Running", "Sync").await?;
     bench.dmctl().ok(&["stop-task", "copied"]).await?;
     bench.cluster.start_worker(&worker)?;
     wait_worker_stage(bench, &worker, "free").await?;
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -425,23 +486,29 @@ async fn masters_end_when_told() -> Result<()> {
     let leader = bench.cluster.wait_leader(SOON).await?;
     let mut names = bench.cluster.master_names();
     names.sort_by_key(|name| *name != leader);
+
     for (name, signal) in names.iter().zip([Signal::SIGTERM, Signal::SIGHUP, Signal::SIGTERM]) {
         let begun = Instant::now();
         bench.cluster.process(name)?.signal(signal)?;
+
         let code = bench.cluster.process(name)?.wait_exit(END_LIMIT)?;
         println!("{name} got {signal}: ended with {code:?} after {:?}", begun.elapsed());
         ensure!(code == Some(0), "{name} ended with {code:?} after {signal}");
+
         for addr in [bench.cluster.master_addr(name)?, bench.cluster.peer_addr(name)?] {
             TcpListener::bind(&addr).with_context(|| format!("{name} left {addr} taken"))?;
         }
     }
+
     bench.add_rows("ha", 9_000_000, 5).await?;
     bench.same_rows("ha").await?;
+
     for name in bench.cluster.worker_names() {
         bench.cluster.process(&name)?.signal(Signal::SIGHUP)?;
         let code = bench.cluster.process(&name)?.wait_exit(END_LIMIT)?;
         ensure!(code == Some(0), "{name} ended with {code:?}");
     }
+
     bench.prove("ha", "ha", "ha").await
 }
 
@@ -450,6 +517,7 @@ async fn masters_end_when_told() -> Result<()> {
 async fn a_rolling_restart_fails_no_command() -> Result<()> {
     let bench = &mut start(Options::default()).await?;
     bench.make_rows("spare", 1).await?;
+
     let file = bench.file("task-spare.yaml", &bench.task("spare", "all", &["ha"], "spare"))?;
     let dmctl = bench.dmctl();
     let is_over = Arc::new(AtomicBool::new(false));
@@ -465,20 +533,25 @@ async fn a_rolling_restart_fails_no_command() -> Result<()> {
             anyhow::Ok(())
         }
     });
+
     let workers = bench.cluster.worker_names();
     for name in bench.cluster.master_names().into_iter().chain(workers.clone()) {
         let code = bench.cluster.process(&name)?.terminate(END_LIMIT)?;
         ensure!(code == Some(0), "{name} ended with {code:?}");
+
         if workers.contains(&name) {
             bench.cluster.start_worker(&name)?;
         } else {
             bench.cluster.start_master(&name)?;
         }
+
         bench.cluster.wait_ready(&name).await?;
     }
+
     is_over.store(true, Ordering::Relaxed);
     operator.await?.with_context(|| bench.cluster.log_tails())?;
     bench.add_rows("ha", 9_000_000, 5).await?;
+
     bench.same_rows("ha").await
 }
 
@@ -488,6 +561,7 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
     let bench = &mut Bench::start(ServerKind::MariaDb, options).await?;
     bench.create_source("ha").await?;
     bench.make_rows("ha", 1).await?;
+
     let leader = bench.cluster.wait_leader(SOON).await?;
     let follower = bench
         .cluster
@@ -496,12 +570,14 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
         .find(|name| *name != leader)
         .context("find a follower")?;
     let mut master = MasterClient::new(probe::channel(&bench.cluster.master_addr(&follower)?)?);
+
     let task = bench.task("ha", "all", &["ha"], "ha");
     let start = |id: &str| pb::StartTaskRequest {
         task: task.clone(),
         request_id: id.into(),
         ..Default::default()
     };
+
     let stop = |id: &str| pb::OperateTaskRequest {
         op: pb::TaskOp::Delete.into(),
         name: "ha".into(),
@@ -511,12 +587,14 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
 
     let first = master.start_task(start("start")).await?.into_inner();
     ensure!(first.result, "{first:?}");
+
     bench.cluster.process(&leader)?.terminate(END_LIMIT)?;
     let repeated = master.start_task(start("start")).await?.into_inner();
     ensure!(
         repeated.result && repeated.sources.len() == 1 && repeated.sources[0].result,
         "{repeated:?}"
     );
+
     has_code(&master.start_task(start("another start")).await?.into_inner().msg, 46014)?;
 
     // The repetition of the first update must not undo the second one.
@@ -548,5 +626,6 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
             ensure!(answer.result == expected, "{id} {op:?}: {answer:?}");
         }
     }
+
     Ok(())
 }

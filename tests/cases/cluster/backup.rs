@@ -28,12 +28,14 @@ async fn start() -> Result<Drill> {
     for schema in ["flow", "halted", "fresh"] {
         bench.make_rows(schema, 20).await?;
     }
+
     let file = bench.folder().join("first.dmb").display().to_string();
     let drill = Drill { bench, file, next_id: 1_000_000 };
     for task in ["flow", "halted"] {
         drill.bench.start_task(task, "all", &["src"], task).await?;
         drill.bench.wait_stage(task, "Running", "Sync").await?;
     }
+
     Ok(drill)
 }
 
@@ -77,6 +79,7 @@ impl Drill {
             Ok((answer["msg"] == "" && masters.len() == n && n_alive == n).then_some(()))
         });
         waited.await.with_context(|| self.bench.cluster.log_tails())?;
+
         // a master that joined gets its vote a little later
         let leader = self.bench.cluster.wait_leader(SOON).await?;
         wait_gauge(&self.bench, &leader, "dm_raft_voters", &n.to_string()).await
@@ -104,6 +107,7 @@ impl Drill {
 async fn all_lost(drill: &mut Drill) -> Result<()> {
     let load = drill.load();
     load.go_on(30).await?;
+
     let bench = &drill.bench;
     let answer = bench.dmctl().ok(&["backup", "--output", &drill.file]).await?;
     let size: u64 =
@@ -111,6 +115,7 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     let meta = fs::metadata(&drill.file)?;
     ensure!(meta.len() == size && meta.permissions().mode() & 0o777 == 0o600, "{answer:#}");
     let cluster_id = answer["info"]["clusterID"].clone();
+
     // after the backup, one task ends, another begins, and rows arrive, so the positions in the
     // backup become old
     bench.dmctl().ok(&["stop-task", "halted"]).await?;
@@ -118,13 +123,16 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     bench.wait_stage("fresh", "Running", "Sync").await?;
     load.go_on(200).await?;
     bench.add_rows("halted", 100, 5).await?;
+
     let old_worker = bench.worker_of("src").await?;
     let old_epoch = drill.epoch().await?;
     let names = drill.bench.cluster.master_names();
     drill.kill_and_wipe(&names)?;
     let lost = Instant::now();
+
     // nobody tells the workers anything, and replication continues
     load.go_on(50).await?;
+
     // this worker will wake up when it owns nothing any more
     drill.bench.cluster.process(&old_worker)?.signal(Signal::SIGSTOP)?;
 
@@ -133,59 +141,73 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
         text.contains(cluster_id.as_str().unwrap_or("?")) && text.contains("incarnation: 1"),
         "{text}"
     );
+
     let again =
         drill.bench.cluster.restore_master("master1", &drill.file, &["master1"], &[]).await?;
     ensure!(again.code == Some(1), "{again:?}");
+
     has_code(&again.stderr, 60133)?;
     drill.bench.cluster.start_master("master1")?;
     drill.bench.cluster.wait_leader(SOON).await?;
     println!("lost and led again after {:.1?}", lost.elapsed());
     let new_worker = drill.wait_worker(&old_worker).await?;
+
     // the backup is old: tasks that ran at that time are paused now, whether they were stopped
     // since or not; later tasks are unknown
     for (task, expected) in [("flow", "Paused"), ("halted", "Paused")] {
         let status = drill.bench.subtask(task).await?;
         ensure!(status["stage"] == expected, "{task} is not {expected}: {status:#}");
     }
+
     let unknown = drill.bench.dmctl().json(&["query-status", "fresh"]).await?;
     ensure!(unknown["result"] == false, "{unknown:#}");
+
     drill.bench.dmctl().ok(&["resume-task", "flow"]).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
     println!("resumed on {new_worker} after {:.1?}", lost.elapsed());
     ensure!(drill.epoch().await? > old_epoch);
     load.go_on(50).await?;
+
     // the worker of the lost cluster wakes up in the middle of its work
     drill.bench.cluster.process(&old_worker)?.signal(Signal::SIGCONT)?;
     load.go_on(100).await?;
     load.stop().await?;
     drill.bench.same_rows("flow").await?;
+
     // this task was stopped after the backup and does not run, so newer rows are missing in the
     // target
     ensure!(drill.bench.count_at_target("halted").await? == 20);
     let status = drill.bench.subtask("halted").await?;
     ensure!(status["stage"] == "Paused", "{status:#}");
+
     // it can be resumed
     drill.bench.dmctl().ok(&["resume-task", "halted"]).await?;
     drill.bench.same_rows("halted").await?;
+
     // the task that is not in the backup is started again, and continues where it was
     drill.bench.add_rows("fresh", 100, 5).await?;
     drill.bench.start_task("fresh", "all", &["src"], "fresh").await?;
     drill.bench.same_rows("fresh").await?;
+
     // two more masters join, and then the first one may die
     for name in ["master2", "master3"] {
         drill.bench.cluster.join_master(name)?;
     }
+
     drill.wait_masters(3).await?;
     let epoch = drill.epoch().await?;
     let load = drill.load();
     drill.bench.cluster.process("master1")?.kill()?;
     drill.bench.cluster.wait_leader(SOON).await?;
+
     load.go_on(20).await?;
     drill.bench.cluster.start_master("master1")?;
     drill.wait_masters(3).await?;
+
     load.stop().await?;
     drill.bench.same_rows("flow").await?;
     ensure!(drill.epoch().await? == epoch, "the subtask restarted");
+
     Ok(())
 }
 
@@ -193,12 +215,15 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
 async fn what_is_no_backup_is_refused() -> Result<()> {
     let drill = &start().await?;
     drill.bench.dmctl().ok(&["backup", "--output", &drill.file]).await?;
+
     let bytes = fs::read(&drill.file)?;
     let mut damaged = bytes.clone();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
+
     let mut newer = bytes.clone();
     newer[8] += 1;
+
     let cluster = &drill.bench.cluster;
     for (what, text, code) in [
         ("foreign", b"-- a dump of something else\n".as_slice(), 60130),
@@ -208,6 +233,7 @@ async fn what_is_no_backup_is_refused() -> Result<()> {
     ] {
         let file = cluster.folder().join(what);
         fs::write(&file, text)?;
+
         let own = cluster.folder().join(format!("{what}.data"));
         let args = [
             "restore".to_owned(),
@@ -217,17 +243,21 @@ async fn what_is_no_backup_is_refused() -> Result<()> {
             "--initial-cluster=m=http://127.0.0.1:1".to_owned(),
             "--peer-urls=http://127.0.0.1:1".to_owned(),
         ];
+
         let words: Vec<&str> = args.iter().map(String::as_str).collect();
         let output =
             dm_tests::cluster::dmctl::run_program("dm-master", &words, "", cluster.folder())
                 .await?;
         ensure!(output.code == Some(1), "{what}: {output:?}");
+
         has_code(&output.stderr, code).with_context(|| what.to_owned())?;
         ensure!(!own.join("raft").exists(), "{what} left a store");
     }
+
     // an existing master is not overwritten, and a backup needs a leader
     let nowhere = drill.bench.dmctl().run(&["backup", "--output", "/nowhere/b"]).await?;
     ensure!(nowhere.code == Some(1) && nowhere.stderr.contains("/nowhere/b"), "{nowhere:?}");
+
     Ok(())
 }
 
@@ -237,17 +267,21 @@ async fn all_restored(drill: &mut Drill) -> Result<()> {
     let old_epoch = drill.epoch().await?;
     let load = drill.load();
     load.go_on(20).await?;
+
     let names = drill.bench.cluster.master_names();
     drill.kill_and_wipe(&names)?;
     load.go_on(20).await?;
+
     let members: Vec<&str> = names.iter().map(String::as_str).collect();
     for name in &members {
         let text = drill.restore(name, &members, &["--resume", "--min-incarnation=2"]).await?;
         ensure!(text.contains("incarnation: 2"), "{text}");
     }
+
     for name in &members {
         drill.bench.cluster.start_master(name)?;
     }
+
     drill.bench.cluster.wait_leader(SOON).await?;
     drill.wait_masters(3).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
@@ -255,28 +289,34 @@ async fn all_restored(drill: &mut Drill) -> Result<()> {
         Ok((drill.epoch().await? > old_epoch).then_some(()))
     })
     .await?;
+
     load.go_on(50).await?;
     load.stop().await?;
     for schema in ["flow", "halted"] {
         drill.bench.same_rows(schema).await?;
     }
+
     Ok(())
 }
 
 async fn last_one(drill: &mut Drill) -> Result<()> {
     let load = drill.load();
     load.go_on(20).await?;
+
     let old_epoch = drill.epoch().await?;
     let names = drill.bench.cluster.master_names();
     let (last, others) = names.split_first().context("masters")?;
     drill.kill_and_wipe(others)?;
+
     // the store cannot be used while the master runs
     let held = drill.bench.cluster.unsafe_recover(last, &["--accept-data-loss"]).await?;
     ensure!(held.code == Some(1), "{held:?}");
+
     has_code(&held.stderr, 60104)?;
     drill.bench.cluster.process(last)?.kill()?;
     let asked = drill.bench.cluster.unsafe_recover(last, &[]).await?;
     ensure!(asked.code == Some(1), "{asked:?}");
+
     has_code(&asked.stderr, 60320)?;
     let done = drill.bench.cluster.unsafe_recover(last, &["--accept-data-loss"]).await?;
     ensure!(
@@ -285,6 +325,7 @@ async fn last_one(drill: &mut Drill) -> Result<()> {
             && done.stdout.contains("incarnation 3"),
         "{done:?}"
     );
+
     drill.bench.cluster.start_master(last)?;
     drill.bench.cluster.wait_leader(SOON).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
@@ -292,11 +333,14 @@ async fn last_one(drill: &mut Drill) -> Result<()> {
         Ok((drill.epoch().await? > old_epoch).then_some(()))
     })
     .await?;
+
     for name in others {
         drill.bench.cluster.join_master(name)?;
     }
+
     drill.wait_masters(3).await?;
     load.go_on(20).await?;
     load.stop().await?;
+
     drill.bench.same_rows("flow").await
 }

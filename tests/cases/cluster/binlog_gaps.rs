@@ -15,10 +15,12 @@ async fn start(kind: ServerKind, option: &str) -> Result<(Bench, Server)> {
     for server in [&bench.source, &source] {
         server.execute(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     }
+
     bench
         .dmctl()
         .ok(&["operate-source", "create", &bench.file("one.yaml", &source_text("one", &source))?])
         .await?;
+
     Ok((bench, source))
 }
 
@@ -44,6 +46,7 @@ async fn follow(replica: &Server, primary: &Server) -> Result<()> {
          MASTER_LOG_FILE='{}', MASTER_LOG_POS={}",
         end.file, end.offset
     );
+
     change_primary(replica, &options).await
 }
 
@@ -67,6 +70,7 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
     let (bench, source) = start(ServerKind::MariaDb, "--log-slave-updates=OFF").await?;
     bench.start_task("app", "all", &["one"], "app").await?;
     bench.wait_stage("app", "Running", "Sync").await?;
+
     follow(&source, &bench.source).await?;
     says(&bench.wait_error("app").await?, &["60821", "log_slave_updates=OFF"])?;
     says(&check(&bench, "").await?, &["\"result\":false", "log_slave_updates=OFF"])?;
@@ -74,6 +78,7 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
         &check(&bench, "ignore-checking-items: [log_replica_updates]").await?,
         &["\"result\":true"],
     )?;
+
     source.execute_as_root(&[HIDE_STATUS]).await?;
     says(&check(&bench, "").await?, &["\"result\":false", "log_slave_updates=OFF"])?;
     says(&cutover(&bench, "1s").await?, &["60822", "SLAVE MONITOR"])?;
@@ -89,10 +94,12 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
             "GRANT SLAVE MONITOR ON *.* TO dm",
         ])
         .await?;
+
     bench.dmctl().ok(&["resume-task", "app"]).await?;
     bench.dmctl().ok(&["table", "copy", "app", "app.t"]).await?;
     says(&cutover(&bench, "60s").await?, &["The cutover is complete"])?;
     ensure!(bench.count_at_target("app").await? == 1);
+
     Ok(())
 }
 
@@ -105,6 +112,7 @@ async fn binlog_do_db_is_a_warning_until_a_replicated_table_is_not_logged() -> R
     )?;
     bench.wait_stage("app", "Running", "Sync").await?;
     source.execute(&["CREATE DATABASE app2", "CREATE TABLE app2.t (id INT PRIMARY KEY)"]).await?;
+
     says(&bench.wait_error("app").await?, &["60821", "`app2`", "binlog_do_db"])
 }
 
@@ -113,6 +121,7 @@ async fn cutover_waits_for_the_replica(kind: ServerKind) -> Result<()> {
     follow(&source, &bench.source).await?;
     bench.start_task("app", "all", &["one"], "app").await?;
     bench.wait_stage("app", "Running", "Sync").await?;
+
     source.execute(&["STOP REPLICA"]).await?;
     bench.at_source(&["INSERT INTO app.t VALUES (1)"]).await?;
     says(&cutover(&bench, "1s").await?, &["60822", "is stopped"])?;
@@ -121,6 +130,7 @@ async fn cutover_waits_for_the_replica(kind: ServerKind) -> Result<()> {
     change_primary(&source, "MASTER_DELAY=0").await?;
     says(&cutover(&bench, "60s").await?, &["The cutover is complete"])?;
     ensure!(bench.count_at_target("app").await? == 1);
+
     Ok(())
 }
 

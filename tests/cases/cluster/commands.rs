@@ -37,12 +37,14 @@ async fn versions_and_samples() -> Result<()> {
         let out = run_program(program, &["--help"], "", bench.folder()).await?;
         ensure!(out.code == Some(0) && out.stdout.contains("Usage"), "{program} --help: {out:?}");
     }
+
     for (program, key) in [("dm-master", "master-addr"), ("dm-worker", "worker-addr")] {
         for option in ["-print-sample-config", "--print-sample-config"] {
             let out = run_program(program, &[option], "", bench.folder()).await?;
             ensure!(out.code == Some(0) && out.stdout.contains(key), "{program} {option}: {out:?}");
         }
     }
+
     for option in ["-p", "--print-sample-config", "-print-sample-config"] {
         let out = run_program("dmctl", &["operate-source", option], "", bench.folder()).await?;
         ensure!(
@@ -50,6 +52,7 @@ async fn versions_and_samples() -> Result<()> {
             "operate-source {option}: {out:?}"
         );
     }
+
     Ok(())
 }
 
@@ -59,6 +62,7 @@ async fn exit_codes_and_spellings() -> Result<()> {
     let dmctl = bench.dmctl();
     let first = bench.cluster.master_addrs()[0].clone();
     let dead = format!("127.0.0.1:{}", dm_tests::process::free_port()?);
+
     // (arguments, exit code, text in the standard output or error)
     let cases: &[(&[&str], i32, &str)] = &[
         (&["--master-addr", &first, "list-member", "-l"], 0, "\"leader\""),
@@ -101,6 +105,7 @@ async fn exit_codes_and_spellings() -> Result<()> {
             "\"result\": false",
         ),
     ];
+
     for (words, code, has) in cases {
         let out = run_program("dmctl", words, "", bench.folder()).await?;
         let text = format!("{}{}", out.stdout, out.stderr);
@@ -109,15 +114,18 @@ async fn exit_codes_and_spellings() -> Result<()> {
             "dmctl {words:?} should end with {code} and say {has}: {out:?}"
         );
     }
+
     let file = bench.file("dmctl.toml", &format!("master-addr = \"{first}\"\n"))?;
     let out =
         run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
+
     // options have priority over the file, which may be incomplete
     let file = bench.file(
         "dmctl-part.toml",
         "rpc-timeout = \"1m\"\ncharset = 'utf8'\ncert-allowed-cn = ['dm']\n",
     )?;
+
     let words = ["--config", &file, "-master-addr", &first, "list-member", "-l"];
     let out = run_program("dmctl", &words, "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
@@ -127,11 +135,13 @@ async fn exit_codes_and_spellings() -> Result<()> {
             .all(|it| out.stderr.contains(it)),
         "{out:?}"
     );
+
     let file =
         bench.file("dmctl-bad.toml", &format!("master-addr = \"{first}\"\nmaster-adr = 3\n"))?;
     let out =
         run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(1) && out.stderr.contains("master-adr"), "{out:?}");
+
     let unknown = dmctl.json(&["query-status", "nobody"]).await?;
     ensure!(unknown["msg"] == "task nobody has no source or not exist", "{unknown:#}");
     watch_repeats_until_nobody_reads(&first).await
@@ -143,6 +153,7 @@ async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
         "'{}' --master-addr {master} query-status -w nobody | grep -m 2 'not exist'",
         dmctl.display()
     );
+
     let run = tokio::process::Command::new("bash")
         .args(["-o", "pipefail", "-c", &line])
         .kill_on_drop(true)
@@ -152,6 +163,7 @@ async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
         out.status.success() && String::from_utf8_lossy(&out.stdout).lines().count() == 2,
         "{out:?}"
     );
+
     Ok(())
 }
 
@@ -167,6 +179,7 @@ async fn unbuilt_commands_say_so() -> Result<()> {
 async fn list_member() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
+
     // each master records its own addresses as soon as there is a leader
     let all = wait::until("client addresses", SOON, || async {
         let all = dmctl.ok(&["list-member"]).await?;
@@ -176,16 +189,19 @@ async fn list_member() -> Result<()> {
     .await?;
     let members = all["members"].as_array().context("members")?;
     ensure!(members.len() == 3, "{all:#}");
+
     let leader = members[0]["leader"]["name"].as_str().unwrap_or_default().to_owned();
     ensure!(
         bench.cluster.master_addr(&leader)?
             == members[0]["leader"]["addr"].as_str().unwrap_or_default()
     );
+
     let masters = members[1]["master"]["masters"].as_array().context("masters")?;
     ensure!(masters.len() == 3, "{all:#}");
     for master in masters {
         ensure!(master["alive"] == true, "{master:#}");
         ensure!(master["memberID"].is_string(), "{master:#}");
+
         for urls in ["peerURLs", "clientURLs"] {
             ensure!(
                 master[urls][0].as_str().is_some_and(|url| url.starts_with("http://127.0.0.1:")),
@@ -193,18 +209,23 @@ async fn list_member() -> Result<()> {
             );
         }
     }
+
     let workers = members[2]["worker"]["workers"].as_array().context("workers")?;
     ensure!(workers.len() == 2, "{all:#}");
+
     for worker in workers {
         ensure!(worker["stage"] == "free" && worker["source"] == "", "{worker:#}");
     }
+
     let one = dmctl.ok(&["list-member", "-w", "-n", "worker2"]).await?;
     ensure!(one["members"].as_array().is_some_and(|members| members.len() == 1), "{one:#}");
+
     let found = &one["members"][0]["worker"]["workers"];
     ensure!(
         found.as_array().is_some_and(|workers| workers.len() == 1) && found[0]["name"] == "worker2",
         "{one:#}"
     );
+
     let text = dmctl.run(&["list-member", "--master"]).await?.stdout;
     ensure!(
         text.starts_with(
@@ -212,6 +233,7 @@ async fn list_member() -> Result<()> {
         ),
         "{text}"
     );
+
     Ok(())
 }
 
@@ -221,6 +243,7 @@ async fn operate_source() -> Result<()> {
     let dmctl = bench.dmctl();
     let empty = dmctl.ok(&["operate-source", "show"]).await?;
     ensure!(empty["sources"].as_array().is_some_and(Vec::is_empty), "{empty:#}");
+
     // uses the printed example with a real connection; the paths in its comments are not files
     let sample = dmctl.run(&["operate-source", "-p"]).await?.stdout;
     let text = sample
@@ -228,6 +251,7 @@ async fn operate_source() -> Result<()> {
         .replace("port: 3306", &format!("port: {}", bench.source.port()))
         .replace("\"root\"", "\"dm\"")
         .replace("password: \"\"", "password: \"dm\"");
+
     let file = bench.file("src-1.yaml", &text)?;
     let created = dmctl.ok(&["operate-source", "create", &file]).await?;
     let element = &created["sources"][0];
@@ -237,6 +261,7 @@ async fn operate_source() -> Result<()> {
         "{created:#}"
     );
     refused(&dmctl.json(&["operate-source", "create", &file]).await?, 46007)?;
+
     // one of the two sources cannot be reached, so none is created
     let good = bench.file("src-good.yaml", &bench.source_text("src-good"))?;
     let port = dm_tests::process::free_port()?;
@@ -244,15 +269,18 @@ async fn operate_source() -> Result<()> {
         .source_text("src-bad")
         .replace(&format!("port: {}", bench.source.port()), &format!("port: {port}"));
     let bad = bench.file("src-bad.yaml", &text)?;
+
     let answer = dmctl.json(&["operate-source", "create", &good, &bad]).await?;
     ensure!(
         answer["result"] == false
             && answer["msg"].as_str().is_some_and(|msg| msg.contains(&port.to_string())),
         "{answer:#}"
     );
+
     has_code(answer["msg"].as_str().unwrap_or_default(), 10001)?;
     let shown = dmctl.ok(&["operate-source", "show"]).await?;
     ensure!(shown["sources"].as_array().is_some_and(|sources| sources.len() == 1), "{shown:#}");
+
     // selected by id and by file
     for (which, n_sources) in
         [("-ssrc-1", 1), ("--source=nobody", 0), (file.as_str(), 1), (good.as_str(), 0)]
@@ -263,6 +291,7 @@ async fn operate_source() -> Result<()> {
             "{which}: {shown:#}"
         );
     }
+
     // moved to a chosen worker
     for worker in ["worker1", "worker2"] {
         let id = format!("src-{worker}");
@@ -273,8 +302,10 @@ async fn operate_source() -> Result<()> {
         ensure!(bound["members"][0]["worker"]["workers"][0]["stage"] == "bound", "{bound:#}");
         dmctl.ok(&["operate-source", "stop", &id]).await?;
     }
+
     let answer = dmctl.json(&["operate-source", "create", &good, "-w", "nobody"]).await?;
     ensure!(answer["result"] == false, "{answer:#}");
+
     // by file and by id; the second time is refused
     dmctl.ok(&["operate-source", "stop", &file]).await?;
     let gone = dmctl.json(&["operate-source", "stop", "src-1"]).await?;
@@ -292,6 +323,7 @@ async fn check_task() -> Result<()> {
             "CREATE TABLE check_no_key.t (id INT, v INT)",
         ])
         .await?;
+
     let dmctl = bench.dmctl();
     let file = bench.file("check.yaml", &bench.task("check", "all", &["check"], "check_no_key"))?;
     let printed = dmctl.run(&["check-task", &file]).await?.stdout;
@@ -299,15 +331,19 @@ async fn check_task() -> Result<()> {
         printed.contains("\n    \tdetail: {\n\t\t\"results\": [\n"),
         "for people to read, as DM prints it: {printed}"
     );
+
     let warned = dmctl.json(&["check-task", &file]).await?;
     ensure!(warned["result"] == true, "{warned:#}");
+
     let msg = warned["msg"].as_str().unwrap_or_default();
     let listing: Value =
         serde_json::from_str(&msg[msg.find('{').context("JSON in the message")?..])?;
     ensure!(listing["summary"]["passed"] == true, "{listing:#}");
+
     for key in ["total", "successful", "failed", "warning"] {
         ensure!(listing["summary"][key].is_number(), "{key} in {listing:#}");
     }
+
     let results = listing["results"].as_array().context("results")?;
     ensure!(
         results.iter().any(|one| one["name"] == "table structure compatibility check"),
@@ -317,9 +353,11 @@ async fn check_task() -> Result<()> {
         results.iter().all(|one| one["state"] != "success"),
         "only failures and warnings are listed: {listing:#}"
     );
+
     // -w limits the number of warnings
     let none = dmctl.json(&["check-task", &file, "-w", "1", "-e", "1"]).await?;
     ensure!(none["result"] == true, "{none:#}");
+
     // a check that fails
     bench
         .source
@@ -328,22 +366,29 @@ async fn check_task() -> Result<()> {
             "GRANT SELECT ON check_ok.* TO 'poor'@'%'",
         ])
         .await?;
+
     let text = source_text("poor", &bench.source).replace("\"dm\"", "\"poor\"");
     let source = bench.file("poor.yaml", &text)?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
+
     let file =
         bench.file("check-poor.yaml", &bench.task("check-poor", "all", &["poor"], "check_ok"))?;
     let failed = dmctl.json(&["check-task", &file]).await?;
     refused(&failed, 26005)?;
+
     let msg = failed["msg"].as_str().unwrap_or_default();
     ensure!(msg.contains("REPLICATION SLAVE"), "{failed:#}");
+
     let started = dmctl.json(&["start-task", &file]).await?;
     ensure!(started["result"] == false && started["msg"] == "", "{started:#}");
+
     has_code(started["checkResult"].as_str().unwrap_or_default(), 26005)?;
     let status = dmctl.json(&["query-status", "check-poor"]).await?;
     ensure!(status["result"] == false, "nothing was left of a refused task: {status:#}");
+
     dmctl.ok(&["operate-source", "stop", "poor"]).await?;
     dmctl.ok(&["operate-source", "stop", "check"]).await?;
+
     Ok(())
 }
 
@@ -353,18 +398,22 @@ async fn start_task_refuses() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.create_source("refuse").await?;
     bench.make_rows("refuse", 3).await?;
+
     let unknown =
         bench.file("unknown.yaml", &bench.task("refuse", "all", &["nobody"], "refuse"))?;
     refused(&dmctl.json(&["start-task", &unknown]).await?, 20031)?;
     refused(&dmctl.json(&["check-task", &unknown]).await?, 20031)?;
+
     let good =
         bench.file("refuse-task.yaml", &bench.task("refuse", "all", &["refuse"], "refuse"))?;
     let answer = dmctl.json(&["start-task", "-s", "nobody", &good]).await?;
     ensure!(answer["sources"][0]["msg"] == "source not found in task's config", "{answer:#}");
     refused(&dmctl.json(&["start-task", "--start-time", "yesterday", &good]).await?, 60011)?;
+
     let started = dmctl.ok(&["start-task", &good]).await?;
     ensure!(started["checkResult"].as_str().is_some_and(|text| !text.is_empty()), "{started:#}");
     ensure!(started["sources"][0]["source"] == "refuse", "{started:#}");
+
     for words in [
         &["start-task", &good][..],
         &["start-task", "--remove-meta", &good],
@@ -372,6 +421,7 @@ async fn start_task_refuses() -> Result<()> {
     ] {
         refused(&dmctl.json(words).await?, 46014).with_context(|| format!("{words:?}"))?;
     }
+
     // a source with a task cannot be removed
     refused(&dmctl.json(&["operate-source", "stop", "refuse"]).await?, 46010)?;
     for command in ["pause-task", "resume-task", "stop-task"] {
@@ -382,18 +432,22 @@ async fn start_task_refuses() -> Result<()> {
                 == "task nobody has no source or not exist, please check the task name and status",
             "{answer:#}"
         );
+
         let out = dmctl.run(&[command]).await?;
         ensure!(out.code == Some(1), "{command} without task and source: {out:?}");
+
         let answer = dmctl.json(&[command, "-s", "rufuse"]).await?;
         ensure!(
             answer["result"] == false && answer["msg"] == "sources [rufuse] haven't been added",
             "{answer:#}"
         );
     }
+
     // a file can be given instead of the task's name
     let stopped = dmctl.ok(&["stop-task", &good]).await?;
     ensure!(stopped["op"] == "Delete", "{stopped:#}");
     dmctl.ok(&["operate-source", "stop", "refuse"]).await?;
+
     Ok(())
 }
 
@@ -403,13 +457,16 @@ async fn config() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.create_source("conf").await?;
     bench.make_rows("conf", 3).await?;
+
     let text = bench.task("conf", "all", &["conf"], "conf");
     let file = bench.file("conf-task.yaml", &text)?;
     dmctl.ok(&["start-task", &file]).await?;
+
     let shown = dmctl.ok(&["config", "task", "conf"]).await?;
     let cfg = shown["cfg"].as_str().context("cfg")?;
     ensure!(cfg.contains("password: '******'") && !cfg.contains("password: \"dm\""), "{cfg}");
     ensure!(cfg.replace("'******'", "\"dm\"") == text, "the user's text with its comments: {cfg}");
+
     let shown = dmctl.ok(&["config", "source", "conf"]).await?;
     let cfg = shown["cfg"].as_str().context("cfg")?;
     ensure!(
@@ -417,6 +474,7 @@ async fn config() -> Result<()> {
         "{cfg}"
     );
     ensure!(cfg.contains("flavor: mysql") && cfg.contains("server-id: "), "filled in: {cfg}");
+
     // DM 2.0 had other names for these commands
     for words in [
         &["config", "task", "conf", "-p"][..],
@@ -429,14 +487,17 @@ async fn config() -> Result<()> {
             answer["msg"] == format!("write config to file {file} succeed") && answer["cfg"] == "",
             "{answer:#}"
         );
+
         let written = std::fs::read_to_string(bench.folder().join(file))?;
         ensure!(written.contains("name: \"conf\"") && written.contains("******"), "{written}");
     }
+
     let old = dmctl.json(&["handle-error", "nobody", "skip"]).await?;
     ensure!(
         old == dmctl.json(&["binlog", "skip", "nobody"]).await? && old["result"] == false,
         "{old:#}"
     );
+
     for kind in ["task", "source"] {
         let answer = dmctl.json(&["config", kind, "nobody"]).await?;
         ensure!(
@@ -444,8 +505,10 @@ async fn config() -> Result<()> {
             "{answer:#}"
         );
     }
+
     dmctl.ok(&["stop-task", "conf"]).await?;
     dmctl.ok(&["operate-source", "stop", "conf"]).await?;
+
     Ok(())
 }
 
@@ -456,9 +519,11 @@ async fn updates_while_tasks_run() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.create_source("upd").await?;
     bench.make_rows("upd", 5).await?;
+
     let text = bench.task("upd", "all", &["upd"], "upd");
     dmctl.ok(&["start-task", &bench.file("upd.yaml", &text)?]).await?;
     bench.wait_stage("upd", "Running", "Sync").await?;
+
     bench
         .source
         .execute_as_root(&[
@@ -466,15 +531,18 @@ async fn updates_while_tasks_run() -> Result<()> {
             "GRANT ALL ON *.* TO 'other'@'%'",
         ])
         .await?;
+
     let source = bench.source_text("upd").replace("\"dm\"", "\"other\"");
     let wrong =
         bench.file("upd-wrong.yaml", &source.replace("password: \"other\"", "password: \"no\""))?;
     refused(&dmctl.json(&["operate-source", "update", &wrong]).await?, 10001)?;
+
     bench.add_rows("upd", 100, 3).await?;
     bench.same_rows("upd").await?;
     dmctl.ok(&["operate-source", "update", &bench.file("upd-source.yaml", &source)?]).await?;
     bench.add_rows("upd", 200, 3).await?;
     bench.same_rows("upd").await?;
+
     let sql = "SELECT COUNT(*) FROM information_schema.processlist \
                WHERE user = 'other' AND command LIKE 'Binlog Dump%'";
     ensure!(rows(&bench.source, sql).await? == ["1"], "replication reads as the new user");
@@ -487,11 +555,13 @@ async fn updates_while_tasks_run() -> Result<()> {
     let file = bench.file("upd-filtered.yaml", &filtered)?;
     let told = dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await?;
     ensure!(told["changes"].as_array().is_some_and(|changes| !changes.is_empty()), "{told:#}");
+
     let shown = dmctl.ok(&["config", "task", "upd"]).await?;
     ensure!(
         !shown["cfg"].as_str().unwrap_or_default().contains("filter-rules"),
         "only told: {shown:#}"
     );
+
     dmctl.ok(&["config", "task", "update", &file]).await?;
     bench
         .at_source(&["DELETE FROM upd.t WHERE id = 1", "INSERT INTO upd.t VALUES (300, 'after')"])
@@ -501,10 +571,13 @@ async fn updates_while_tasks_run() -> Result<()> {
         Ok((kept == ["2"]).then_some(()))
     })
     .await?;
+
     let other = filtered.replace("task-mode: all", "task-mode: incremental");
     refused(&dmctl.json(&["update-task", &bench.file("upd-mode.yaml", &other)?]).await?, 60321)?;
+
     dmctl.ok(&["stop-task", "upd"]).await?;
     dmctl.ok(&["operate-source", "stop", "upd"]).await?;
+
     Ok(())
 }
 
@@ -516,6 +589,7 @@ async fn exactly_the_grants_of_the_page() -> Result<()> {
     let page = include_str!("../../../docs/move/grants.md");
     let (page, _) = page.split_once("## TiDB").context("the grants for other servers")?;
     let (source, target) = page.split_once("## Target").context("two halves")?;
+
     let mysql =
         Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
     for (half, server) in [(source, &bench.source), (target, &bench.target), (target, &mysql)] {
@@ -538,6 +612,7 @@ async fn exactly_the_grants_of_the_page() -> Result<()> {
                 .with_context(|| sql.clone())?;
         }
     }
+
     let dmctl = bench.dmctl();
     let source = bench.source_text("page").replace("\"dm\"", "\"page\"");
     dmctl.ok(&["operate-source", "create", &bench.file("page.yaml", &source)?]).await?;
@@ -549,6 +624,7 @@ async fn exactly_the_grants_of_the_page() -> Result<()> {
             "INSERT INTO shop_page.child VALUES (1, 1)",
         ])
         .await?;
+
     for (first, target) in [(100, &bench.target), (200, &mysql)] {
         let name = format!("page{first}");
         let text =
@@ -558,13 +634,17 @@ async fn exactly_the_grants_of_the_page() -> Result<()> {
             !started["checkResult"].as_str().unwrap_or_default().contains("lack of"),
             "{started:#}"
         );
+
         bench.wait_stage(&name, "Running", "Sync").await?;
         bench.add_rows("shop_page", first, 3).await?;
+
         let same = || dm_tests::contents::same((&bench.source, "shop_page"), (target, "shop_page"));
         wait::until("the same rows", SOON, || async { Ok(same().await.ok()) }).await?;
         dmctl.ok(&["stop-task", &name]).await?;
     }
+
     dmctl.ok(&["operate-source", "stop", "page"]).await?;
+
     Ok(())
 }
 
@@ -574,26 +654,33 @@ async fn encrypt() -> Result<()> {
     let dmctl = bench.dmctl();
     let out = dmctl.run(&["encrypt", "dm"]).await?;
     ensure!(out.code == Some(0), "{out:?}");
+
     let cipher = out.stdout.trim();
     ensure!(!cipher.is_empty() && cipher != "dm" && !cipher.contains('\n'), "{out:?}");
+
     let again = dmctl.run(&["encrypt", "dm"]).await?;
     ensure!(
         again.stdout.trim() != cipher,
         "twice the same ciphertext tells equal passwords apart from others"
     );
+
     let with = |text: String| text.replace("password: \"dm\"", &format!("password: \"{cipher}\""));
     let file = bench.file("enc.yaml", &with(bench.source_text("enc")))?;
     dmctl.ok(&["operate-source", "create", &file]).await?;
     bench.make_rows("enc", 5).await?;
+
     let file = bench.file("enc-task.yaml", &with(bench.task("enc", "all", &["enc"], "enc")))?;
     dmctl.ok(&["start-task", &file]).await?;
     bench.wait_stage("enc", "Running", "Sync").await?;
+
     bench.add_rows("enc", 100, 5).await?;
     bench.same_rows("enc").await?;
     let shown = dmctl.ok(&["config", "task", "enc"]).await?;
     ensure!(!shown["cfg"].as_str().unwrap_or_default().contains(cipher), "{shown:#}");
+
     dmctl.ok(&["stop-task", "enc"]).await?;
     dmctl.ok(&["operate-source", "stop", "enc"]).await?;
+
     Ok(())
 }
 
@@ -605,6 +692,7 @@ async fn standard_input() -> Result<()> {
     let out = run_program("dmctl", &[&addr], good, bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
     ensure!(out.stdout.contains("\"leader\"") && out.stdout.contains("\"sources\""), "{out:?}");
+
     let bad = "no-such-command\nlist-member -l\nquery-status \"open\n";
     let out = run_program("dmctl", &[&addr], bad, bench.folder()).await?;
     ensure!(out.code == Some(1), "{out:?}");
@@ -612,6 +700,7 @@ async fn standard_input() -> Result<()> {
         out.stderr.contains("no-such-command") && out.stdout.contains("\"leader\""),
         "goes on after an error: {out:?}"
     );
+
     Ok(())
 }
 
@@ -622,11 +711,14 @@ async fn one_operation_on_a_task_at_a_time() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.create_source("latch").await?;
     bench.make_rows("latch", 3).await?;
+
     let file = bench.file("latch-task.yaml", &bench.task("latch", "all", &["latch"], "latch"))?;
     bench.target.freeze()?;
+
     let first = {
         let dmctl = dmctl.clone();
         let file = file.clone();
+
         tokio::spawn(async move {
             // The second command holds the latch for a moment, too, and may come first.
             wait::until("the first to be accepted", 2 * SOON, || async {
@@ -637,17 +729,22 @@ async fn one_operation_on_a_task_at_a_time() -> Result<()> {
             .await
         })
     };
+
     let second = wait::until("the second to be refused", SOON, || async {
         let answer = dmctl.json(&["pause-task", "latch"]).await?;
         Ok(answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024:")).then_some(answer))
     })
     .await;
+
     bench.target.thaw()?;
     refused(&second?, 46024)?;
+
     let first = first.await??;
     ensure!(first["result"] == true, "the first goes on when the target answers: {first:#}");
+
     dmctl.ok(&["stop-task", "latch"]).await?;
     dmctl.ok(&["operate-source", "stop", "latch"]).await?;
+
     Ok(())
 }
 
@@ -656,15 +753,18 @@ async fn offline_member() -> Result<()> {
     let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     refused(&dmctl.json(&["offline-member", "--worker", "-n", "worker2"]).await?, 46005)?;
+
     let out = dmctl.run(&["offline-member", "-w", "-n", "nobody"]).await?;
     ensure!(out.code == Some(1) && out.stdout.contains("\"result\": false"), "{out:?}");
     ensure!(out.stderr.starts_with("Error: offline member failed: [code="), "{out:?}");
+
     bench.cluster.process("worker2")?.kill()?;
     wait::until("worker2 to be offline", SOON, || async {
         let answer = dmctl.ok(&["list-member", "-w", "-n", "worker2"]).await?;
         Ok((answer["members"][0]["worker"]["workers"][0]["stage"] == "offline").then_some(()))
     })
     .await?;
+
     dmctl.ok(&["offline-member", "--worker", "-n", "worker2"]).await?;
     let answer = dmctl.ok(&["list-member", "-w"]).await?;
     ensure!(
@@ -673,6 +773,7 @@ async fn offline_member() -> Result<()> {
             .is_some_and(|workers| workers.len() == 1),
         "{answer:#}"
     );
+
     // a master: it is removed from the group, and the others continue
     let leader = bench.cluster.wait_leader(SOON).await?;
     let follower = bench
@@ -683,6 +784,7 @@ async fn offline_member() -> Result<()> {
         .context("find a follower")?;
     bench.cluster.process(&follower)?.kill()?;
     dmctl.ok(&["offline-member", "--master", "-n", &follower]).await?;
+
     let answer = dmctl.ok(&["list-member", "-m"]).await?;
     ensure!(
         answer["members"][0]["master"]["masters"]
@@ -690,6 +792,7 @@ async fn offline_member() -> Result<()> {
             .is_some_and(|masters| masters.len() == 2),
         "{answer:#}"
     );
+
     let text = task_text("later", "all", &["nobody"], "later", &bench.target);
     let file = bench.file("later.yaml", &text)?;
     refused(&dmctl.json(&["start-task", &file]).await?, 20031)

@@ -42,6 +42,7 @@ async fn start_task(bench: &Bench, db: &str, on_duplicate: &str) -> Result<Value
         "routes: {{r: {{schema-pattern: {db}, table-pattern: 's*', target-schema: {db}, \
          target-table: t}}}}"
     );
+
     bench.dmctl().json(&["start-task", &bench.file("task.yaml", &(text + &route))?]).await
 }
 
@@ -63,6 +64,7 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
     create_shards(&bench, "stops", "(11, 'A-2')").await?;
     let answer = start_task(&bench, "stops", "").await?;
     ensure!(!answer.to_string().contains("overlap in"), "{answer}");
+
     for _ in 0..2 {
         let error = bench.wait_error("stops").await?;
         says(&error, &["60823", "`stops`.`s2`", "`stops`.`t`", "by_number"])?;
@@ -71,6 +73,7 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         bench.at_source(&["SET sql_log_bin = 0", "DELETE FROM stops.s1 WHERE id = 2"]).await?;
         bench.dmctl().json(&["resume-task", "stops"]).await?;
     }
+
     bench.wait_error("stops").await?;
     bench.at_target(&["ALTER TABLE stops.t DROP KEY by_number"]).await?;
     bench.dmctl().ok(&["resume-task", "stops"]).await?;
@@ -84,6 +87,7 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
             says(&bench.wait_error(db).await?, &["on-duplicate-logical: replace"])?;
             bench.dmctl().ok(&["stop-task", db]).await?;
         }
+
         says(
             &start_task(&bench, db, setting).await?["checkResult"],
             &["ranges of `id` overlap in"],
@@ -91,15 +95,18 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         bench.wait_stage(db, "Running", "Sync").await?;
         bench.dmctl().ok(&["stop-task", db]).await?;
         start_task(&bench, db, setting).await?;
+
         let status = bench.wait_stage(db, "Running", "Sync").await?;
         let table = format!("`{db}`.`s2`");
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
+
         says(&cutover(&bench, db).await?, &[&format!("duplicate keys: 2 of {table}")])?;
         ensure!(
             bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await?
                 == kept
         );
     }
+
     Ok(())
 }
 
@@ -131,8 +138,10 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
                 &format!("INSERT INTO {db}.t VALUES (11, 'old')"),
             ])
             .await?;
+
         start_task(&bench, db, "").await?;
     }
+
     says(&bench.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
     says(
         &cutover(&bench, "apart").await?,
@@ -146,6 +155,7 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
     create_shards(&bench, "app", "(11, 'B')").await?;
     start_task(&bench, "app", "").await?;
     bench.wait_stage("app", "Running", "Sync").await?;
+
     bench.at_source(&["INSERT INTO app.s2 VALUES (12, 'A-2')"]).await?;
     says(
         &bench.wait_error("app").await?["Workaround"],
@@ -153,6 +163,7 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
     )?;
     bench.at_target(&["ALTER TABLE app.t DROP KEY by_number, ADD UNIQUE (number, id)"]).await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
+
     says(&cutover(&bench, "app").await?, &["The cutover is complete"])
 }
 
@@ -177,11 +188,14 @@ async fn a_source_that_starts_later_replaces_no_row_of_another_server() -> Resul
             .ok(&["operate-source", "create", &bench.file("s.yaml", &source_text(name, server))?])
             .await?;
     }
+
     let file = bench.file("task.yaml", &bench.task("app", "all", &["one", "two"], "app"))?;
     bench.dmctl().ok(&["start-task", &file, "-s", "two"]).await?;
     bench.wait_stage("app", "Running", "Sync").await?;
+
     bench.dmctl().json(&["start-task", &file, "-s", "one"]).await?;
     says(&bench.wait_error("app").await?, &["60823", "number"])?;
     ensure!(bench.target.number("SELECT id FROM app.t").await? == 11);
+
     Ok(())
 }

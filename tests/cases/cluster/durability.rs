@@ -34,11 +34,13 @@ async fn start<Disk>(mount: impl FnOnce(&Path) -> Result<Disk>) -> Result<(Bench
         disk = Some(mount(folder)?);
         Ok(Options { n_workers: 1, raft_profile: "lan", ..Options::default() })
     });
+
     let bench = started.await?;
     bench.create_source("src").await?;
     bench.make_rows("flow", 20).await?;
     bench.start_task("flow", "all", &["src"], "flow").await?;
     bench.wait_stage("flow", "Running", "Sync").await?;
+
     Ok((bench, disk.context("mount the disk")?))
 }
 
@@ -84,39 +86,47 @@ async fn kills(bench: &mut Bench, n_each: u64) -> Result<()> {
     let load = load::start(&bench.source, "flow", 1_000_000);
     let mut writes = Writes::start(bench, 0);
     let begun = Instant::now();
+
     let mut left: BTreeMap<String, u64> =
         bench.cluster.master_names().into_iter().map(|name| (name, n_each)).collect();
     let mut kill = 0;
     let mut n_leaders = 0;
+
     while left.values().any(|left| *left > 0) {
         let leader = bench.cluster.wait_leader(SOON).await?;
+
         // kills leaders and followers in turn, as long as both are left
         let of_leader = kill % 2 == 0;
         let next = left.iter().filter(|(_, left)| **left > 0);
         let next = next.max_by_key(|(name, left)| ((**name == leader) == of_leader, **left));
         let name = next.map(|(name, _)| name.clone()).context("a master")?;
         n_leaders += u64::from(name == leader);
+
         left.entry(name.clone()).and_modify(|left| *left = left.saturating_sub(1));
         writes.go_on(5).await.with_context(|| format!("kill {kill}, before {name}"))?;
         bench.cluster.process(&name)?.kill()?;
         writes.go_on(5).await.with_context(|| format!("kill {kill}, without {name}"))?;
         bench.cluster.start_master(&name)?;
         kill += 1;
+
         if kill % ROUND == 0 {
             let acked = writes.stop().await?;
             nothing_lost(bench, acked).await?;
             writes = Writes::start(bench, acked);
         }
     }
+
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await?;
     println!(
         "{kill} kills ({n_leaders} of leaders) in {:.0?}, {acked} writes acknowledged, none lost",
         begun.elapsed()
     );
+
     load.stop().await?;
     bench.same_rows("flow").await?;
     ensure!(bench.epochs("flow").await? == epochs, "the subtask restarted");
+
     Ok(())
 }
 
@@ -127,12 +137,15 @@ async fn all_at_once(bench: &mut Bench) -> Result<()> {
         for name in bench.cluster.master_names() {
             bench.cluster.process(&name)?.kill()?;
         }
+
         for name in bench.cluster.master_names() {
             bench.cluster.start_master(&name)?;
         }
+
         writes.go_on(5).await?;
         let acked = writes.stop().await?;
         nothing_lost(bench, acked).await?;
     }
+
     Ok(())
 }

@@ -36,12 +36,15 @@ async fn a_port_without_tls_is_warned_about_unless_it_is_on_loopback() -> Result
         format!("--advertise-addr=127.0.0.1:{port}"),
         format!("--join={}", cluster.master_addr("master1")?),
     ];
+
     let open = Process::start(folder.path(), "open", "dm-worker", &args, &[])?;
     let warned = || async { Ok(open.log_tail(100).contains(WARNING).then_some(())) };
     wait::until("the warning", Duration::from_secs(60), warned).await?;
+
     for name in ["master1", "worker1"] {
         ensure!(!cluster.process(name)?.log_tail(1000).contains(WARNING), "{name}");
     }
+
     Ok(())
 }
 
@@ -50,9 +53,11 @@ async fn encrypt_reads_standard_input() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let key = folder.path().join("secret.key");
     fs::write(&key, KEY)?;
+
     let master_args = vec![format!("--secret-key-path={}", key.display())];
     let cluster = Cluster::start(folder.path(), Options { master_args, ..one_master() }).await?;
     let master = format!("--master-addr={}", cluster.master_addr("master1")?);
+
     let as_command =
         run_program("dmctl", &[&master, "encrypt"], " s3cret \r\n", folder.path()).await?;
     let in_script = run_program("dmctl", &[&master], "encrypt\n s3cret \n", folder.path()).await?;
@@ -63,7 +68,9 @@ async fn encrypt_reads_standard_input() -> Result<()> {
             "{out:?}"
         );
     }
+
     let empty = run_program("dmctl", &[&master, "encrypt"], "", folder.path()).await?;
     ensure!(empty.code == Some(1) && empty.stderr.contains("no password"), "{empty:?}");
+
     Ok(())
 }

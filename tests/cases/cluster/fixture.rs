@@ -124,6 +124,7 @@ impl Bench {
                 "SELECT COUNT(*), COALESCE(SUM(CRC32(CONCAT_WS('|', id, v))), 0) FROM {schema}.t"
             )
         };
+
         let wanted = rows(&self.source, &sum(source_schema)).await?;
         let sql = sum(target_schema);
         let what = format!("the rows of {source_schema}");
@@ -134,11 +135,13 @@ impl Bench {
             let status = self.dmctl().run(&["query-status", "--more"]).await?.stdout;
             return Err(error.context(format!("{status}\n{}", self.cluster.log_tails())));
         }
+
         let at = |server: &Server, schema: &str| TableAt::new(server.root_opts(), schema, "t");
         let found =
             keyed(&[at(&self.source, source_schema)], &at(&self.target, target_schema), "id")
                 .await?;
         ensure!(found.is_equal(), "rows of {source_schema} differ: {found:?}");
+
         Ok(())
     }
 
@@ -156,6 +159,7 @@ impl Bench {
         .await?;
         ensure!(verdict.is_proven(), "{verdict}");
         println!("{verdict}");
+
         Ok(())
     }
 
@@ -203,6 +207,7 @@ impl Bench {
             Ok((status["stage"] == "Paused" && error.is_object() && is_wanted(&error))
                 .then_some(error))
         });
+
         match waited.await {
             Ok(error) => Ok(error),
             Err(error) => {
@@ -252,6 +257,7 @@ impl Bench {
             .iter()
             .find(|element| element["source"] == source)
             .context("find the source")?;
+
         Ok(found["worker"].as_str().unwrap_or_default().to_owned())
     }
 }
@@ -281,6 +287,7 @@ pub(crate) fn task_text(
             )
         })
         .collect();
+
     format!(
         "# a task\nname: \"{name}\"\ntask-mode: {mode}\nmeta-schema: \"dm_meta\"\n\
          timezone: \"+00:00\"\n\
@@ -306,6 +313,7 @@ pub(crate) async fn rows(server: &Server, sql: &str) -> Result<Vec<String>> {
     let mut conn: Conn = server.connect().await?;
     let found: Vec<Row> = conn.query(sql).await.with_context(|| sql.to_owned())?;
     conn.disconnect().await?;
+
     Ok(found
         .into_iter()
         .flat_map(Row::unwrap)

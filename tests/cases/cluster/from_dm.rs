@@ -19,6 +19,7 @@ async fn start_without_source(kind: ServerKind) -> Result<Bench> {
         let key = folder.join("secret.key");
         std::fs::write(&key, "07".repeat(32))?;
         let args = vec![format!("--secret-key-path={}", key.display())];
+
         Ok(Options {
             n_masters: 1,
             n_workers: 1,

@@ -31,6 +31,7 @@ pub(crate) async fn total(bench: &Bench, name: &str) -> Result<f64> {
             total += value.parse::<f64>().with_context(|| line.to_owned())?;
         }
     }
+
     Ok(total)
 }
 

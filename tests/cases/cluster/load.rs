@@ -26,12 +26,16 @@ async fn write(opts: Opts, schema: String, first: u64, control: WriterControl) -
             id.saturating_sub(6).max(first)
         ))
         .await?;
+
         if id.is_multiple_of(10) {
             conn.query_drop(format!("DELETE FROM {schema}.t WHERE id = {id}")).await?;
         }
+
         id += 2;
         control.count_change();
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }

@@ -36,22 +36,26 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     bench.start_task("slow", "all", &["src"], "slow").await?;
     bench.wait_stage("slow", "Running", "Sync").await?;
     bench.same_rows("slow").await?;
+
     // whoever has read a table in an open transaction keeps every ALTER waiting
     let mut reader = bench.target.root().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop("SELECT * FROM slow.t LIMIT 1").await?;
     bench.at_source(&["ALTER TABLE slow.t ADD INDEX by_v (v)"]).await?;
     bench.add_rows("slow", 1_000, 5).await?;
+
     let at = &*bench;
     wait::until("the statement to begin", SOON, || executor(at)).await?;
 
     let dmctl = bench.dmctl();
     dmctl.ok(&["pause-task", "slow"]).await?;
+
     // The worker first waits some seconds for the statement, and takes no resume until then.
     wait::until("the pause", SOON, || async {
         Ok((at.subtask("slow").await?["stage"] == "Paused").then_some(()))
     })
     .await?;
+
     dmctl.ok(&["resume-task", "slow"]).await?;
     runs_on(bench, "pause and resume").await?;
 
@@ -70,6 +74,7 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
         Ok((bench.worker_of("src").await? == owner).then_some(()))
     })
     .await?;
+
     let last = runs_on(bench, "the death of its worker").await?;
 
     // An owner that has sent the statement gets the error and pauses. One that has adopted it
@@ -93,6 +98,7 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
             .await?
             == 1
     );
+
     // The intents contain the statement's text, too, but they are not logged as queries.
     let has = |row: &mysql_async::Row, at: usize, text| {
         row.get::<String, _>(at).is_some_and(|it| it.contains(text))
@@ -101,6 +107,7 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     let n_logged =
         events.iter().filter(|row| has(row, 2, "Query") && has(row, 5, "ADD INDEX")).count();
     ensure!(n_logged == 1, "the target has executed the statement {n_logged} times");
+
     bench.prove("slow", "src", "slow").await
 }
 

@@ -48,12 +48,14 @@ async fn own_source(bench: &Bench, kind: ServerKind, name: &str, by_gtid: bool) 
         ],
     )
     .await?;
+
     let text =
         source_text(name, &server).replace("enable-gtid: true", &format!("enable-gtid: {by_gtid}"));
     let file = bench.file(&format!("{name}-source.yaml"), &text)?;
     bench.dmctl().ok(&["operate-source", "create", &file]).await?;
     bench.start_task(name, "all", &[name], name).await?;
     bench.wait_stage(name, "Running", "Sync").await?;
+
     Ok(server)
 }
 
@@ -79,20 +81,24 @@ async fn purged_binlogs(bench: &Bench, kind: ServerKind) -> Result<()> {
             &[&format!("INSERT INTO {name}.t VALUES (3, 'lost')"), flush(kind), flush(kind)],
         )
         .await?;
+
         let logs = rows(&server, "SHOW BINARY LOGS").await?;
         let newest =
             logs.iter().rfind(|text| text.starts_with("mysql-bin.")).cloned().unwrap_or_default();
         server.purge_binlogs_to(&newest).await?;
         bench.dmctl().json(&["resume-task", &name]).await?;
+
         let error = bench.wait_error(&name).await?;
         println!("{name}: {} {} {}", error["ErrCode"], error["Message"], error["RawCause"]);
         ensure!(error["ErrCode"] == 36069 && error["ErrScope"] == "upstream", "{error:#}");
         ensure!(error.to_string().contains("startLocation"), "{error:#}");
         ensure!(error["Workaround"].as_str().is_some_and(|text| !text.is_empty()), "{error:#}");
+
         let n_rows = rows(&bench.target, &format!("SELECT COUNT(*) FROM {name}.t")).await?;
         ensure!(n_rows == ["2"], "{n_rows:?}");
         end(bench, &name).await?;
     }
+
     Ok(())
 }
 
@@ -103,11 +109,13 @@ async fn source_begins_anew(bench: &Bench, kind: ServerKind) -> Result<()> {
         for i in 10..40 {
             execute(&server, &[&format!("INSERT INTO {name}.t VALUES ({i}, 'before')")]).await?;
         }
+
         wait::until("the rows", SOON, || async {
             Ok((rows(&bench.target, &format!("SELECT COUNT(*) FROM {name}.t")).await? == ["32"])
                 .then_some(()))
         })
         .await?;
+
         bench.dmctl().ok(&["pause-task", &name]).await?;
         let reset = match kind {
             ServerKind::MariaDb => "RESET MASTER",
@@ -116,14 +124,17 @@ async fn source_begins_anew(bench: &Bench, kind: ServerKind) -> Result<()> {
         execute(&server, &[reset, &format!("INSERT INTO {name}.t VALUES (100, 'other history')")])
             .await?;
         bench.dmctl().json(&["resume-task", &name]).await?;
+
         let error = bench.wait_error(&name).await?;
         println!("{name}: {} {} {}", error["ErrCode"], error["Message"], error["RawCause"]);
         ensure!(error["ErrCode"].as_u64().is_some_and(|code| code != 50000), "{error:#}");
         ensure!(error["ErrScope"] == "upstream" && error["Workaround"] != "", "{error:#}");
+
         let n_rows = rows(&bench.target, &format!("SELECT COUNT(*) FROM {name}.t")).await?;
         ensure!(n_rows == ["32"], "{n_rows:?}");
         end(bench, &name).await?;
     }
+
     Ok(())
 }
 
@@ -139,6 +150,7 @@ async fn a_source_restarts() -> Result<()> {
             server.kill();
             server.start_again().await?
         }
+
         execute(&server, &[&format!("INSERT INTO restarted.t VALUES ({i}, 'after')")]).await?;
         let wanted = (i - 97).to_string();
         wait::until("the row after a restart", SOON, || async {
@@ -148,6 +160,7 @@ async fn a_source_restarts() -> Result<()> {
         })
         .await?;
     }
+
     end(bench, "restarted").await
 }
 
@@ -158,6 +171,7 @@ async fn rows_of_another_cluster() -> Result<()> {
     bench.start_task("foreign", "all", &["src"], "foreign_rows").await?;
     bench.wait_stage("foreign", "Running", "Sync").await?;
     bench.same_rows("foreign_rows").await?;
+
     let folder = bench.folder().join("other");
     let other =
         Cluster::start(&folder, Options { n_masters: 1, n_workers: 1, ..Options::default() })
@@ -165,21 +179,26 @@ async fn rows_of_another_cluster() -> Result<()> {
     let dmctl = other.dmctl();
     let source = bench.file("foreign-source.yaml", &bench.source_text("src"))?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
+
     let task =
         bench.file("foreign-task.yaml", &bench.task("foreign", "all", &["src"], "foreign_rows"))?;
     let answer = dmctl.json(&["start-task", &task]).await?;
     ensure!(answer["sources"][0]["result"] == false, "{answer:#}");
+
     let message = answer["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(message.contains("code=60001:") && message.contains("--take-over"), "{answer:#}");
+
     let status = dmctl.json(&["query-status", "foreign"]).await?;
     ensure!(
         status["sources"][0]["subTaskStatus"][0]["result"]["errors"][0]["ErrCode"] == 60001,
         "{status:#}"
     );
+
     // the present owner is not disturbed
     bench.add_rows("foreign_rows", 100, 5).await?;
     bench.same_rows("foreign_rows").await?;
     ensure!(bench.subtask("foreign").await?["stage"] == "Running");
+
     // nor is it disturbed when the metadata is removed
     dmctl.ok(&["stop-task", "foreign"]).await?;
     let answer = dmctl.json(&["start-task", "--remove-meta", &task]).await?;
@@ -188,8 +207,10 @@ async fn rows_of_another_cluster() -> Result<()> {
             && answer["msg"].as_str().is_some_and(|msg| msg.contains("code=60001:")),
         "{answer:#}"
     );
+
     bench.add_rows("foreign_rows", 200, 5).await?;
     bench.same_rows("foreign_rows").await?;
+
     // with `--take-over`, the new owner continues where the old one was, and the old one is fenced
     dmctl.ok(&["start-task", "--take-over", &task]).await?;
     let error = bench.wait_stopped("foreign").await?;
@@ -198,6 +219,7 @@ async fn rows_of_another_cluster() -> Result<()> {
     bench.same_rows("foreign_rows").await?;
     let status = dmctl.json(&["query-status", "foreign"]).await?;
     ensure!(status["sources"][0]["subTaskStatus"][0]["stage"] == "Running", "{status:#}");
+
     bench.dmctl().json(&["stop-task", "foreign"]).await?;
     bench.add_rows("foreign_rows", 400, 5).await?;
     bench.same_rows("foreign_rows").await

@@ -23,6 +23,7 @@ async fn start() -> Result<Bench> {
     bench.make_rows("flow", 20).await?;
     bench.start_task("flow", "all", &["src"], "flow").await?;
     bench.wait_stage("flow", "Running", "Sync").await?;
+
     Ok(bench)
 }
 
@@ -35,6 +36,7 @@ async fn start_three() -> Result<(Bench, Seen)> {
         bench.cluster.join_master(names[n_members - 1])?;
         seen.expect(&bench, &names[..n_members]).await?;
     }
+
     let leader = bench.cluster.wait_leader(SOON).await?;
     wait_gauge(&bench, &leader, "dm_raft_voters", "3").await?;
     Ok((bench, seen))
@@ -60,6 +62,7 @@ impl Seen {
                 let Some(masters) = answer["members"][0]["master"]["masters"].as_array() else {
                     return Ok(None);
                 };
+
                 let text =
                     |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
                 let told: BTreeMap<String, String> = masters
@@ -76,11 +79,13 @@ impl Seen {
                             && master["clientURLs"][0] == format!("http://{client}")
                             && master["peerURLs"][0] == format!("http://{peer}")
                     });
+
                 Ok(right.then_some(told))
             })
             .await
             .with_context(|| bench.cluster.log_tails())?;
         }
+
         for (name, id) in &found {
             match self.now.get(name) {
                 Some(known) => ensure!(known == id, "{name} was {known} and is {id}"),
@@ -90,7 +95,9 @@ impl Seen {
                 ),
             }
         }
+
         self.now = found;
+
         Ok(())
     }
 
@@ -117,9 +124,11 @@ async fn ends_as_removed(bench: &mut Bench, name: &str) -> Result<()> {
         Ok(text.contains("was removed from the cluster").then_some(()))
     })
     .await?;
+
     let code = bench.cluster.process(name)?.wait_exit(Duration::from_secs(10))?;
     println!("{name}, removed, ended with {code:?} after {:?}", begun.elapsed());
     ensure!(code.is_some_and(|code| code != 0), "{name} ended with {code:?}");
+
     Ok(())
 }
 
@@ -127,10 +136,12 @@ async fn ends_as_removed(bench: &mut Bench, name: &str) -> Result<()> {
 async fn the_cluster_grows_to_five_and_shrinks_to_three_under_load() -> Result<()> {
     let (bench, seen) = &mut (start().await?, Seen::default());
     seen.expect(bench, &["master1"]).await?;
+
     let epochs = bench.epochs("flow").await?;
     let load = load::start(&bench.source, "flow", 1_000_000);
     let writes = Writes::start(bench, 0);
     writes.go_on(20).await?;
+
     let mut members = vec!["master1"];
     for name in ["master2", "master3", "master4", "master5"] {
         let begun = Instant::now();
@@ -140,12 +151,15 @@ async fn the_cluster_grows_to_five_and_shrinks_to_three_under_load() -> Result<(
         println!("{name} joined after {:?}", begun.elapsed());
         load.go_on(10).await?;
     }
+
     // the client only knows master1, which forwards its requests
     writes.go_on(50).await?;
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await?;
+
     let writes = Writes::start(bench, acked);
     writes.go_on(20).await?;
+
     let leader = bench.cluster.wait_leader(SOON).await?;
     let follower =
         members.iter().find(|name| **name != leader).copied().context("a follower")?.to_owned();
@@ -157,14 +171,17 @@ async fn the_cluster_grows_to_five_and_shrinks_to_three_under_load() -> Result<(
         bench.cluster.forget_master(&name)?;
         seen.expect(bench, &members).await?;
         refused(&bench.dmctl().json(&["offline-member", "--master", "-n", &name]).await?, 60413)?;
+
         writes.go_on(20).await?;
         load.go_on(10).await?;
     }
+
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await?;
     load.stop().await?;
     bench.same_rows("flow").await?;
     ensure!(bench.epochs("flow").await? == epochs, "the subtask restarted");
+
     Ok(())
 }
 
@@ -174,8 +191,10 @@ async fn a_dead_master_is_replaced() -> Result<()> {
     let names = bench.cluster.master_names();
     let writes = Writes::start(bench, 1_000_000);
     writes.go_on(10).await?;
+
     let dead = names.first().context("a master")?.clone();
     bench.cluster.process(&dead)?.kill()?;
+
     // the master is dead and its disk is lost; a master on a new machine gets the same name
     bench.cluster.wipe_master(&dead)?;
     wait_leader_of(bench, &dead).await?;
@@ -183,12 +202,15 @@ async fn a_dead_master_is_replaced() -> Result<()> {
     bench.dmctl().ok(&["offline-member", "--master", "-n", &dead]).await?;
     seen.forget(&dead);
     bench.cluster.forget_master(&dead)?;
+
     let rest: Vec<&str> = names.iter().filter(|name| **name != dead).map(String::as_str).collect();
     seen.expect(bench, &rest).await?;
     bench.cluster.join_master(&dead)?;
+
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     seen.expect(bench, &all).await?;
     writes.go_on(10).await?;
+
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await
 }
@@ -201,20 +223,25 @@ async fn a_wiped_master_is_refused_under_its_old_name() -> Result<()> {
     let names = bench.cluster.master_names();
     let name = names.iter().find(|name| **name != leader).context("a follower")?.clone();
     bench.cluster.process(&name)?.kill()?;
+
     let kept = bench.folder().join(format!("{name}.data"));
     std::fs::remove_dir_all(&kept)?;
     bench.cluster.join_master(&name)?;
     let code = bench.cluster.process(&name)?.wait_exit(Duration::from_secs(60))?;
     ensure!(code.is_some_and(|code| code != 0), "{name} ended with {code:?}");
+
     let log = bench.cluster.process(&name)?.log_tail(5);
     ensure!(log.contains("store"), "{log}");
+
     // after the old member was removed, the new store is accepted
     bench.dmctl().ok(&["offline-member", "--master", "-n", &name]).await?;
     seen.forget(&name);
+
     // The gauge is renewed only now and then. Its old value must not be taken for the new master's
     // vote.
     wait_gauge(bench, &leader, "dm_raft_voters", &(names.len() - 1).to_string()).await?;
     bench.cluster.join_master(&name)?;
+
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     seen.expect(bench, &all).await?;
     wait_gauge(bench, &leader, "dm_raft_voters", &all.len().to_string()).await
@@ -228,12 +255,15 @@ async fn a_removal_that_leaves_no_majority_is_refused() -> Result<()> {
     let followers: Vec<String> = names.into_iter().filter(|name| *name != leader).collect();
     bench.cluster.process(&followers[0])?.kill()?;
     let dmctl = bench.dmctl();
+
     // The leader heard the dead master a moment ago.
     refused(&dmctl.json(&["offline-member", "--master", "-n", &followers[1]]).await?, 60312)?;
     refused(&dmctl.json(&["offline-member", "--master", "-n", &leader]).await?, 60312)?;
+
     bench.cluster.join_master(&followers[0])?;
     dmctl.ok(&["pause-task", "flow"]).await?;
     dmctl.ok(&["resume-task", "flow"]).await?;
+
     Ok(())
 }
 
@@ -241,21 +271,25 @@ async fn a_removal_that_leaves_no_majority_is_refused() -> Result<()> {
 async fn an_evicted_master_does_not_lead() -> Result<()> {
     let (bench, _) = &mut start_three().await?;
     let evicted = bench.cluster.wait_leader(SOON).await?;
+
     // without a name, the command is for the master that gets it
     let asked = bench.dmctl().at(bench.cluster.master_addr(&evicted)?);
     asked.ok(&["operate-leader", "evict"]).await?;
     let next = wait_leader_of(bench, &evicted).await?;
     refused(&bench.dmctl().json(&["transfer-leader", &evicted]).await?, 60314)?;
+
     // this setting survives a restart of the evicted master, and of the leader
     bench.cluster.process(&evicted)?.kill()?;
     bench.cluster.join_master(&evicted)?;
     bench.cluster.process(&next)?.kill()?;
+
     let third = wait::until("the third to lead", SOON, || async {
         let answer = bench.dmctl().json(&["list-member", "-l"]).await?;
         let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default().to_owned();
         Ok((!name.is_empty() && name != next && name != evicted).then_some(name))
     })
     .await?;
+
     bench.cluster.join_master(&next)?;
     bench.dmctl().ok(&["operate-leader", "cancel-evict", &evicted]).await?;
     wait::until("the leadership to be given back", SOON, || async {
@@ -263,6 +297,8 @@ async fn an_evicted_master_does_not_lead() -> Result<()> {
         Ok((answer["newLeader"] == evicted.as_str()).then_some(()))
     })
     .await?;
+
     println!("evict: {evicted} gave way to {next}, then to {third}, and leads again");
+
     Ok(())
 }

@@ -20,6 +20,7 @@ async fn start() -> Result<Bench> {
 /// A task that stops at every TRUNCATE and DROP TABLE of its schema.
 async fn start_guarded(bench: &Bench, name: &str) -> Result<()> {
     bench.make_rows(name, 10).await?;
+
     let text = bench.task(name, "all", &["ops"], name).replace(
         "    block-allow-list: \"one\"\n",
         "    block-allow-list: \"one\"\n    filter-rules: [\"guard\"]\n",
@@ -30,6 +31,7 @@ async fn start_guarded(bench: &Bench, name: &str) -> Result<()> {
     let file = bench.file(&format!("{name}.yaml"), &text)?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage(name, "Running", "Sync").await?;
+
     bench.same_rows(name).await
 }
 
@@ -60,6 +62,7 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     bench.add_rows("guarded", 200, 3).await?;
     let error = bench.wait_error("guarded").await?;
     ensure!(error["ErrCode"] == 36015 && error["ErrClass"] == "sync-unit", "{error:#}");
+
     let message = error["Message"].as_str().unwrap_or_default();
     for part in [
         "startLocation: [position: (mysql-bin.0",
@@ -68,15 +71,19 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     ] {
         ensure!(message.contains(part), "{part} in {message}");
     }
+
     ensure!(
         error["Workaround"].as_str().is_some_and(|text| text.contains("binlog skip")),
         "{error:#}"
     );
+
     let summary = dmctl.json(&["query-status"]).await?;
     let status = summary["tasks"][0]["taskStatus"].as_str().unwrap_or_default();
     ensure!(status.starts_with("Error - Some error occurred in subtask."), "{summary:#}");
+
     // earlier changes are in the target, later ones wait
     ensure!(bench.count_at_target("guarded").await? == 13);
+
     // without an operator, the task stops at the same place again
     let resumed = dmctl.json(&["resume-task", "guarded"]).await?;
     ensure!(
@@ -84,6 +91,7 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
         "{resumed:#}"
     );
     ensure!(bench.wait_error("guarded").await? == error);
+
     let skipped = dmctl.ok(&["binlog", "skip", "guarded"]).await?;
     ensure!(skipped["sources"][0]["source"] == "ops", "{skipped:#}");
     wait::until("rows after the skip", SOON, || async {
@@ -91,6 +99,7 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     })
     .await?;
     bench.wait_stage("guarded", "Running", "Sync").await?;
+
     // A skip at the position of the error resumes the task, too.
     bench.at_source(&["TRUNCATE TABLE guarded.t"]).await?;
     bench.add_rows("guarded", 300, 1).await?;
@@ -101,11 +110,14 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
         Ok((bench.count_at_target("guarded").await? == 17).then_some(()))
     })
     .await?;
+
     let answer = dmctl.json(&["binlog", "skip", "guarded"]).await?;
     ensure!(answer["sources"][0]["result"] == false, "nothing stands: {answer:#}");
+
     let msg = answer["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(msg.contains("no error"), "{answer:#}");
     dmctl.ok(&["stop-task", "guarded"]).await?;
+
     Ok(())
 }
 
@@ -114,6 +126,7 @@ async fn a_repeated_skip_does_not_skip_the_next_statement() -> Result<()> {
     let bench = &start().await?;
     start_guarded(bench, "twice").await?;
     bench.at_source(&["TRUNCATE TABLE twice.t", "DROP TABLE twice.t"]).await?;
+
     let first = start_of(&bench.wait_error("twice").await?)?;
     let mut master = MasterClient::new(probe::channel(&bench.cluster.master_addr("master1")?)?);
     let skip = HandleErrorRequest {
@@ -123,6 +136,7 @@ async fn a_repeated_skip_does_not_skip_the_next_statement() -> Result<()> {
         ..Default::default()
     };
     master.handle_error(skip.clone()).await?;
+
     let second = wait::until("the error of the second statement", SOON, || async {
         Ok(Some(start_of(&bench.wait_error("twice").await?)?).filter(|at| *at != first))
     })
@@ -130,9 +144,11 @@ async fn a_repeated_skip_does_not_skip_the_next_statement() -> Result<()> {
 
     let repeated = master.handle_error(skip).await?.into_inner();
     ensure!(repeated.result && repeated.sources[0].result, "{repeated:?}");
+
     let pending = listed(&bench.dmctl().ok(&["binlog", "list", "twice", "-b", &second]).await?)?;
     ensure!(pending.is_empty(), "{pending:?}");
     ensure!(start_of(&bench.wait_error("twice").await?)? == second);
+
     Ok(())
 }
 
@@ -143,10 +159,12 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
     bench.make_rows("replaced", 4).await?;
     bench.start_task("replaced", "all", &["ops"], "replaced").await?;
     bench.wait_stage("replaced", "Running", "Sync").await?;
+
     bench.same_rows("replaced").await?;
     bench.at_target(&["UPDATE replaced.t SET v = 'same'"]).await?;
     bench.at_source(&["ALTER TABLE replaced.t ADD UNIQUE INDEX u (v)"]).await?;
     bench.add_rows("replaced", 100, 2).await?;
+
     let error = bench.wait_error("replaced").await?;
     let message = error["Message"].as_str().unwrap_or_default();
     ensure!(
@@ -155,8 +173,10 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
     );
     ensure!(error["ErrScope"] == "downstream", "{error:#}");
     ensure!(error.to_string().contains("1062"), "{error:#}");
+
     let none = dmctl.run(&["binlog", "replace", "replaced"]).await?;
     ensure!(none.code == Some(1), "{none:?}");
+
     dmctl
         .ok(&[
             "binlog",
@@ -169,6 +189,7 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
         Ok((bench.count_at_target("replaced").await? == 6).then_some(()))
     })
     .await?;
+
     let made = rows(&bench.target, "SHOW CREATE TABLE replaced.t").await?;
     ensure!(
         made[1].contains("KEY `u` (`v`)")
@@ -176,7 +197,9 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
             && made[1].contains("by hand"),
         "{made:?}"
     );
+
     dmctl.ok(&["stop-task", "replaced"]).await?;
+
     Ok(())
 }
 
@@ -189,6 +212,7 @@ async fn a_ddl_nobody_understands() -> Result<()> {
     bench.make_rows("parsed", 4).await?;
     bench.start_task("parsed", "all", &["ops"], "parsed").await?;
     bench.wait_stage("parsed", "Running", "Sync").await?;
+
     for sql in [
         "ALTER TABLE parsed.t ADD COLUMN u UUID INVISIBLE",
         "CREATE TABLE parsed.p (id INT, a DATE, b DATE, PERIOD FOR app (a, b))",
@@ -196,7 +220,9 @@ async fn a_ddl_nobody_understands() -> Result<()> {
     ] {
         bench.at_source(&[sql]).await?;
     }
+
     bench.add_rows("parsed", 100, 2).await?;
+
     // each statement is executed, or stops the task with an error that says what to do
     let mut n_skipped = 0;
     wait::until("the rows", SOON, || async {
@@ -207,6 +233,7 @@ async fn a_ddl_nobody_understands() -> Result<()> {
         Ok((status["stage"] == "Paused").then_some(false))
     })
     .await?;
+
     while bench.count_at_target("parsed").await? < 6 && n_skipped < 4 {
         let error = bench.wait_error("parsed").await?;
         println!("stopped: {}", error["Message"]);
@@ -214,8 +241,10 @@ async fn a_ddl_nobody_understands() -> Result<()> {
             error["Message"].as_str().is_some_and(|text| text.contains("origin SQL: [")),
             "{error:#}"
         );
+
         dmctl.ok(&["binlog", "skip", "parsed"]).await?;
         n_skipped += 1;
+
         let same = wait::until("the next stop", SOON, || async {
             if bench.count_at_target("parsed").await? == 6 {
                 return Ok(Some(()));
@@ -226,8 +255,10 @@ async fn a_ddl_nobody_understands() -> Result<()> {
         });
         same.await?;
     }
+
     ensure!(bench.count_at_target("parsed").await? == 6);
     dmctl.ok(&["stop-task", "parsed"]).await?;
+
     Ok(())
 }
 
@@ -239,6 +270,7 @@ async fn a_skip_given_before() -> Result<()> {
     let dmctl = bench.dmctl();
     start_guarded(bench, "ahead").await?;
     dmctl.ok(&["pause-task", "ahead"]).await?;
+
     let at = rows(&bench.source, "SHOW MASTER STATUS").await?;
     bench
         .at_source(&[
@@ -248,6 +280,7 @@ async fn a_skip_given_before() -> Result<()> {
         ])
         .await?;
     bench.add_rows("ahead", 300, 2).await?;
+
     let events =
         rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
     let starts = |word: &str| -> Vec<String> {
@@ -255,9 +288,11 @@ async fn a_skip_given_before() -> Result<()> {
             events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains(word));
         events.map(|event| format!("{}:{}", event[0], event[1])).collect()
     };
+
     let truncates = starts("TRUNCATE TABLE ahead.t");
     let comments = starts("COMMENT 'new'");
     ensure!(truncates.len() == 2 && comments.len() == 1, "{events:?}");
+
     // The last transaction has only rows, and no event is one byte long.
     for event in events.chunks(6).rev().take(5) {
         let start: u64 = event[1].parse()?;
@@ -268,6 +303,7 @@ async fn a_skip_given_before() -> Result<()> {
             ensure!(answer.to_string().contains("code=60834"), "{event:?}: {answer}");
         }
     }
+
     dmctl.ok(&["binlog", "skip", "ahead", "-b", &truncates[0], "-s", "ops"]).await?;
     dmctl
         .ok(&[
@@ -279,6 +315,7 @@ async fn a_skip_given_before() -> Result<()> {
             "CREATE TABLE ahead.other (id INT PRIMARY KEY)",
         ])
         .await?;
+
     let injected = "CREATE TABLE ahead.injected (id INT PRIMARY KEY)";
     dmctl.ok(&["binlog", "inject", "ahead", "-b", &comments[0], injected]).await?;
     let list = listed(&dmctl.ok(&["binlog", "list", "ahead"]).await?)?;
@@ -286,30 +323,37 @@ async fn a_skip_given_before() -> Result<()> {
         list.len() == 3 && list[0]["op"] == "SKIP" && list[0]["binlogPos"] == truncates[0].as_str(),
         "{list:?}"
     );
+
     let list = listed(&dmctl.ok(&["binlog", "list", "ahead", "-b", &truncates[1]]).await?)?;
     ensure!(list.len() == 2 && list[0]["op"] == "REPLACE" && list[1]["op"] == "INJECT", "{list:?}");
+
     let status = bench.subtask("ahead").await?;
     ensure!(
         status["stage"] == "Paused",
         "an operator for a place does not resume a paused task: {status:#}"
     );
+
     dmctl.ok(&["resume-task", "ahead"]).await?;
     wait::until("rows past both", SOON, || async {
         Ok((bench.count_at_target("ahead").await? == 12).then_some(()))
     })
     .await?;
+
     let tables = rows(&bench.target, "SHOW TABLES IN ahead").await?;
     ensure!(tables == ["injected", "other", "t"], "{tables:?}");
+
     let made = rows(&bench.target, "SHOW CREATE TABLE ahead.t").await?;
     ensure!(
         made[1].contains("COMMENT='new'"),
         "the statement itself comes after what was injected: {made:?}"
     );
+
     wait::until("used operators to go", SOON, || async {
         Ok(listed(&dmctl.ok(&["binlog", "list", "ahead"]).await?)?.is_empty().then_some(()))
     })
     .await?;
     dmctl.ok(&["stop-task", "ahead"]).await?;
+
     Ok(())
 }
 
@@ -324,14 +368,17 @@ async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     bench.wait_stage("away", "Running", "Sync").await?;
     bench.target.stop().await?;
     bench.add_rows("away", 100, 1).await?;
+
     // the task pauses soon, or tries again for two minutes before it does; the skip must reach it
     // in both cases
     let rests = wait::until("the task to rest", Duration::from_secs(5), || async {
         Ok((bench.subtask("away").await?["stage"] == "Paused").then_some(()))
     });
     println!("the task {}", if rests.await.is_ok() { "rests" } else { "is still trying" });
+
     let at = rows(&bench.source, "SHOW MASTER STATUS").await?;
     bench.at_source(&["TRUNCATE TABLE away.t", "TRUNCATE TABLE away.t"]).await?;
+
     let events =
         rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
     let truncates =
@@ -339,6 +386,7 @@ async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     let truncates: Vec<String> =
         truncates.map(|event| format!("{}:{}", event[0], event[1])).collect();
     ensure!(truncates.len() == 2, "{events:?}");
+
     let mut given = Vec::new();
     for words in [
         ["skip", &truncates[0]],
@@ -348,6 +396,7 @@ async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     ] {
         given.push(dmctl.ok(&["binlog", words[0], "away", "-b", words[1]]).await);
     }
+
     bench.target.start_again().await?;
     given.into_iter().collect::<Result<Vec<_>>>()?;
     bench.add_rows("away", 200, 2).await?;
@@ -356,6 +405,7 @@ async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     })
     .await?;
     dmctl.ok(&["stop-task", "away"]).await?;
+
     Ok(())
 }
 
@@ -366,18 +416,22 @@ async fn operators_survive_the_master_and_the_worker() -> Result<()> {
     start_guarded(bench, "survive").await?;
     bench.at_source(&["TRUNCATE TABLE survive.t", "TRUNCATE TABLE survive.t"]).await?;
     bench.add_rows("survive", 300, 2).await?;
+
     let error = bench.wait_error("survive").await?;
     let first = start_of(&error)?;
+
     // a skip at the position of the error would resume the subtask
     dmctl.ok(&["binlog", "skip", "survive", "-b", "mysql-bin.999999:4"]).await?;
     dmctl.ok(&["binlog", "revert", "survive", "-b", "mysql-bin.999999:4"]).await?;
     ensure!(listed(&dmctl.ok(&["binlog", "list", "survive"]).await?)?.is_empty());
+
     dmctl.ok(&["binlog", "skip", "survive", "-b", &first]).await?;
     let worker = bench.worker_of("ops").await?;
     bench.cluster.process("master1")?.kill()?;
     bench.cluster.process(&worker)?.kill()?;
     bench.cluster.start_master("master1")?;
     bench.cluster.wait_leader(SOON).await?;
+
     // the other worker skips the first statement and stops at the second one
     let second = wait::until("the second error", SOON, || async {
         let status = bench.subtask("survive").await?;
@@ -386,13 +440,16 @@ async fn operators_survive_the_master_and_the_worker() -> Result<()> {
     })
     .await?;
     ensure!(start_of(&second)? != first, "{second:#}");
+
     dmctl.ok(&["binlog", "skip", "survive"]).await?;
     wait::until("rows past both", SOON, || async {
         Ok((bench.count_at_target("survive").await? == 12).then_some(()))
     })
     .await?;
+
     dmctl.ok(&["stop-task", "survive"]).await?;
     bench.cluster.start_worker(&worker)?;
+
     Ok(())
 }
 
@@ -404,6 +461,7 @@ async fn statement_format_stops() -> Result<()> {
     bench.make_rows("texts", 4).await?;
     bench.start_task("texts", "all", &["ops"], "texts").await?;
     bench.wait_stage("texts", "Running", "Sync").await?;
+
     bench
         .source
         .execute_as_root(&[
@@ -412,6 +470,7 @@ async fn statement_format_stops() -> Result<()> {
         ])
         .await?;
     bench.add_rows("texts", 100, 2).await?;
+
     let error = bench.wait_error("texts").await?;
     let text = error.to_string();
     ensure!(text.contains("binlog_format") && text.contains("ROW"), "{error:#}");
@@ -420,14 +479,17 @@ async fn statement_format_stops() -> Result<()> {
         "{error:#}"
     );
     ensure!(bench.count_at_target("texts").await? == 4);
+
     // the change is made by hand in the target, and then the statement is skipped
     bench.at_target(&["UPDATE texts.t SET v = 'as text' WHERE id = 1"]).await?;
     dmctl.ok(&["binlog", "skip", "texts"]).await?;
     bench.same_rows("texts").await?;
+
     // in a schema that is not replicated, such a statement does not stop the task
     bench
         .at_source(&["CREATE DATABASE texts_other", "CREATE TABLE texts_other.t (id INT)"])
         .await?;
+
     bench
         .source
         .execute_as_root(&[
@@ -439,6 +501,7 @@ async fn statement_format_stops() -> Result<()> {
     bench.add_rows("texts", 200, 2).await?;
     bench.same_rows("texts").await?;
     dmctl.ok(&["stop-task", "texts"]).await?;
+
     Ok(())
 }
 
@@ -449,26 +512,32 @@ async fn wrong_uses_are_refused() -> Result<()> {
     bench.make_rows("wrong", 4).await?;
     bench.start_task("wrong", "all", &["ops"], "wrong").await?;
     bench.wait_stage("wrong", "Running", "Sync").await?;
+
     for place in ["mysql-bin.000001", "x:y"] {
         let out = dmctl.run(&["binlog", "skip", "wrong", "-b", place]).await?;
         ensure!(out.code == Some(1) && out.stderr.contains("[code=11118:"), "{place}: {out:?}");
     }
+
     for words in [&["binlog", "skip", "nobody"][..], &["binlog", "skip", "wrong", "-s", "nobody"]] {
         let answer = dmctl.json(words).await?;
         ensure!(answer["result"] == false && answer["msg"] != "", "{words:?}: {answer:#}");
     }
+
     // a replacement must be a DDL that names the schema
     let nonsense = dmctl
         .run(&["binlog", "replace", "wrong", "no SQL at all", "-b", "mysql-bin.999999:4"])
         .await?;
     ensure!(nonsense.code == Some(1) && nonsense.stderr.contains("[code=11006:"), "{nonsense:?}");
+
     for sql in ["INSERT INTO wrong.t VALUES (1000, 'x')", "ALTER TABLE t ADD x INT"] {
         let answer =
             dmctl.json(&["binlog", "replace", "wrong", sql, "-b", "mysql-bin.999999:4"]).await?;
         let refused = answer["result"] == false || answer["sources"][0]["result"] == false;
         ensure!(refused, "`{sql}` is taken as a replacement: {answer:#}");
     }
+
     dmctl.ok(&["stop-task", "wrong"]).await?;
+
     Ok(())
 }
 
@@ -479,17 +548,20 @@ async fn ddl_that_was_parsed_in_another_sql_mode_waits_for_the_operator() -> Res
     bench.make_rows("outside", 1).await?;
     bench.start_task("modes", "all", &["ops"], "modes").await?;
     bench.wait_stage("modes", "Running", "Sync").await?;
+
     for db in ["outside", "modes"] {
         let alter = format!(r"ALTER TABLE {db}.t COMMENT 'x\', DROP v -- '");
         bench
             .at_source(&[&format!("SET STATEMENT sql_mode = 'NO_BACKSLASH_ESCAPES' FOR {alter}")])
             .await?;
     }
+
     let error = bench.wait_error("modes").await?.to_string();
     ensure!(
         error.contains("ALTER TABLE modes.t") && error.contains("another `sql_mode`"),
         "{error}"
     );
+
     bench.dmctl().ok(&["binlog", "skip", "modes"]).await?;
     bench.add_rows("modes", 10, 2).await?;
     bench.same_rows("modes").await

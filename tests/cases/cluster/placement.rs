@@ -29,6 +29,7 @@ async fn start() -> Result<Bench> {
         bench.start_task(name, "all", &[name], name).await?;
         bench.wait_stage(name, "Running", "Sync").await?;
     }
+
     Ok(bench)
 }
 
@@ -41,14 +42,17 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
         load.go_on(20).await?;
         loads.push(load);
     }
+
     for name in bench.cluster.worker_names() {
         let begun = Instant::now();
         let code = bench.cluster.process(&name)?.terminate(END_LIMIT)?;
         println!("{name} ended after {:?}", begun.elapsed());
         ensure!(code == Some(0), "{name} ended with {code:?}");
+
         for load in &loads {
             load.go_on(20).await?;
         }
+
         bench.cluster.start_worker(&name)?;
         wait::until(&format!("{name} to be back"), SOON, || async {
             Ok((stages(bench).await?.get(&name).is_some_and(|stage| stage != "offline"))
@@ -56,6 +60,7 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
         })
         .await?;
     }
+
     for name in bench.cluster.master_names() {
         bench.cluster.process(&name)?.terminate(END_LIMIT)?;
         bench.cluster.start_master(&name)?;
@@ -64,12 +69,15 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
             load.go_on(20).await?;
         }
     }
+
     for load in loads {
         load.stop().await?;
     }
+
     for name in NAMES {
         bench.same_rows(name).await.with_context(|| logs(bench, "placing"))?;
     }
+
     // a worker that shuts down tells the leader when it has released everything, so the leader does
     // not wait for its lease to end
     ensure!(
@@ -77,6 +85,7 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
         "no goodbye: {}",
         logs(bench, "placing")
     );
+
     Ok(())
 }
 
@@ -122,6 +131,7 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
     let bench = &mut start().await?;
     let load = load::start(&bench.source, "roll1", 2_000_000);
     load.go_on(20).await?;
+
     let drained = bench.worker_of("roll1").await?;
     let ordered = bench.dmctl().json(&["drain-worker", &drained]).await?;
     ensure!(
@@ -129,12 +139,14 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
             && ordered["sources"].as_array().is_some_and(|all| !all.is_empty()),
         "{ordered:#}"
     );
+
     let empty = || async {
         let worker = worker(bench, &drained).await?;
         Ok((worker["source"] == "" && worker["draining"] == true).then_some(()))
     };
     wait::until("an empty worker", SOON, empty).await?;
     load.go_on(50).await?;
+
     let why = bench.dmctl().ok(&["list-member", "--why"]).await?;
     let placement = &why["members"][0]["placement"];
     let reasons = placement["workers"].as_array().context("workers")?;
@@ -143,6 +155,7 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
         .find(|reason| reason["worker"] == drained.as_str())
         .context("the drained worker")?;
     ensure!(reason["why"] == "gets none: `drain-worker` was ordered", "{why:#}");
+
     let sources = placement["sources"].as_array().context("sources")?;
     ensure!(sources.len() == NAMES.len(), "{why:#}");
     ensure!(
@@ -151,9 +164,11 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
             .all(|source| source["why"].as_str().is_some_and(|why| why.contains("healthy"))),
         "{why:#}"
     );
+
     // the setting survives restarts of the worker and of the leader
     bench.cluster.process(&drained)?.terminate(END_LIMIT)?;
     bench.cluster.start_worker(&drained)?;
+
     let leader = bench.cluster.wait_leader(SOON).await?;
     bench.cluster.process(&leader)?.terminate(END_LIMIT)?;
     bench.cluster.start_master(&leader)?;
@@ -162,10 +177,13 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
         Ok((worker["stage"] == "free" && worker["draining"] == true).then_some(()))
     })
     .await?;
+
     let sent = bench.dmctl().json(&["transfer-source", "roll1", &drained]).await?;
     refused(&sent, 60317)?;
+
     let cancelled = bench.dmctl().json(&["drain-worker", &drained, "--cancel"]).await?;
     ensure!(cancelled["result"] == true, "{cancelled:#}");
+
     bench.dmctl().ok(&["rebalance", "now"]).await?;
     wait::until("the worker to get its share", SOON, || async {
         let worker = worker(bench, &drained).await?;
@@ -173,6 +191,7 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
     })
     .await?;
     refused(&bench.dmctl().json(&["drain-worker", "nobody"]).await?, 46004)?;
+
     load.go_on(20).await?;
     load.stop().await?;
     bench.same_rows("roll1").await
@@ -190,9 +209,11 @@ async fn a_worker_that_joins_gets_its_share() -> Result<()> {
         Ok((answer["result"] == true).then_some(()))
     })
     .await?;
+
     for source in NAMES {
         bench.wait_stage(source, "Running", "Sync").await?;
     }
+
     bench.cluster.start_worker(&name)?;
     wait::until("one source on each worker", SOON, || async {
         let mut workers = BTreeSet::new();
@@ -203,11 +224,13 @@ async fn a_worker_that_joins_gets_its_share() -> Result<()> {
     })
     .await
     .with_context(|| logs(bench, "placing"))?;
+
     for source in NAMES {
         bench.wait_stage(source, "Running", "Sync").await?;
         bench.add_rows(source, 2_900_000, 5).await?;
         bench.same_rows(source).await?;
     }
+
     Ok(())
 }
 
@@ -217,6 +240,7 @@ async fn a_source_goes_where_it_is_sent() -> Result<()> {
     bench.dmctl().ok(&["rebalance", "off"]).await?;
     let load = load::start(&bench.source, "roll2", 3_000_000);
     load.go_on(20).await?;
+
     for _ in 0..3 {
         let here = bench.worker_of("roll2").await?;
         let there = bench
@@ -227,12 +251,15 @@ async fn a_source_goes_where_it_is_sent() -> Result<()> {
             .context("another worker")?;
         bench.dmctl().ok(&["transfer-source", "roll2", &there]).await?;
         ensure!(bench.worker_of("roll2").await? == there);
+
         load.go_on(30).await?;
         bench.wait_stage("roll2", "Running", "Sync").await?;
     }
+
     load.stop().await?;
     bench.same_rows("roll2").await?;
     bench.dmctl().ok(&["rebalance", "on"]).await?;
+
     Ok(())
 }
 
@@ -248,18 +275,23 @@ async fn a_write_to_a_follower_of_a_dead_leader_waits_for_the_next() -> Result<(
             .find(|name| *name != leader)
             .context("a follower")?;
         let addr = bench.cluster.master_addr(&follower)?;
+
         // the follower has a connection to the leader
         bench.dmctl().at(&addr).ok(&["list-member", "-l"]).await?;
         bench.cluster.process(&leader)?.kill()?;
+
         let begun = Instant::now();
         let command = if round % 2 == 0 { "off" } else { "on" };
         bench.dmctl().at(&addr).ok(&["rebalance", command]).await?;
         println!("a write at {follower} after {leader} died: {:?}", begun.elapsed());
         bench.cluster.start_master(&leader)?;
+
         // the next round kills another master
         bench.wait_masters().await?;
     }
+
     bench.dmctl().ok(&["rebalance", "on"]).await?;
+
     Ok(())
 }
 
@@ -269,7 +301,9 @@ const MAX_FILES: usize = 1_024;
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<()> {
     let bench = &mut start().await?;
+
     const N_SOCKETS: usize = 2_000;
+
     let name = bench.cluster.wait_leader(SOON).await?;
     let files = format!("/proc/{}/fd", bench.cluster.process(&name)?.pid());
     let addr = bench.cluster.master_addr(&name)?;
@@ -282,6 +316,7 @@ async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<(
                 let _ = socket.try_write(b"\x00\xff neither a request nor a handshake \r\n\r\n");
             }
             sockets.push(socket);
+
             if n % 500 == 499 {
                 let begun = Instant::now();
                 bench
@@ -290,6 +325,7 @@ async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<(
                     .ok(&["query-status"])
                     .await
                     .with_context(|| format!("after {n} sockets"))?;
+
                 let n_files = std::fs::read_dir(&files)?.count();
                 println!(
                     "{flooded}: {} sockets, query-status {:?}, {n_files} files",
@@ -302,8 +338,10 @@ async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<(
                 );
             }
         }
+
         bench.dmctl().ok(&["rebalance", "on"]).await?;
         drop(sockets);
     }
+
     bench.wait_masters().await
 }

@@ -15,11 +15,13 @@ async fn check(target: Version, refused: &str, told: &[&str]) -> Result<()> {
     .await?;
     let target = Server::start(target, ServerOptions::default().with_server_id(3)).await?;
     bench.create_source("one").await?;
+
     let columns = "id INT PRIMARY KEY, s CHAR(9) COLLATE utf8mb4_0900_as_cs, \
                    l CHAR(9) CHARSET latin1, j JSON, p POINT, h INT DEFAULT (id + 1) INVISIBLE, \
                    FULLTEXT (s), KEY ((id + 1)), CHECK (id > 0)";
     let create = |name: &str| format!("CREATE TABLE app.{name} ({columns}) COMPRESSION='zlib'");
     bench.at_source(&["CREATE DATABASE app", &create("a"), &create("b")]).await?;
+
     let check = async |more: &str| -> Result<(bool, String)> {
         let file = bench.file(
             "task.yaml",
@@ -30,6 +32,7 @@ async fn check(target: Version, refused: &str, told: &[&str]) -> Result<()> {
     };
     let (is_passed, text) = check("").await?;
     ensure!(is_passed && told.iter().all(|it| text.matches(it).count() == 1), "{text}");
+
     let (is_passed, text) = check("collation_compatible: strict").await?;
     ensure!(
         !is_passed && text.contains("`a`: [code=60500]") && text.contains("`b`: [code=60500]"),
@@ -44,9 +47,11 @@ async fn check(target: Version, refused: &str, told: &[&str]) -> Result<()> {
         .await?;
     let (is_passed, text) = check("").await?;
     ensure!(!is_passed && text.contains("`x`: error") && text.contains("`y`: error"), "{text}");
+
     let left = "SELECT COUNT(*) FROM information_schema.schemata \
                 WHERE schema_name LIKE 'dm_precheck%' OR schema_name = 'app'";
     ensure!(target.number(left).await? == 0, "the check has left a schema");
+
     target
         .execute(&[
             "CREATE DATABASE app",
@@ -56,6 +61,7 @@ async fn check(target: Version, refused: &str, told: &[&str]) -> Result<()> {
         .await?;
     let (is_passed, text) = check("").await?;
     ensure!(is_passed, "tables that exist are not tried: {text}");
+
     Ok(())
 }
 
@@ -79,6 +85,7 @@ async fn what_tidb_lacks_is_seen_before_the_start() -> Result<()> {
         "CHECK",
         "LONGTEXT",
     ];
+
     check(Version::TIDB, "(s VARCHAR(1000) PRIMARY KEY) CHARSET latin1", &told).await
 }
 
@@ -96,9 +103,11 @@ async fn system_versioned_tables_are_named_before_the_start() -> Result<()> {
             "CREATE TABLE app.t (id INT PRIMARY KEY) WITH SYSTEM VERSIONING",
         ])
         .await?;
+
     let file = bench.file("task.yaml", &bench.task("t", "all", &["one"], "app"))?;
     let answer = bench.dmctl().json(&["check-task", &file]).await?;
     let text = answer["msg"].as_str().unwrap_or_default();
     ensure!(answer["result"] == false && text.contains("`t`: system-versioned"), "{answer:#}");
+
     Ok(())
 }

@@ -34,6 +34,7 @@ async fn keys_of_programs() -> Result<()> {
     );
     let worker =
         format!("name = \"w\"\nworker-addr = \"127.0.0.1:{port}\"\njoin = \"127.0.0.1:1\"\n");
+
     // (program, text of its file, further options, code, text in the message)
     let cases = [
         ("dm-master", format!("{master}master-adr = 1\n"), "", 38011, "master-adr"),
@@ -51,12 +52,14 @@ async fn keys_of_programs() -> Result<()> {
         ("dm-worker", worker.clone(), "--worker-addr=nonsense", 40069, "nonsense"),
         ("dm-worker", worker.clone(), "--log-level=loud", 60013, "loud"),
     ];
+
     let mut wrong = Vec::new();
     for (i, (program, text, option, code, names)) in cases.iter().enumerate() {
         let file = bench.file(&format!("bad-{i}.toml"), text)?;
         let config = format!("--config={file}");
         let words: Vec<&str> =
             [config.as_str(), option].into_iter().filter(|word| !word.is_empty()).collect();
+
         let out = run_program(program, &words, "", bench.folder()).await?;
         let said = format!("{}{}", out.stdout, out.stderr);
         if out.code == Some(0) || !said.contains(&format!("code={code}:")) || !said.contains(names)
@@ -68,6 +71,7 @@ async fn keys_of_programs() -> Result<()> {
             ));
         }
     }
+
     for (program, words) in [
         ("dm-master", &["--no-such-flag"][..]),
         ("dm-worker", &["--no-such-flag"]),
@@ -80,7 +84,9 @@ async fn keys_of_programs() -> Result<()> {
             wrong.push(format!("{program} {words:?}: {out:?}"));
         }
     }
+
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -102,6 +108,7 @@ async fn keys_of_sources() -> Result<()> {
     let good = bench.source_text("bad-source");
     let port = format!("port: {}", bench.source.port());
     let long = "x".repeat(33);
+
     // (text that is replaced, new text, code)
     let cases = [
         ("source-id: \"bad-source\"", "source-id: \"\"", 40005),
@@ -120,6 +127,7 @@ async fn keys_of_sources() -> Result<()> {
         (port.as_str(), "port: 1", 10001),
         ("\"dm\"\n", "\"nobody\"\n", 10001),
     ];
+
     let mut wrong = Vec::new();
     for (i, (from, to, code)) in cases.iter().enumerate() {
         let text = good.replace(from, to);
@@ -130,9 +138,11 @@ async fn keys_of_sources() -> Result<()> {
             wrong.push(format!("{to}: {error:#}"));
         }
     }
+
     let shown = dmctl.ok(&["operate-source", "show"]).await?;
     ensure!(shown["sources"].as_array().is_some_and(|sources| sources.len() == 1), "{shown:#}");
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -141,6 +151,7 @@ async fn keys_of_tasks() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("bad_task", 2).await?;
+
     let good = bench.task("bad-task", "all", &["src"], "bad_task");
     let target = format!("port: {}", bench.target.port());
     let cases = [
@@ -175,10 +186,12 @@ async fn keys_of_tasks() -> Result<()> {
         ("do-dbs: [\"bad_task\"]", "do-dbs: [\"~[\"]", 20044),
         (target.as_str(), "port: 1", 10001),
     ];
+
     let mut wrong = Vec::new();
     for (i, (from, to, code)) in cases.iter().enumerate() {
         let text = good.replace(from, to);
         ensure!(text != good, "{from} is not in the text");
+
         let file = bench.file(&format!("bad-task-{i}.yaml"), &text)?;
         for command in ["check-task", "start-task"] {
             let out = dmctl.run(&[command, &file]).await?;
@@ -187,14 +200,17 @@ async fn keys_of_tasks() -> Result<()> {
             } else {
                 refused_with(&out, *code)
             };
+
             if let Err(error) = outcome {
                 wrong.push(format!("{command} with {to}: {error:#}"));
             }
         }
     }
+
     let status = dmctl.json(&["query-status"]).await?;
     ensure!(status["tasks"].as_array().is_some_and(Vec::is_empty), "{status:#}");
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -204,6 +220,7 @@ async fn what_is_not_built() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
     let good = bench.task("unbuilt", "all", &["src"], "bad_task");
+
     for (from, to) in [
         ("threads: 2", "extra-args: --filetype csv"),
         ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}"),
@@ -214,6 +231,7 @@ async fn what_is_not_built() -> Result<()> {
         let answer = dmctl.json(&["start-task", &file]).await?;
         refused(&answer, 60010).with_context(|| to.to_owned())?;
     }
+
     Ok(())
 }
 
@@ -227,14 +245,17 @@ async fn servers_that_do_not_fit() -> Result<()> {
             wrong.push(format!("{what}: {error:#}"));
         }
     };
+
     // a flavor that does not fit the server
     let file =
         bench.file("flavor.yaml", &format!("{}flavor: mysql\n", bench.source_text("flavor")))?;
     let answer = dmctl.json(&["operate-source", "create", &file]).await?;
     check("flavor", refused(&answer, 60311));
+
     if answer["result"] == true {
         dmctl.ok(&["operate-source", "stop", "flavor"]).await?;
     }
+
     // wrong binlog settings
     let options = ServerOptions::default().with_server_id(7).with("--binlog-format=STATEMENT");
     let server = Server::start(ServerKind::MariaDb, options).await?;
@@ -244,6 +265,7 @@ async fn servers_that_do_not_fit() -> Result<()> {
         "binlog_format STATEMENT",
         says(&answer, &["but not replicated", "SET GLOBAL binlog_format = 'ROW'"]),
     );
+
     execute(
         &server,
         &[
@@ -253,19 +275,23 @@ async fn servers_that_do_not_fit() -> Result<()> {
         ],
     )
     .await?;
+
     ensure!(answer["result"] == true, "{answer:#}");
     let file = bench.file("mixed.yaml", &bench.task("mixed", "all", &["statement"], "mixed"))?;
     let answer = dmctl.json(&["start-task", &file]).await?;
     let said = answer["checkResult"].as_str().unwrap_or_default();
     check("binlog_format MIXED", has_code(said, 26005));
     ensure!(said.contains("mysql_binlog_format") && said.contains("MIXED"), "{answer:#}");
+
     execute(
         &server,
         &["SET GLOBAL binlog_format = 'ROW'", "SET GLOBAL binlog_row_image = 'MINIMAL'"],
     )
     .await?;
+
     let answer = dmctl.json(&["start-task", &file]).await?;
     check("binlog_row_image", has_code(answer["checkResult"].as_str().unwrap_or_default(), 26005));
+
     // a target that accepts no tables without a primary key
     execute(
         &server,
@@ -273,18 +299,21 @@ async fn servers_that_do_not_fit() -> Result<()> {
     )
     .await?;
     bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = ON"]).await?;
+
     let answer = dmctl.json(&["start-task", &file]).await?;
     let said = answer["checkResult"].as_str().unwrap_or_default();
     ensure!(
         said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"),
         "{answer:#}"
     );
+
     // it accepts a key that only the target table has, and a unique key without NULL; a prepared
     // transaction is a warning
     bench
         .target
         .execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"])
         .await?;
+
     let xa = [
         "XA START 'a', 'b', 7",
         "INSERT INTO mixed.u VALUES (1)",
@@ -293,16 +322,19 @@ async fn servers_that_do_not_fit() -> Result<()> {
     ];
     execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat())
         .await?;
+
     let answer = dmctl.json(&["check-task", &file]).await?;
     let said = answer["msg"].as_str().unwrap_or_default();
     ensure!(answer["result"] == true && !said.contains("innodb_force_primary_key"), "{answer:#}");
     ensure!(said.contains("X'61',X'62',7"), "{answer:#}");
+
     bench
         .target
         .execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"])
         .await?;
     dmctl.ok(&["operate-source", "stop", "statement"]).await?;
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -318,17 +350,20 @@ async fn missing_privileges_are_reported() -> Result<()> {
             "GRANT SELECT ON rights.* TO 'reader'@'%'",
         ])
         .await?;
+
     let file = bench.file(
         "reader.yaml",
         &source_text("reader", &bench.source).replace("\"dm\"", "\"reader\""),
     )?;
     dmctl.ok(&["operate-source", "create", &file]).await?;
+
     let text = bench.task("rights", "all", &["reader"], "rights");
     let file = bench.file("rights.yaml", &text)?;
     let answer = dmctl.json(&["start-task", &file]).await?;
     let said = answer["checkResult"].as_str().unwrap_or_default();
     has_code(said, 26005)?;
     ensure!(said.contains("REPLICATION SLAVE"), "{answer:#}");
+
     // without the precheck, the worker reports it
     let file = bench.file(
         "rights.yaml",
@@ -337,6 +372,7 @@ async fn missing_privileges_are_reported() -> Result<()> {
     dmctl.json(&["start-task", &file]).await?;
     let error = bench.wait_error("rights").await?;
     ensure!(error["ErrCode"].as_u64().is_some_and(|code| code != 50000), "{error:#}");
+
     println!("no right to replicate: {} {}", error["ErrCode"], error["Message"]);
     bench
         .source
@@ -344,10 +380,12 @@ async fn missing_privileges_are_reported() -> Result<()> {
             "GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, LOCK TABLES ON *.* TO 'reader'@'%'",
         ])
         .await?;
+
     dmctl.json(&["resume-task", "rights"]).await?;
     bench.wait_stage("rights", "Running", "Sync").await?;
     bench.add_rows("rights", 100, 3).await?;
     bench.same_rows("rights").await?;
+
     // the target's user loses a privilege while rows arrive
     bench
         .target
@@ -358,10 +396,12 @@ async fn missing_privileges_are_reported() -> Result<()> {
         .await?;
     dmctl.ok(&["stop-task", "rights"]).await?;
     dmctl.ok(&["operate-source", "stop", "reader"]).await?;
+
     let text = bench.task("rights2", "all", &["src"], "rights").replace("\"dm\"", "\"writer\"");
     let file = bench.file("rights2.yaml", &text)?;
     dmctl.ok(&["start-task", &file]).await?;
     bench.wait_stage("rights2", "Running", "Sync").await?;
+
     bench
         .target
         .execute_as_root(&[
@@ -372,22 +412,26 @@ async fn missing_privileges_are_reported() -> Result<()> {
         .await?;
     bench.at_source(&["CREATE TABLE rights.later (id INT PRIMARY KEY)"]).await?;
     bench.add_rows("rights", 200, 3).await?;
+
     let pids =
         rows(&bench.target, "SELECT id FROM information_schema.processlist WHERE user = 'writer'")
             .await?;
     for pid in pids {
         bench.target.execute_as_root(&[&format!("KILL {pid}")]).await.ok();
     }
+
     // A killed connection may pause the subtask first. It resumes from that by itself.
     let is_denied = |error: &Value| {
         ["1142", "1044"].iter().any(|it| error["RawCause"].to_string().contains(it))
     };
+
     let error = bench.wait_error_where("rights2", is_denied).await?;
     println!("no right to write: {} {}", error["ErrCode"], error["Message"]);
     bench.target.execute_as_root(&["GRANT ALL ON *.* TO 'writer'@'%'"]).await?;
     dmctl.json(&["resume-task", "rights2"]).await?;
     bench.same_rows("rights").await?;
     dmctl.ok(&["stop-task", "rights2"]).await?;
+
     Ok(())
 }
 
@@ -396,6 +440,7 @@ async fn other_columns_in_the_target() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
     let mut wrong = Vec::new();
+
     // (name, columns of the target table, whether the copy can fill it)
     for (name, columns, fits) in [
         ("cols_less", "id INT PRIMARY KEY", false),
@@ -411,6 +456,7 @@ async fn other_columns_in_the_target() -> Result<()> {
                 &format!("CREATE TABLE {name}.t ({columns})"),
             ])
             .await?;
+
         let file = bench.file(&format!("{name}.yaml"), &bench.task(name, "all", &["src"], name))?;
         let answer = dmctl.json(&["start-task", &file]).await?;
         if fits {
@@ -437,9 +483,12 @@ async fn other_columns_in_the_target() -> Result<()> {
                 Err(error) => wrong.push(format!("{name}: {answer:#} {error:#}")),
             }
         }
+
         dmctl.json(&["stop-task", name]).await?;
     }
+
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -450,10 +499,12 @@ async fn a_target_that_refuses_rows() -> Result<()> {
     bench.make_rows("taken", 5).await?;
     bench.start_task("taken", "all", &["src"], "taken").await?;
     bench.wait_stage("taken", "Running", "Sync").await?;
+
     bench.at_target(&["INSERT INTO taken.t VALUES (100, 'by hand')"]).await?;
     bench.add_rows("taken", 100, 1).await?;
     let error = bench.wait_error("taken").await?;
     ensure!(error["ErrScope"] == "downstream" && error.to_string().contains("1062"), "{error:#}");
+
     println!(
         "a row that is there: {} {} {}",
         error["ErrCode"], error["Message"], error["Workaround"]
@@ -461,28 +512,34 @@ async fn a_target_that_refuses_rows() -> Result<()> {
     bench.at_target(&["DELETE FROM taken.t WHERE id = 100"]).await?;
     dmctl.ok(&["resume-task", "taken"]).await?;
     bench.same_rows("taken").await?;
+
     // the target table is renamed
     bench.at_target(&["RENAME TABLE taken.t TO taken.away"]).await?;
     bench.at_source(&["DELETE FROM taken.t WHERE id = 1"]).await?;
+
     let error = bench.wait_error("taken").await?;
     println!(
         "a table that is gone: {} {} {}",
         error["ErrCode"], error["Message"], error["Workaround"]
     );
+
     bench.at_target(&["RENAME TABLE taken.away TO taken.t"]).await?;
     dmctl.ok(&["resume-task", "taken"]).await?;
     bench.same_rows("taken").await?;
     dmctl.ok(&["stop-task", "taken"]).await?;
+
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_on_every_port() -> Result<()> {
     let bench = &mut start().await?;
+
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpStream,
     };
+
     let master = bench.cluster.master_names().remove(0);
     let worker = bench.cluster.worker_names().remove(0);
     let addrs = [
@@ -492,6 +549,7 @@ async fn garbage_on_every_port() -> Result<()> {
     ];
     let mut noise = vec![0; 100_000];
     StdRng::seed_from_u64(7).fill_bytes(&mut noise);
+
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     let frame = |kind: u8, length: [u8; 3], stream: u32| {
         let mut bytes = preface.clone();
@@ -514,9 +572,11 @@ async fn garbage_on_every_port() -> Result<()> {
         preface,
         Vec::new(),
     ];
+
     for addr in &addrs {
         for message in &messages {
             let mut stream = TcpStream::connect(addr).await?;
+
             // the server may close the connection while we write
             let _ = stream.write_all(message).await;
             let mut answer = vec![0; 1024];
@@ -527,6 +587,7 @@ async fn garbage_on_every_port() -> Result<()> {
             .await;
         }
     }
+
     // connections that stay open without a request
     let mut silent = Vec::new();
     for addr in &addrs {
@@ -534,6 +595,7 @@ async fn garbage_on_every_port() -> Result<()> {
             silent.push(TcpStream::connect(addr).await?);
         }
     }
+
     for name in [&master, &worker] {
         ensure!(
             bench.cluster.process(name)?.is_running(),
@@ -543,11 +605,13 @@ async fn garbage_on_every_port() -> Result<()> {
         let log = std::fs::read_to_string(&bench.cluster.process(name)?.log)?;
         ensure!(!log.contains("panicked"), "{name} panicked:\n{log}");
     }
+
     bench.make_rows("garbage", 3).await?;
     bench.start_task("garbage", "all", &["src"], "garbage").await?;
     bench.same_rows("garbage").await?;
     bench.dmctl().ok(&["stop-task", "garbage"]).await?;
     drop(silent);
+
     Ok(())
 }
 
@@ -562,8 +626,10 @@ async fn no_worker_for_a_source() -> Result<()> {
         Ok(bench.worker_of("src").await?.is_empty().then_some(()))
     })
     .await?;
+
     let file = bench.file("unbound.yaml", &bench.task("unbound", "all", &["src"], "unbound"))?;
     refused(&dmctl.json(&["start-task", &file]).await?, 46009)?;
+
     let file = bench.file("src-late.yaml", &bench.source_text("late"))?;
     let answer = dmctl.ok(&["operate-source", "create", &file]).await?;
     ensure!(answer["sources"][0]["worker"] == "", "{answer:#}");
@@ -571,8 +637,10 @@ async fn no_worker_for_a_source() -> Result<()> {
         answer["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains("no free worker")),
         "{answer:#}"
     );
+
     let status = dmctl.json(&["query-status"]).await?;
     ensure!(status["sources"][0]["sourceStatus"]["worker"] == "source not bound", "{status:#}");
     ensure!(status["sources"][0]["result"] == false, "{status:#}");
+
     Ok(())
 }

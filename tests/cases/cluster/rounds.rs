@@ -18,11 +18,13 @@ async fn until_replication(
         Ok(is_so(&subtask["load"]["replication"]).then_some(subtask))
     })
     .await;
+
     let subtask = found.context(bench.subtask("long").await?)?;
     ensure!(
         subtask["load"]["replication"]["synced"] == false && subtask["state"]["caughtUp"] == false,
         "{subtask}"
     );
+
     Ok(subtask)
 }
 
@@ -35,9 +37,11 @@ async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
     .await?;
     let dmctl = bench.dmctl();
     bench.create_source("src").await?;
+
     for (schema, n_rows) in [("app", 30_000), ("dropped", 30_000), ("added", 10)] {
         bench.make_rows(schema, n_rows).await?;
     }
+
     let task = bench
         .task("long", "all", &["src"], "app\", \"dropped")
         .replace("threads: 2", "max-view-age: 1s")
@@ -52,9 +56,11 @@ async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
         .at_source(&["CREATE TABLE app.u (id INT PRIMARY KEY)", "INSERT INTO app.u VALUES (1)"])
         .await?;
     until_replication(&bench, "the row", |it| it["totalRows"] == "1").await?;
+
     bench.at_target(&["ALTER TABLE app.u RENAME COLUMN id TO n"]).await?;
     bench.at_source(&["ALTER TABLE app.u ADD KEY (id)"]).await?;
     bench.wait_stage("long", "Paused", "Load").await?;
+
     let schema = bench.file("u.sql", "CREATE TABLE u (id INT PRIMARY KEY) CHARSET=utf8mb4")?;
     dmctl.ok(&["binlog-schema", "update", "long", "app", "u", &schema]).await?;
     dmctl.ok(&["binlog", "skip", "long"]).await?;
@@ -75,14 +81,17 @@ async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
         it["pendingTableCommands"] == "0" && it["detachedTableCount"] == "0"
     })
     .await?;
+
     dmctl.ok(&["stop-task", "long"]).await?;
     let partial = bench
         .file("partial.yaml", &task.replace("max-view-age", "where: 'id < 5', max-view-age"))?;
     refused(&dmctl.json(&["start-task", &partial]).await?, 60664)?;
+
     dmctl
         .ok(&["start-task", &bench.file("long.yaml", &task.replace("second: 100", "second: 0"))?])
         .await?;
     bench.wait_stage("long", "Running", "Sync").await?;
     bench.same_rows("app").await?;
+
     bench.same_rows("added").await
 }

@@ -13,11 +13,13 @@ async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<
     )
     .await?;
     let dmctl = bench.dmctl();
+
     bench.create_source("src").await?;
     bench.make_rows("app", 4).await?;
     bench.start_task("first", "all", &["src"], "app").await?;
     bench.wait_stage("first", "Running", "Sync").await?;
     dmctl.ok(&["pause-task", "first"]).await?;
+
     // Neither server shows the definition with which the row was written.
     bench
         .at_source(&[
@@ -29,6 +31,7 @@ async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<
             "ALTER TABLE app.t MODIFY v VARCHAR(64) AFTER id",
         ])
         .await?;
+
     dmctl.json(&["resume-task", "first"]).await?;
     says(&bench.wait_error("first").await?, &["36027", "binlog-schema update"])?;
 
@@ -37,5 +40,6 @@ async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<
     dmctl.ok(&["binlog-schema", "update", "first", "app", "t", &file]).await?;
     dmctl.ok(&["resume-task", "first"]).await?;
     bench.add_rows("app", 6, 2).await?;
+
     bench.same_rows("app").await
 }

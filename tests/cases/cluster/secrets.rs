@@ -39,11 +39,13 @@ async fn the_key_of_passwords_stays_with_the_masters() -> Result<()> {
     let with = |text: String| {
         text.replace("password: \"dm\"", &format!("password: \"{}\"", encrypted.trim()))
     };
+
     let source = bench.file("locked.yaml", &with(bench.source_text("locked")))?;
     let task = bench
         .file("task-locked.yaml", &with(bench.task("locked", "all", &["locked"], "locked")))?;
     let answer = dmctl.json(&["operate-source", "create", &source]).await?;
     refused(&answer, 60661)?;
+
     says(&answer, &["worker1", "secret-key-path"])?;
     bench.create_source("locked").await?;
     refused(&dmctl.json(&["start-task", &task]).await?, 60661)?;
@@ -53,17 +55,21 @@ async fn the_key_of_passwords_stays_with_the_masters() -> Result<()> {
         bench.cluster.worker_args(vec![flag]);
         bench.cluster.start_worker("worker1")
     };
+
     restart(bench, format!("--secret-key-path={}", bench.folder().join("secret.key").display()))?;
     bench.make_rows("locked", 5).await?;
     wait::until("a start", SOON, || async { dmctl.ok(&["start-task", &task]).await.map(Some) })
         .await?;
+
     dmctl.ok(&["operate-source", "update", &source]).await?;
     bench.same_rows("locked").await?;
     restart(bench, "--log-level=debug".to_owned())?;
     let error = bench.wait_error("locked").await?.to_string();
     ensure!(error.contains("60015") && error.contains("secret-key-path"), "{error}");
+
     bench.dmctl().ok(&["stop-task", "locked"]).await?;
     bench.dmctl().ok(&["operate-source", "stop", "locked"]).await?;
+
     Ok(())
 }
 
@@ -74,37 +80,45 @@ async fn no_secret_in_logs_answers_and_errors() -> Result<()> {
     let client = authority.sign("dm", &["dm"])?;
     bench.source = tls::start(ServerKind::MariaDb, &authority, 11).await?;
     bench.target = tls::start(ServerKind::MariaDb, &authority, 12).await?;
+
     let security = tls::security(&authority, &client, "");
     for server in [&bench.source, &bench.target] {
         let user = format!("CREATE USER keeper@'%' IDENTIFIED BY '{SECRET}'");
         server.execute_as_root(&[&user, "GRANT ALL ON *.* TO keeper@'%'"]).await?;
     }
+
     let with = |text: String, password: &str| {
         text.replace("user: \"dm\"", "user: \"keeper\"")
             .replace("  password: \"dm\"\n", &format!("  password: \"{password}\"\n{security}"))
     };
+
     let mut shown = String::new();
     let bad = bench.file("bad.yaml", &with(bench.source_text("kept"), WRONG))?;
     let refused = bench.dmctl().run(&["operate-source", "create", &bad]).await?;
     ensure!(refused.stdout.contains("\"result\": false"), "{}", refused.stdout);
+
     shown.push_str(&refused.stdout);
     let good = bench.file("kept.yaml", &with(bench.source_text("kept"), SECRET))?;
     bench.dmctl().ok(&["operate-source", "create", &good]).await?;
     bench.make_rows("kept", 20).await?;
+
     let broken =
         format!("{}\n  nonsense", with(bench.task("kept", "all", &["kept"], "kept"), SECRET));
     let broken = bench.file("broken.yaml", &broken)?;
     shown.push_str(&bench.dmctl().run(&["start-task", &broken]).await?.stdout);
+
     let bad =
         bench.file("bad-task.yaml", &with(bench.task("kept", "all", &["kept"], "kept"), WRONG))?;
     let refused = bench.dmctl().run(&["start-task", &bad]).await?;
     ensure!(refused.stdout.contains("\"result\": false"), "{}", refused.stdout);
     shown.push_str(&refused.stdout);
+
     let task =
         bench.file("task.yaml", &with(bench.task("kept", "all", &["kept"], "kept"), SECRET))?;
     bench.dmctl().ok(&["start-task", &task]).await?;
     bench.wait_stage("kept", "Running", "Sync").await?;
     bench.same_rows("kept").await?;
+
     let commands: [&[&str]; 6] = [
         &["config", "task", "kept"],
         &["config", "source", "kept"],
@@ -118,14 +132,17 @@ async fn no_secret_in_logs_answers_and_errors() -> Result<()> {
         shown.push_str(&output.stdout);
         shown.push_str(&output.stderr);
     }
+
     // the password becomes wrong while the task runs, and the errors are shown
     bench
         .target
         .execute_as_root(&[&format!("SET PASSWORD FOR keeper@'%' = PASSWORD('{WRONG}')")])
         .await?;
+
     for command in ["pause-task", "resume-task"] {
         shown.push_str(&bench.dmctl().run(&[command, "kept"]).await?.stdout);
     }
+
     shown.push_str(&serde_json::to_string(&bench.wait_error("kept").await?)?);
     for entry in std::fs::read_dir(bench.folder())? {
         let path = entry?.path();
@@ -135,14 +152,17 @@ async fn no_secret_in_logs_answers_and_errors() -> Result<()> {
             );
         }
     }
+
     ensure!(shown.contains("DEBUG"), "the logs are as talkative as they can be");
     ensure!(
         shown.contains("ssl-key-base64: '******'"),
         "the configurations with their keys were shown"
     );
+
     for secret in [SECRET, WRONG].into_iter().chain(KEYS) {
         let found: Vec<&str> = shown.lines().filter(|line| line.contains(secret)).collect();
         ensure!(found.is_empty(), "a secret is shown: {found:#?}");
     }
+
     Ok(())
 }

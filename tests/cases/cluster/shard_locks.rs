@@ -25,13 +25,16 @@ async fn an_unlock_drops_data_only_with_its_flag() -> Result<()> {
     let merge = Merge::start(PESSIMISTIC).await?;
     merge.at_source("ALTER TABLE s1.t ADD c INT DEFAULT 0; UPDATE s1.t SET c = 1").await?;
     merge.until("shard-ddl-lock", "has not").await?;
+
     merge
         .at_source("ALTER TABLE s2.t ADD c INT DEFAULT -1; INSERT INTO s2.t (id) VALUES (3)")
         .await?;
     let conflict = merge.until("shard-ddl-lock", "has filled it").await?;
     ensure!(!conflict["locks"][0]["missing"].to_string().contains("ALTER"), "{conflict:#}");
+
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0"]).await?;
     refused(&merge.dmctl(&format!("{UNLOCK} -s s2 -d s2 -t t")).await?, 60830)?;
+
     says(&merge.ok(UNLOCK).await?, &["table copy"])?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0", "-1"]).await?;
     merge.synced().await?;
@@ -42,6 +45,7 @@ async fn an_unlock_drops_data_only_with_its_flag() -> Result<()> {
     merge.at_source("ALTER TABLE s1.t DROP a").await?;
     merge.until("shard-ddl-lock", "has not").await?;
     refused(&merge.dmctl(&format!("{UNLOCK} --gone -s s2 -d s2 -t t")).await?, 60830)?;
+
     merge.ok(&format!("{UNLOCK} --gone -s s2 -d s2 -t t --drop-data")).await?;
     merge.target_has("SELECT * FROM m.t WHERE id = 1", &["1", "7", "1"]).await
 }
@@ -56,6 +60,7 @@ async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Resul
             .lines()
             .any(|it| it.starts_with("dm_syncer_exit_with_error_count") && it.ends_with(" 1"))
     );
+
     says(&merge.dmctl(&format!("binlog skip merge -s s2 -b {other}")).await?, &["code=60831"])?;
     merge.ok("binlog skip merge -s s1").await?;
     merge.synced().await?;
@@ -84,6 +89,7 @@ async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Resul
     merge.ok("resume-task merge -s s1").await?;
     merge.synced().await?;
     merge.target_has(KEYS, &["injected:0", "replaced:1", "resumed:0"]).await?;
+
     merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "2", "3", "4"]).await
 }
 
@@ -93,14 +99,17 @@ async fn a_refused_shard_ddl_suspends_only_its_table_if_the_task_says_so() -> Re
         Merge::start("task-mode: all\nshard-mode: optimistic\non-refused-ddl: suspend").await?;
     merge.alter("s1", "ADD UNIQUE (b)").await?;
     merge.until("shard-ddl-lock", "No shard waits").await?;
+
     let position = merge.alter("s2", "ADD UNIQUE (b)").await?;
     says(&merge.until("query-status merge -s s2", "code=60832").await?, &["Running", "Suspended"])?;
     merge.until("shard-ddl-lock", "1062").await?;
+
     merge
         .ok(&format!("binlog replace merge -s s2 -b {position} ALTER TABLE s2.t ADD KEY (b)"))
         .await?;
     merge.ok("table resume merge s2.t").await?;
     merge.synced().await?;
+
     merge.target_has(KEYS, &["b:1"]).await
 }
 
@@ -109,8 +118,10 @@ async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
     let merge = Merge::start(PESSIMISTIC).await?;
     merge.until("validation report merge", r#""verdict":"valid""#).await?;
     merge.at_source("SET timestamp = UNIX_TIMESTAMP() - 540; ALTER TABLE s1.t ADD c INT").await?;
+
     let status = merge.until("query-status merge -s s1", r#""condition":"shard-ddl""#).await?;
     says(&status, &[r#""caughtUp":false"#, r#""lagSeconds":"5"#, r#""secondsBehindMaster":"5"#])?;
+
     let http = merge.http_status().await?;
     ensure!(
         http["state"]["caught_up"] == false
@@ -120,14 +131,17 @@ async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
     ensure!(merge.metric("dm_syncer_replication_lag_gauge").await? >= 539.0);
     ensure!(merge.dmctl("validation report merge").await?["verdict"] != "valid");
     merge.until("shard-ddl-lock", "has not").await?;
+
     let shown = merge.0.dmctl().run(&["shard-ddl-lock", "--output", "table"]).await?.stdout;
     let (advice, _) = shown.split_once("unlock").context("find the unlock command")?;
     ensure!(advice.contains(&format!(":{} (s2)", merge.0.source.port())), "{shown}");
+
     merge
         .at_source(
             advice.lines().find_map(|line| line.strip_suffix(';')).context("find the ALTER")?,
         )
         .await?;
+
     merge.until("query-status merge -s s1", r#""caughtUp":true"#).await.map(drop)
 }
 
@@ -136,6 +150,7 @@ async fn a_duplicate_key_of_a_shard_is_an_error() -> Result<()> {
     let merge = Merge::start(PESSIMISTIC).await?;
     merge.at_source("ALTER TABLE s1.t ADD c INT; INSERT INTO s1.t VALUES (9, 1, 1, 1)").await?;
     merge.at_source("INSERT INTO s2.t VALUES (9, 2, 2); ALTER TABLE s2.t ADD c INT").await?;
+
     for stage in ["Running", "Paused"] {
         wait::until(stage, SOON, || async {
             let http = merge.http_status().await?;
@@ -144,11 +159,14 @@ async fn a_duplicate_key_of_a_shard_is_an_error() -> Result<()> {
         .await?;
         ensure!(merge.metric("dm_syncer_exit_with_error_count").await? >= 1.0);
     }
+
     let status = merge.until("query-status merge -s s1", r#""phase":"error""#).await?;
     ensure!(status.to_string().matches("startLocation").count() == 1, "{status:#}");
+
     merge.0.at_target(&["DELETE FROM m.t WHERE id = 9"]).await?;
     merge.ok("resume-task merge -s s1").await?;
     merge.target_has("SELECT c FROM m.t WHERE id = 9", &["1"]).await?;
+
     merge.synced().await
 }
 
@@ -162,12 +180,14 @@ async fn tables_that_leave_the_allow_list_stop_waiting() -> Result<()> {
         )
         .await?;
     merge.until("shard-ddl-lock", "1 of 2").await?;
+
     merge.ok("table suspend merge s1.u").await?;
     merge.ok("stop-task merge").await?;
     merge.start_task(PESSIMISTIC, "own", "").await?;
     merge.at_source("ALTER TABLE s2.t ADD c INT; UPDATE s2.t SET a = 5").await?;
     merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "5"]).await?;
     merge.synced().await?;
+
     merge.target_has("SELECT src_table FROM dm_meta.dm_table_stream", &[]).await
 }
 
@@ -185,20 +205,24 @@ async fn a_refused_shard_ddl_leaves_the_allow_list_with_its_shard() -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_shard_adds_a_partition_and_only_all_drop_one() -> Result<()> {
     const ADD: &str = "ADD PARTITION (PARTITION p1 VALUES LESS THAN (20))";
+
     let merge = Merge::servers().await?;
     for source in ["s1", "s2"] {
         merge.alter(source, "PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10))").await?;
     }
+
     merge.start_task("task-mode: all\nshard-mode: optimistic", "s1", "").await?;
     merge.synced().await?;
     merge.at_source(&format!("ALTER TABLE s1.t {ADD}; INSERT INTO s1.t VALUES (11, 1, 1)")).await?;
     merge.target_has("SELECT id FROM m.t ORDER BY id", &["1", "2", "11"]).await?;
     merge.alter("s1", "DROP PARTITION p0").await?;
     merge.until("shard-ddl-lock", "1 of 2").await?;
+
     merge.at_source(&format!("ALTER TABLE s2.t {ADD}; INSERT INTO s2.t VALUES (12, 2, 2)")).await?;
     merge.target_has("SELECT id FROM m.t ORDER BY id", &["1", "2", "11", "12"]).await?;
     merge.alter("s2", "DROP PARTITION p0").await?;
     merge.target_has("SELECT id FROM m.t ORDER BY id", &["11", "12"]).await?;
+
     merge.synced().await
 }
 
@@ -248,14 +272,17 @@ async fn column_between_first_views(settings: &str) -> Result<()> {
     let file = merge.task_file(&format!("{settings}\nignore-checking-items: [all]"), "s1", "")?;
     merge.0.dmctl().ok(&["start-task", "-s", "s1", &file]).await?;
     merge.target_has("SELECT id FROM m.t", &["1"]).await?;
+
     for source in ["s1", "s2"] {
         merge.alter(source, "ADD note INT DEFAULT 4 AFTER a").await?;
     }
+
     merge.at_source("INSERT INTO s1.t VALUES (3, 3, 5, 7); UPDATE s2.t SET note = 6").await?;
     merge.until("shard-ddl-lock", "has reported its shards").await?;
     merge.0.dmctl().ok(&["start-task", "-s", "s2", &file]).await?;
     merge.target_has("SELECT note FROM m.t ORDER BY id", &["4", "6", "5"]).await?;
     merge.target_has("SELECT * FROM m.t WHERE id = 3", &["3", "3", "5", "7"]).await?;
+
     merge.synced().await
 }
 
@@ -264,6 +291,7 @@ async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
     merge.alter("s1", "ADD c INT AFTER a").await?;
     merge.until("shard-ddl-lock", "No shard waits").await?;
+
     merge
         .at_source(
             "ALTER TABLE s2.t ADD c INT; ALTER TABLE s2.t MODIFY c INT AFTER a; \
@@ -273,6 +301,7 @@ async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     merge.target_has("SELECT * FROM m.t WHERE id = 2", &["2", "2", "5", "7"]).await?;
     merge.at_source("ALTER TABLE s1.t MODIFY b INT FIRST; UPDATE s2.t SET c = 6").await?;
     merge.target_has("SELECT * FROM m.t WHERE id = 2", &["7", "2", "2", "6"]).await?;
+
     merge.synced().await
 }
 
@@ -280,10 +309,12 @@ async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
 async fn the_target_keeps_a_column_while_the_definition_of_a_shard_is_unknown() -> Result<()> {
     let merge = Merge::servers().await?;
     merge.0.at_target(&["CREATE DATABASE m", &format!("CREATE TABLE m.t {TABLE}")]).await?;
+
     // Neither the target nor the binlog shows where `old` was.
     merge.at_source("ALTER TABLE s2.t ADD old INT AFTER id").await?;
     let start = rows(&merge.0.source, "SHOW MASTER STATUS").await?;
     merge.at_source("INSERT INTO s2.t VALUES (3, 0, 3, 8); ALTER TABLE s2.t DROP old").await?;
+
     let meta = format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start[0], start[1]);
     merge
         .start_task(
@@ -293,22 +324,26 @@ async fn the_target_keeps_a_column_while_the_definition_of_a_shard_is_unknown() 
         )
         .await?;
     merge.until("query-status merge -s s2", "binlog-schema").await?;
+
     merge.at_source("INSERT INTO s1.t VALUES (4, 4, 4)").await?;
     merge.target_has("SELECT b FROM m.t", &["4"]).await?;
     merge.at_source("ALTER TABLE s1.t DROP b; UPDATE s1.t SET a = 5 WHERE id = 4").await?;
     merge.target_has("SELECT a, b FROM m.t", &["5", "4"]).await?;
+
     merge.until("shard-ddl-lock", "is unknown").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had() -> Result<()> {
     const OPTIMISTIC: &str = "task-mode: all\nshard-mode: optimistic";
+
     let merge = Merge::servers().await?;
     merge
         .at_source(&format!(
             "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; INSERT INTO s3.t VALUES (3, 3, 7)"
         ))
         .await?;
+
     merge.start_task(OPTIMISTIC, "s1, s3", "").await?;
     merge.synced().await?;
     merge.ok("stop-task merge").await?;
@@ -319,6 +354,7 @@ async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had(
              UPDATE s2.t SET c = 2",
         )
         .await?;
+
     merge.target_has("SELECT SUM(c) FROM m.t", &["3"]).await?;
     merge.synced().await?;
     merge.ok("stop-task merge").await?;
@@ -327,6 +363,7 @@ async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had(
     merge.target_has("SELECT COUNT(*) FROM m.t", &["4"]).await?;
     merge.at_source("ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = id").await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "2", "3", "4"]).await?;
+
     merge.synced().await
 }
 
@@ -341,6 +378,7 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
             "ALTER TABLE m.t ADD c INT",
         ])
         .await?;
+
     merge
         .at_source(&format!(
             "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; CREATE DATABASE s4; \
@@ -348,8 +386,10 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
         ))
         .await?;
     merge.alter("s2", "ADD c INT").await?;
+
     let start = rows(&merge.0.source, "SHOW MASTER STATUS").await?;
     let meta = format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start[0], start[1]);
+
     // `s4.t` is altered before the task starts, `s1.t` before its first row, and `s3.t` after it.
     merge.at_source("ALTER TABLE s4.t ADD c INT; INSERT INTO s4.t VALUES (3, 3, 3, 3)").await?;
     merge.start_task("task-mode: incremental\nshard-mode: optimistic", "s1, s3, s4", &meta).await?;
@@ -357,12 +397,14 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4"]).await?;
     merge.at_source("ALTER TABLE s1.t ADD c INT; INSERT INTO s1.t VALUES (5, 5, 5, 5)").await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5"]).await?;
+
     merge
         .at_source(
             "INSERT INTO s3.t VALUES (6, 6, 6); ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = 6",
         )
         .await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5", "6"]).await?;
+
     merge.synced().await
 }
 
@@ -382,13 +424,16 @@ async fn a_source_creates_its_shards_after_another_has_altered_them_optimistical
 async fn late_shards_catch_up(settings: &str) -> Result<()> {
     const CONSTRAINTS: &str = "SELECT constraint_type FROM information_schema.table_constraints \
                                WHERE table_schema = 'm' AND table_name = 'notes' ORDER BY 1";
+
     let merge = Merge::start(settings).await?;
+
     // This DDL shows that `s2` has reported its shards. Until then the lock would decide nothing.
     merge.at_source("ALTER TABLE s1.t CHANGE a z INT; ALTER TABLE s2.t CHANGE a z INT").await?;
     merge.target_has("SELECT z FROM m.t ORDER BY id", &["1", "2"]).await?;
     merge.synced().await?;
     merge.ok("pause-task merge -s s2").await?;
     merge.until("query-status merge -s s2", r#""Paused""#).await?;
+
     for n in ["1", "2"] {
         let script = "CREATE TABLE s#.notes (id INT PRIMARY KEY, t INT, old INT); \
                       INSERT INTO s#.notes VALUES (#1, #, 0); \
@@ -402,6 +447,7 @@ async fn late_shards_catch_up(settings: &str) -> Result<()> {
                       ALTER TABLE s#.tags CHANGE a z INT; INSERT INTO s#.tags VALUES (#2, 8)";
         merge.at_source(&script.replace('#', n)).await?;
     }
+
     merge.target_has("SELECT c FROM m.notes ORDER BY id", &["5", "5", "6"]).await?;
     merge.target_has("SELECT z FROM m.tags ORDER BY id", &["7", "8"]).await?;
 
@@ -417,6 +463,7 @@ async fn late_shards_catch_up(settings: &str) -> Result<()> {
     merge.until("shard-ddl-lock", "1 of 2").await?;
     merge.at_source("ALTER TABLE s2.notes CHANGE c d INT; UPDATE s2.notes SET d = 9").await?;
     merge.target_has("SELECT d FROM m.notes ORDER BY id", &["5", "5", "6", "9", "9", "9"]).await?;
+
     merge.synced().await
 }
 
@@ -429,6 +476,7 @@ impl Merge {
             merge.at_source(&format!("CREATE DATABASE s{n}; CREATE TABLE s{n}.t {TABLE}")).await?;
             merge.at_source(&format!("INSERT INTO s{n}.t VALUES ({n}, {n}, 7)")).await?;
         }
+
         merge.at_source("CREATE DATABASE own; CREATE TABLE own.t (id INT PRIMARY KEY)").await?;
         Ok(merge)
     }
@@ -447,6 +495,7 @@ impl Merge {
             .json(&["start-task", &self.task_file(settings, databases, instance)?])
             .await?;
         ensure!(answer["result"] == true, "{answer}");
+
         Ok(())
     }
 
@@ -458,6 +507,7 @@ impl Merge {
                  syncer-thread: 2{instance}}}"
             )
         });
+
         let text = format!(
             "name: merge\n{settings}\n\
              target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
@@ -466,6 +516,7 @@ impl Merge {
              block-allow-list: {{s1: {{do-dbs: [{databases}]}}, s2: {{do-dbs: [s2]}}}}\n",
             self.0.target.port()
         );
+
         self.0.file("merge.yaml", &text)
     }
 
@@ -477,10 +528,12 @@ impl Merge {
     async fn alter(&self, source: &str, clauses: &str) -> Result<String> {
         let at = rows(&self.0.source, "SHOW MASTER STATUS").await?;
         self.at_source(&format!("ALTER TABLE {source}.t {clauses}")).await?;
+
         let events =
             rows(&self.0.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1]))
                 .await?;
         let event = events.chunks(6).find(|event| event[2] == "Query").context("find the event")?;
+
         Ok(format!("{}:{}", event[0], event[1]))
     }
 

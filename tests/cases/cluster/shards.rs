@@ -40,6 +40,7 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
         says(&bench.dmctl().json(&["check-task", &file]).await?, &["\"result\":false", told])?;
         bench.at_source(&["DROP TABLE s1.odd, s2.odd"]).await?;
     }
+
     Ok(())
 }
 
@@ -54,14 +55,17 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
             && lock["kind"] == "switch",
         "{lock}"
     );
+
     says(&lock["missing"], &["`s2`.`listed`", "Running in unit Sync", "bin.0"])?;
     let status = merge.detached("s1", "listed", "WaitingForLock").await?;
     ensure!(
         status["unresolvedDDLLockID"] == lock["ID"] && status["sync"]["synced"] == false,
         "{status}"
     );
+
     says(&status["sync"]["unresolvedGroups"][0]["synced"], &["`s1`.`listed`"])?;
     says(&status["sync"]["blockingDDLs"], &["CHANGE"])?;
+
     for (command, told) in
         [("show-ddl-locks", "1 of 2"), ("query-status", "`s1`.`listed` is WaitingForLock since")]
     {
@@ -69,9 +73,11 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
         println!("{text}");
         ensure!(text.contains(told) && text.contains("shard-ddl-lock"));
     }
+
     refused(&merge.dmctl("table resume merge s1.listed").await?, 60624)?;
     refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`nothing`").await?, 60622)?;
     refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`listed` -o s2").await?, 60623)?;
+
     says(
         &merge.ok("shard-ddl-lock unlock merge-`m`.`listed` --dry-run").await?["changes"],
         &["`s2`.`listed`"],
@@ -85,9 +91,11 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
         "1",
     )
     .await?;
+
     merge.0.cluster.process(&leader)?.kill()?;
     let again = merge.lock_without_s2("listed").await?;
     ensure!(["since", "waitsFor", "arrived"].iter().all(|key| again[key] == lock[key]), "{again}");
+
     merge.0.cluster.start_master(&leader)?;
     merge.rename("s2", "listed").await?;
     merge.settled("listed", "w").await
@@ -106,6 +114,7 @@ async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
         merge.ok(&format!("table copy merge s2.{table}")).await?;
         merge.settled(table, "w").await?;
     }
+
     Ok(())
 }
 
@@ -122,6 +131,7 @@ async fn unlock_after_a_change_by_hand() -> Result<()> {
         merge.0.at_source(&[&alter("s2"), &format!("UPDATE s2.{table} SET c = 8")]).await?;
         merge.settled(table, "c").await?;
     }
+
     Ok(())
 }
 
@@ -136,11 +146,13 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
             "ALTER TABLE s2.retried ADD UNIQUE (v)",
         ])
         .await?;
+
     let lock = merge.lock("retried", "1062").await?;
     wait::until("the owner to pause", SOON, || async {
         says(&merge.dmctl("query-status merge").await?, &["\"Paused\""]).map(Some)
     })
     .await?;
+
     merge.0.at_target(&["DELETE FROM m.retried WHERE id = 99"]).await?;
     merge.obey(&lock).await?;
     merge.settled("retried", "v").await?;
@@ -148,6 +160,7 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
         merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await.is_err(),
         "the key is missing"
     );
+
     Ok(())
 }
 
@@ -155,6 +168,7 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
 async fn one_table_is_suspended_and_resumed() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     merge.ok("table suspend merge s1.single --dry-run").await?;
+
     for line in [
         "resume merge s1.single",
         "suspend merge s1.nothing",
@@ -163,11 +177,13 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
     ] {
         refused(&merge.dmctl(&format!("table {line}")).await?, 60624)?;
     }
+
     merge.ok("table suspend merge s1.single").await?;
     merge.detached("s1", "single", "Suspended").await?;
     merge.0.at_source(&["UPDATE s1.single SET v = 50", "UPDATE s1.alone SET v = 50"]).await?;
     merge.target_has("SELECT MAX(v) FROM m.alone", &["50".to_owned()]).await?;
     ensure!(rows(&merge.0.target, "SELECT MAX(v) FROM m.single").await? == ["2"]);
+
     let report = merge.dmctl("cutover merge --dry-run --quiet-time 200ms --timeout 200ms").await?;
     says(&report["checklist"], &["tables are detached", "`s1`.`single`"])?;
     merge.ok("pause-task merge").await?;
@@ -175,10 +191,12 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
         &merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?,
         &["is detached"],
     )?;
+
     let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?
         .replace("target-schema: m", "target-schema: n");
     let rerouted = merge.0.file("rerouted.yaml", &rerouted)?;
     refused(&merge.0.dmctl().json(&["config", "task", "update", &rerouted]).await?, 60624)?;
+
     says(&merge.ok("table resume merge `s1`.`single`").await?, &["waits for the worker"])?;
     merge.ok("resume-task merge").await?;
     merge.settled("single", "v").await
@@ -187,9 +205,11 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
 async fn mistaken(merge: &Merge) -> Result<()> {
     merge.rename("s1", "part1").await?;
     merge.0.at_source(&["DROP TABLE s1.part1", "UPDATE s2.part4 SET v = 40"]).await?;
+
     let lock = merge.lock("part", "1 of 4").await?;
     says(&lock["command"], &["--gone -s s1 -d s1 -t part1"])?;
     merge.obey(&lock).await?;
+
     let detached = merge.detached_table("s1", "part1", "NeedsCopy").await?;
     says(&merge.obey(&detached).await?, &["is gone from the source"])?;
     merge
@@ -206,11 +226,13 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
     merge.rename("s1", "part2").await?;
     merge.rename("s2", "part4").await?;
     merge.0.at_source(&["DROP TABLE s1.part2, s1.part3"]).await?;
+
     says(
         &merge.detached_table("s1", "part3", "WaitingForLock").await?,
         &["`part2`", "only an unlock", "shard-ddl-lock"],
     )?;
     merge.obey(&merge.lock("part", "2 of 3").await?).await?;
+
     let detached = merge.detached_table("s1", "part2", "NeedsCopy").await?;
     says(&detached["command"], &["table copy merge s1.part3"])?;
     merge.obey(&detached).await?;
@@ -220,6 +242,7 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
             &["1", "2", "3", "40", "2", "40"].map(str::to_owned),
         )
         .await?;
+
     merge.back("`part").await
 }
 
@@ -227,6 +250,7 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
 async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     let tables = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'own'";
+
     // Replication has not read the RENAME when the table is suspended.
     merge.ok("pause-task merge -s s1").await?;
     merge.0.at_source(&["RENAME TABLE own.old TO own.new"]).await?;
@@ -251,12 +275,14 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
         &merge.detached_table("s1", "own.", "Suspended").await?,
         &["the schema itself", "table resume merge own.new"],
     )?;
+
     merge.target_has("SELECT MAX(v) FROM m.alone", &["60".to_owned()]).await?;
     says(&merge.ok("table copy merge own. --dry-run").await?, &["is a schema"])?;
     merge.ok("table resume merge own.").await?;
     merge.ok("table copy merge own.new").await?;
     merge.settled("alone", "v").await?;
     merge.back("`own`").await?;
+
     merge.target_has(tables, &[]).await
 }
 
@@ -268,11 +294,13 @@ async fn an_update_adds_tables() -> Result<()> {
     let told = wait::until("the leader to know that the copy is over", SOON, || async {
         dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await.map(Some)
     });
+
     says(&told.await?["changes"], &["`s1`.`late` of s1 is copied", "`s2`.`late` of s2 is copied"])?;
     dmctl.ok(&["config", "task", "update", &file]).await?;
     merge.0.at_source(&["INSERT INTO s1.late VALUES (11, 11)"]).await?;
     merge.settled("late", "v").await?;
     merge.0.at_source(&["UPDATE s1.late SET v = v + 1", "UPDATE s2.late SET v = v + 1"]).await?;
+
     merge.settled("late", "v").await
 }
 
@@ -282,6 +310,7 @@ async fn restored_masters_learn_the_lock_again() -> Result<()> {
     let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "restored").await?;
     merge.lock_without_s2("restored").await?;
+
     let file = merge.0.folder().join("merge.dmb").display().to_string();
     merge.0.dmctl().ok(&["backup", "--output", &file]).await?;
     merge.rename("s2", "restored").await?;
@@ -290,19 +319,23 @@ async fn restored_masters_learn_the_lock_again() -> Result<()> {
         .0
         .at_source(&["ALTER TABLE s2.restored CHANGE w x INT", "UPDATE s2.restored SET x = x + 1"])
         .await?;
+
     let cluster = &mut merge.0.cluster;
     for name in cluster.master_names() {
         cluster.process(&name)?.kill()?;
         cluster.wipe_master(&name)?;
     }
+
     let output = cluster.restore_master("master1", &file, &["master1"], &[]).await?;
     ensure!(output.code == Some(0), "{output:?}");
+
     cluster.start_master("master1")?;
     cluster.wait_leader(SOON).await?;
     says(&merge.ok("shard-ddl-lock").await?, &["no DDL lock exists"])?;
     merge.ok("resume-task merge").await?;
     merge.lock("restored", r#""unsynced":["s1"]"#).await?;
     merge.0.at_source(&["ALTER TABLE s1.restored CHANGE w x INT"]).await?;
+
     merge.settled("restored", "x").await
 }
 
@@ -314,15 +347,18 @@ async fn a_source_is_declared_gone() -> Result<()> {
     merge.lock("alone", "not started").await?;
     merge.ok("shard-ddl-lock unlock merge-`m`.`alone` --gone -s s2").await?;
     merge.target_has("SELECT COUNT(w) FROM m.alone", &["3".to_owned()]).await?;
+
     let started =
         merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
     says(&started["msg"], &["table copy", "`s2`.`later`"])?;
+
     merge.detached("s2", "alone", "NeedsCopy").await?;
     merge.ok("table copy merge s2.later").await?;
     merge.target_has("SELECT v FROM m.later", &["2".to_owned()]).await?;
     merge.rename("s1", "single").await?;
     merge.lock_without_s2("single").await?;
     merge.ok("stop-task merge").await?;
+
     says(&merge.ok("shard-ddl-lock").await?, &["no DDL lock exists"])
 }
 
@@ -331,9 +367,11 @@ impl Merge {
         let merge = Self(
             Bench::start(ServerKind::MariaDb, Options { n_masters, ..Options::default() }).await?,
         );
+
         for (id, source) in (1..).zip(SOURCES) {
             merge.0.create_source(source).await?;
             merge.0.at_source(&[&format!("CREATE DATABASE {source}")]).await?;
+
             for table in TABLES.iter().chain(&["late", "later"]) {
                 let create = format!("CREATE TABLE {source}.{table} (id INT PRIMARY KEY, v INT)");
                 merge
@@ -345,12 +383,14 @@ impl Merge {
                     .await?;
             }
         }
+
         for (id, source) in (1..).zip(["s1", "s1", "s1", "s2"]) {
             let create = format!(
                 "CREATE TABLE {source}.part{id} (id INT PRIMARY KEY, v INT) SELECT {id} id, {id} v"
             );
             merge.0.at_source(&[&create]).await?;
         }
+
         merge
             .0
             .at_source(&[
@@ -360,6 +400,7 @@ impl Merge {
             .await?;
         merge.0.dmctl().ok(&["start-task", &merge.task_file(&[])?]).await?;
         merge.settled("listed", "v").await?;
+
         Ok(merge)
     }
 
@@ -373,6 +414,7 @@ impl Merge {
                  syncer-thread: 2}}"
             )
         });
+
         let lists = [("s1", ", {db-name: own, tbl-name: '*'}"), ("s2", "")].map(|(id, own)| {
             format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}{own}]}}")
         });
@@ -385,6 +427,7 @@ impl Merge {
             instances.join(", "),
             lists.join(", ")
         );
+
         self.0.file("merge.yaml", &text)
     }
 
@@ -468,6 +511,7 @@ impl Merge {
             Ok(Some(()))
         });
         let Err(error) = waited.await else { return Ok(()) };
+
         let status = self.dmctl("query-status merge").await?;
         let locks = self.dmctl("shard-ddl-lock").await?;
         Err(error.context(format!("{status}\n{locks}\n{}", self.0.cluster.log_tails())))
@@ -496,6 +540,7 @@ impl Merge {
             );
             let n_idle = text.matches(r#""pendingTableCommands":"0""#).count();
             ensure!(n_idle == SOURCES.len() && !text.contains(name), "{text}");
+
             Ok(Some(()))
         })
         .await

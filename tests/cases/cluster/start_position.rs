@@ -9,6 +9,7 @@ async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     let bench =
         Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     bench.create_source("one").await?;
+
     let existing = [
         "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
         "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(64))",
@@ -17,6 +18,7 @@ async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     ];
     bench.at_source(&existing).await?;
     bench.at_target(&existing).await?;
+
     let end = end_of_log(&bench.source).await?;
     says(
         &bench.start_task("app", "incremental", &["one"], "app").await?["msg"],
@@ -35,6 +37,7 @@ async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     // `--remove-meta` takes a new one.
     bench.dmctl().ok(&["stop-task", "app"]).await?;
     bench.at_source(&["INSERT INTO app.bag VALUES (2)"]).await?;
+
     let file = bench.file("again.yaml", &bench.task("app", "incremental", &["one"], "app"))?;
     says(
         &bench.dmctl().ok(&["start-task", "--remove-meta", &file]).await?["msg"],
@@ -43,6 +46,7 @@ async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     bench.add_rows("app", 4, 3).await?;
     bench.same_rows("app").await?;
     ensure!(bench.target.number("SELECT COUNT(*) FROM app.bag").await? == 1);
+
     Ok(())
 }
 
@@ -73,6 +77,7 @@ async fn row_ids_that_the_target_has_generated_are_not_taken_for_those_of_mysql(
             "INSERT INTO app.t VALUES (1, 1), (2, 2)",
         ])
         .await?;
+
     bench
         .at_target(&[
             "CREATE DATABASE app",
@@ -81,12 +86,15 @@ async fn row_ids_that_the_target_has_generated_are_not_taken_for_those_of_mysql(
             "INSERT INTO app.t VALUES (2, 2), (1, 1)",
         ])
         .await?;
+
     let file = bench.file("task.yaml", &bench.task("app", "incremental", &["one"], "app"))?;
     let answer = bench.dmctl().json(&["start-task", &file]).await?;
     ensure!(answer["result"] == false, "{answer}");
+
     says(&answer, &["Drop that column"])?;
     bench.at_target(&["ALTER TABLE app.t DROP my_row_id"]).await?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.at_source(&["DELETE FROM app.t WHERE id = 1"]).await?;
+
     bench.same_rows("app").await
 }

@@ -120,6 +120,7 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
             bench.add_rows(task, 1_000 + part * 10_000, 10_000).await?;
         }
     }
+
     let text = bench
         .task(task, "all", &["src"], task)
         .replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
@@ -127,20 +128,25 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
     let worker = worker(bench).await?;
     reach(bench, task, &file, &worker, moment).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
+
     let held = epochs(bench, task).await?;
     let asked = ask_for(bench, task, &file, &worker, ask).await;
     let before = counted(bench, task).await;
+
     let fenced = epochs(bench, task).await;
     let added = bench.add_rows(task, 1_000_000, 5).await;
     let masters = bench.cluster.master_names();
     for name in &masters {
         bench.cluster.process(name)?.signal(Signal::SIGSTOP)?;
     }
+
     bench.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
     let tried = if asked.is_ok() { try_harm(bench, task, &worker).await } else { Ok(()) };
+
     for name in &masters {
         bench.cluster.process(name)?.signal(Signal::SIGCONT)?;
     }
+
     asked?;
     added?;
     let fenced = fenced?;
@@ -148,9 +154,11 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
         fenced.len() == 1 && fenced != held,
         "answered without a fence: {held:?} before, {fenced:?} after"
     );
+
     tried?;
     wait_stage_of(bench, &worker, false).await?;
     ensure!(counted(bench, task).await? == before?, "a task that is not to run wrote");
+
     let owners = rows(
         &bench.target,
         &format!(
@@ -160,6 +168,7 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
     )
     .await?;
     ensure!(owners == ["1", "1"], "{owners:?}");
+
     match ask {
         Ask::Stop | Ask::StopLate => {}
         Ask::Pause | Ask::PauseLate => {
@@ -169,12 +178,14 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
         }
         Ask::StopAndRemoveMeta => return Ok(()),
     }
+
     // it continues where it was stopped
     if ask == Ask::Stop {
         bench.dmctl().ok(&["start-task", &file]).await?;
         bench.same_rows(task).await?;
         bench.dmctl().ok(&["stop-task", task]).await?;
     }
+
     Ok(())
 }
 
@@ -188,6 +199,7 @@ async fn reach(
     let dmctl = bench.dmctl();
     let words = ["start-task".to_owned(), file.to_owned()];
     let start = tokio::spawn(async move { dmctl.json(&[&words[0], &words[1]]).await });
+
     match moment {
         Moment::Begun => {
             let begun = format!("[subtask={task}/src]");
@@ -200,6 +212,7 @@ async fn reach(
                     .then_some(()))
             })
             .await?;
+
             // the answer comes when the worker was given up, or says that the command waits
             drop(start);
             return Ok(());
@@ -214,7 +227,9 @@ async fn reach(
             bench.wait_stage(task, "Running", "Sync").await?;
         }
     }
+
     drop(start);
+
     Ok(())
 }
 
@@ -243,16 +258,19 @@ async fn ask_for(bench: &Bench, task: &str, file: &str, worker: &str, ask: Ask) 
     let when_free = async |command: &str| {
         wait::until(&format!("{command} to be taken"), SOON, || async {
             let answer = dmctl.json(&[command, task]).await?;
+
             // `start-task` may still be working on the task
             let busy = answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024"));
             ensure!(
                 busy || answer["result"] == true && answer["sources"][0]["result"] == true,
                 "{answer:#}"
             );
+
             Ok((!busy).then_some(()))
         })
         .await
     };
+
     match ask {
         Ask::Stop => when_free("stop-task").await,
         Ask::Pause => when_free("pause-task").await,
@@ -282,10 +300,12 @@ async fn try_harm(bench: &mut Bench, task: &str, worker: &str) -> Result<()> {
         Ok(text.lines().any(noticed).then_some(()))
     })
     .await;
+
     println!(
         "{task}: the thawed worker {}",
         if noticed.is_ok() { "was fenced" } else { "did not try" }
     );
+
     Ok(())
 }
 
@@ -294,20 +314,25 @@ async fn try_harm(bench: &mut Bench, task: &str, worker: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
     let bench = &start().await?;
+
     const LATE: u32 = 770_011_223;
+
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("hung", 20).await?;
+
     let [port, through] = [bench.target.port(), proxy.port()].map(|port| format!("port: {port}"));
     let file = bench
         .file("hung.yaml", &bench.task("hung", "all", &["src"], "hung").replace(&port, &through))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage("hung", "Running", "Sync").await?;
+
     bench.same_rows("hung").await?;
     proxy.play(&LATE.to_string(), [Loss::Hang]);
     bench.add_rows("hung", LATE, 1).await?;
     proxy.hung().await?;
     bench.target.freeze()?;
     proxy.deliver();
+
     let answer = async {
         // the worker tries for a quarter of a minute to find out whether the COMMIT took effect
         wait::until("the worker to give up", SOON * 2, || async {
@@ -318,18 +343,22 @@ async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
         .await?;
         bench.dmctl().json(&["stop-task", "hung"]).await
     };
+
     let answer = answer.await;
     bench.target.thaw()?;
     proxy.wake();
+
     let answer = answer?;
     ensure!(
         answer["sources"][0]["result"] == false,
         "not true before the target is fenced: {answer:#}"
     );
+
     wait::until("the late COMMIT", SOON, || async {
         Ok((counted(bench, "hung").await? == 21).then_some(()))
     })
     .await?;
+
     bench.dmctl().ok(&["stop-task", "hung"]).await.map(|_| ())
 }
 
@@ -337,30 +366,38 @@ async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_with_a_target_that_is_gone_for_good() -> Result<()> {
     let bench = &start().await?;
+
     const LAST: u32 = 770_011_224;
+
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("lost", 20).await?;
+
     let [port, through] = [bench.target.port(), proxy.port()].map(|port| format!("port: {port}"));
     let file = bench
         .file("lost.yaml", &bench.task("lost", "all", &["src"], "lost").replace(&port, &through))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage("lost", "Running", "Sync").await?;
+
     bench.same_rows("lost").await?;
     proxy.play(&LAST.to_string(), [Loss::Hang]);
     bench.add_rows("lost", LAST, 1).await?;
     proxy.hung().await?;
     let answer = bench.dmctl().json(&["stop-task", "lost"]).await?;
     ensure!(answer["sources"][0]["result"] == false, "the target was not asked: {answer:#}");
+
     let answer = bench.dmctl().ok(&["stop-task", "lost", "--force"]).await?;
     let text = answer["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(text.contains("could not be fenced off"), "says what it has not done: {answer:#}");
+
     let answer = bench.dmctl().json(&["query-status", "lost"]).await?;
     ensure!(answer["result"] == false, "it is gone: {answer:#}");
+
     // the target comes back after all: its progress rows decide where the next task of that name
     // continues
     proxy.wake();
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.same_rows("lost").await?;
+
     bench.dmctl().ok(&["stop-task", "lost"]).await.map(|_| ())
 }
 
@@ -370,13 +407,16 @@ async fn stop_with_a_dead_worker() -> Result<()> {
     bench.make_rows("dead", 20).await?;
     bench.start_task("dead", "all", &["src"], "dead").await?;
     bench.wait_stage("dead", "Running", "Sync").await?;
+
     let worker = worker(bench).await?;
     bench.cluster.process(&worker)?.kill()?;
+
     let begun = std::time::Instant::now();
     bench.dmctl().ok(&["stop-task", "dead"]).await?;
     println!("stop with a dead worker: {:?}", begun.elapsed());
     bench.add_rows("dead", 1_000, 5).await?;
     ensure!(bench.count_at_target("dead").await? == 20);
+
     bench.cluster.start_worker(&worker)?;
     wait_stage_of(bench, &worker, false).await
 }
@@ -387,20 +427,25 @@ async fn stop_with_no_worker_at_all() -> Result<()> {
     bench.make_rows("alone", 20).await?;
     bench.start_task("alone", "all", &["src"], "alone").await?;
     bench.wait_stage("alone", "Running", "Sync").await?;
+
     let workers = bench.cluster.worker_names();
     for name in &workers {
         bench.cluster.process(name)?.kill()?;
     }
+
     for name in &workers {
         wait_stage_of(bench, name, true).await?;
     }
+
     let begun = std::time::Instant::now();
     bench.dmctl().ok(&["pause-task", "alone"]).await?;
     bench.dmctl().ok(&["stop-task", "alone"]).await?;
     ensure!(begun.elapsed() < Duration::from_secs(20), "nobody had to be waited for");
+
     for name in &workers {
         bench.cluster.start_worker(name)?;
         wait_stage_of(bench, name, false).await?;
     }
+
     Ok(())
 }

@@ -55,11 +55,13 @@ async fn two_workers_with_one_name() -> Result<()> {
         format!("--worker-addr=127.0.0.1:{port}"),
         format!("--join={}", env.cluster.master_addrs().join(",")),
     ];
+
     fs::create_dir_all(env.folder.path().join("second"))?;
     let mut second =
         Process::start(&env.folder.path().join("second"), "worker1", "dm-worker", &args, &[])?;
     let code = second.wait_exit(Duration::from_secs(45))?;
     ensure!(code == Some(1), "{code:?}");
+
     says(&second, &["46003", "worker1"])?;
     let answer = env.cluster.dmctl().ok(&["list-member", "-w"]).await?;
     let worker = &answer["members"][0]["worker"]["workers"][0];
@@ -67,6 +69,7 @@ async fn two_workers_with_one_name() -> Result<()> {
         worker["stage"] == "free" && worker["addr"] == env.cluster.worker_addr("worker1")?.as_str(),
         "{answer:#}"
     );
+
     Ok(())
 }
 
@@ -75,6 +78,7 @@ async fn a_port_that_is_taken() -> Result<()> {
     let env = &start().await?;
     let folder = env.folder.path().join("taken");
     fs::create_dir_all(&folder)?;
+
     let addr = env.cluster.worker_addr("worker1")?;
     let args = [
         format!("--worker-addr={addr}"),
@@ -83,6 +87,7 @@ async fn a_port_that_is_taken() -> Result<()> {
     let mut worker = Process::start(&folder, "worker", "dm-worker", &args, &[])?;
     ensure!(worker.wait_exit(SOON_ENDED)? == Some(1));
     says(&worker, &[&addr])?;
+
     for (addr, peer) in [(addr.clone(), "127.0.0.1:0".to_owned()), ("127.0.0.1:0".to_owned(), addr)]
     {
         let args = [
@@ -96,6 +101,7 @@ async fn a_port_that_is_taken() -> Result<()> {
         ensure!(master.wait_exit(SOON_ENDED)? == Some(1), "{addr} {peer}");
         says(&master, &["60309"])?;
     }
+
     Ok(())
 }
 
@@ -117,6 +123,7 @@ async fn masters_of_two_clusters() -> Result<()> {
     let env = &start().await?;
     let folder = env.folder.path().join("stranger");
     fs::create_dir_all(&folder)?;
+
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let ours = env.cluster.peer_addr("master1")?;
@@ -125,6 +132,7 @@ async fn masters_of_two_clusters() -> Result<()> {
     let mut stranger = Process::start(&folder, "stranger", "dm-master", &args, &[])?;
     let code = stranger.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
+
     says(&stranger, &["60103", "--join"])?;
     let answer = env.cluster.dmctl().ok(&["list-member", "-m"]).await?;
     ensure!(
@@ -133,6 +141,7 @@ async fn masters_of_two_clusters() -> Result<()> {
             .is_some_and(|masters| masters.len() == 3),
         "{answer:#}"
     );
+
     Ok(())
 }
 
@@ -157,38 +166,49 @@ async fn a_wiped_store() -> Result<()> {
     let env = &mut start().await?;
     let name = follower(env).await?;
     env.cluster.process(&name)?.kill()?;
+
     let data = env.folder.path().join(format!("{name}.data"));
     let kept = env.folder.path().join(format!("{name}.kept"));
     fs::rename(&data, &kept)?;
     env.cluster.start_master(&name)?;
+
     let code = env.cluster.process(&name)?.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
     says(env.cluster.process(&name)?, &["60101", "offline-member --master", "--join"])?;
+
     // does what the message says: removes the master, and lets it join with an empty store
     let dmctl = env.cluster.dmctl();
     dmctl.ok(&["offline-member", "--master", "-n", &name]).await?;
     wait_alive(env, 2).await?;
+
     let folder = env.folder.path().join("joined");
     fs::create_dir_all(&folder)?;
+
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let mut args = master_args(&name, client, peer, &folder.join("data"), "");
     args.pop();
+
     let others: Vec<String> = env.cluster.master_addrs();
     args.push(format!("--join={}", others.join(",")));
+
     let mut joined = Process::start(&folder, &name, "dm-master", &args, &[])?;
     let waited = wait_alive(env, 3).await;
     ensure!(joined.is_running(), "{}", joined.log_tail(10));
+
     waited.with_context(|| joined.log_tail(10))?;
     let through = dmctl.at(format!("127.0.0.1:{client}"));
     through.ok(&["list-member"]).await?;
+
     // removes it again
     ensure!(joined.terminate(Duration::from_secs(10))? == Some(0), "{}", joined.log_tail(20));
     dmctl.ok(&["offline-member", "--master", "-n", &name]).await?;
     wait_alive(env, 2).await?;
+
     // it must not come back with its first store
     fs::rename(&data, env.folder.path().join(format!("{name}.wiped"))).ok();
     fs::rename(&kept, &data)?;
+
     Ok(())
 }
 
@@ -199,6 +219,7 @@ async fn a_damaged_store() -> Result<()> {
     let env = &mut start().await?;
     let folder = env.folder.path().join("damaged");
     fs::create_dir_all(&folder)?;
+
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let data = folder.join("data");
@@ -207,6 +228,7 @@ async fn a_damaged_store() -> Result<()> {
     };
     let url = format!("http://127.0.0.1:{client}");
     let mut alone = Process::start(&folder, "alone", "dm-master", &args(&data), &[])?;
+
     for n in 0..N_KEPT {
         wait::until("a write", SOON, || async {
             let request =
@@ -215,6 +237,7 @@ async fn a_damaged_store() -> Result<()> {
         })
         .await?;
     }
+
     ensure!(alone.terminate(Duration::from_secs(10))? == Some(0));
     let left_out = ["LOCK", "LOG", "reserve", "IDENTITY", "OPTIONS"];
     let files: Vec<_> = walk(&data)?
@@ -222,14 +245,17 @@ async fn a_damaged_store() -> Result<()> {
         .filter(|file| !left_out.iter().any(|o| is_named(file, o)))
         .collect();
     let mut seen = Vec::new();
+
     for (at, damaged) in files.iter().enumerate() {
         let mut bytes = fs::read(damaged)?;
         if bytes.is_empty() {
             continue;
         }
+
         let from = bytes.len() / 2;
         let until = (bytes.len() / 2 + 64).min(bytes.len());
         bytes[from..until].iter_mut().for_each(|byte| *byte ^= 0xa5);
+
         // uses a copy, because a successful start creates new files
         let env = folder.join(at.to_string());
         let copy = env.join("data");
@@ -238,6 +264,7 @@ async fn a_damaged_store() -> Result<()> {
             fs::create_dir_all(to.parent().context("find the folder")?)?;
             fs::copy(file, to)?;
         }
+
         fs::write(copy.join(damaged.strip_prefix(&data)?), bytes)?;
         let name = damaged.strip_prefix(&data)?.display();
         let mut process = Process::start(&env, "alone", "dm-master", &args(&copy), &[])?;
@@ -251,9 +278,11 @@ async fn a_damaged_store() -> Result<()> {
             {
                 break Some(answer.into_inner().value);
             }
+
             ensure!(begun.elapsed() < SOON, "{name} damaged: neither\n{}", process.log_tail(20));
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
+
         match found {
             Some(value) => {
                 ensure!(
@@ -270,14 +299,18 @@ async fn a_damaged_store() -> Result<()> {
                     "{name} damaged: ended with {code:?}\n{}",
                     process.log_tail(20)
                 );
+
                 says(&process, &["code=6010"]).with_context(|| format!("{name} damaged"))?;
                 seen.push(format!("{name}: refused"));
             }
         }
+
         says(&process, &[])?;
     }
+
     println!("damaged: {}", seen.join(", "));
     ensure!(seen.iter().any(|one| one.ends_with("refused")), "{seen:?}");
+
     Ok(())
 }
 
@@ -295,6 +328,7 @@ fn walk(folder: &Path) -> Result<Vec<std::path::PathBuf>> {
             files.push(path);
         }
     }
+
     files.sort();
     Ok(files)
 }
@@ -305,6 +339,7 @@ async fn a_store_that_another_process_holds() -> Result<()> {
     let holder = env.cluster.wait_leader(SOON).await?;
     let folder = env.folder.path().join("held");
     fs::create_dir_all(&folder)?;
+
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let data = env.folder.path().join(format!("{holder}.data"));
@@ -313,6 +348,7 @@ async fn a_store_that_another_process_holds() -> Result<()> {
     let mut second = Process::start(&folder, "second", "dm-master", &args, &[])?;
     let code = second.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
+
     says(&second, &["60104"])
 }
 
@@ -321,15 +357,18 @@ async fn a_full_mounted_disk() -> Result<()> {
     let env = &start().await?;
     let folder = env.folder.path().join("full");
     fs::create_dir_all(&folder)?;
+
     let mount = SmallDisk::mount(&folder.join("disk"), 512)?;
     let data = mount.path().join("data");
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let args = master_args("alone", client, peer, &data, &format!("alone=http://127.0.0.1:{peer}"));
+
     let dmctl = env.cluster.dmctl().at(format!("127.0.0.1:{client}"));
     let mut alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;
     wait::until("it leads", SOON, || async { Ok(dmctl.ok(&["list-member", "-l"]).await.ok()) })
         .await?;
+
     // another program fills the disk
     let big = mount.path().join("big");
     let filled = Command::new("dd")
@@ -337,6 +376,7 @@ async fn a_full_mounted_disk() -> Result<()> {
         .arg(format!("of={}", big.display()))
         .output()?;
     ensure!(!filled.status.success(), "the disk did not fill");
+
     // writes that need more space are refused, or the process ends and logs the reason; while it
     // runs, reads succeed
     let mut meta = MetaClient::connect(format!("http://127.0.0.1:{client}")).await?;
@@ -346,6 +386,7 @@ async fn a_full_mounted_disk() -> Result<()> {
         client: String::new(),
         seq: 0,
     };
+
     let refused = loop {
         match tokio::time::timeout(SOON, meta.put(put())).await? {
             Err(status) => break status.message().to_owned(),
@@ -354,16 +395,19 @@ async fn a_full_mounted_disk() -> Result<()> {
         }
     };
     println!("a full disk: {refused}");
+
     if alone.is_running() {
         ensure!(refused.contains("disk") && refused.contains("code="), "{refused}");
         dmctl.ok(&["list-member"]).await?;
     } else {
         says(&alone, &["code=6010"])?;
     }
+
     fs::remove_file(&big)?;
     if !alone.is_running() {
         alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;
     }
+
     wait::until("writes again", SOON, || async {
         let mut meta = MetaClient::connect(format!("http://127.0.0.1:{client}")).await?;
         Ok(meta.put(put()).await.ok())
@@ -372,5 +416,6 @@ async fn a_full_mounted_disk() -> Result<()> {
     .with_context(|| alone.log_tail(10))?;
     ensure!(alone.terminate(Duration::from_secs(10))? == Some(0));
     drop(mount);
+
     Ok(())
 }

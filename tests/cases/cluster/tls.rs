@@ -42,13 +42,16 @@ async fn start_cluster() -> Result<(Bench, Authority, tempfile::TempDir)> {
     let ours = authority.sign("dm", &["127.0.0.1"])?;
     let mut args = flags(&authority, &ours);
     args.push("--cert-allowed-cn=dm,operator".to_owned());
+
     let key = keys.path().join("secret.key");
     std::fs::write(&key, "5a".repeat(32))?;
+
     let master_args = vec![format!("--secret-key-path={}", key.display())];
     let options = Options { n_workers: 1, tls_args: args, master_args, ..Options::default() };
     let mut bench = Bench::start(ServerKind::MariaDb, options).await?;
     let operator = authority.sign("operator", &["127.0.0.1"])?;
     bench.cluster.dmctl_flags(flags(&authority, &operator));
+
     Ok((bench, authority, keys))
 }
 
@@ -83,10 +86,12 @@ async fn migrates(bench: &mut Bench) -> Result<()> {
     let source = bench.file("sealed.yaml", &with(bench.source_text("sealed")))?;
     bench.dmctl().ok(&["operate-source", "create", &source]).await?;
     bench.make_rows("sealed", 50).await?;
+
     let task = bench
         .file("task-sealed.yaml", &with(bench.task("sealed", "all", &["sealed"], "sealed")))?;
     bench.dmctl().ok(&["start-task", &task]).await?;
     bench.wait_stage("sealed", "Running", "Sync").await?;
+
     let leader = bench.cluster.wait_leader(SOON).await?;
     bench.cluster.process(&leader)?.kill()?;
     bench.add_rows("sealed", 1000, 20).await?;
@@ -95,6 +100,7 @@ async fn migrates(bench: &mut Bench) -> Result<()> {
     bench.cluster.start_master(&leader)?;
     bench.dmctl().ok(&["pause-task", "sealed"]).await?;
     bench.dmctl().ok(&["resume-task", "sealed"]).await?;
+
     Ok(())
 }
 
@@ -121,6 +127,7 @@ async fn strangers(bench: &Bench, authority: &Authority, folder: &Path) -> Resul
         let output = bench.dmctl().with_flags(flags).run(&["list-member"]).await?;
         ensure!(output.code != Some(0) && !output.stdout.contains("master1"), "{who}: {output:?}");
     }
+
     // the port for Raft also refuses unencrypted connections and unknown certificates
     let name = bench.cluster.master_names().remove(0);
     for addr in [bench.cluster.master_addr(&name)?, bench.cluster.peer_addr(&name)?] {
@@ -131,7 +138,9 @@ async fn strangers(bench: &Bench, authority: &Authority, folder: &Path) -> Resul
         let _ = tokio::time::timeout(SOON, stream.read_to_end(&mut answer)).await?;
         ensure!(!String::from_utf8_lossy(&answer).contains("200 OK"), "{addr} speaks plain text");
     }
+
     bench.dmctl().ok(&["list-member"]).await?;
+
     Ok(())
 }
 
@@ -141,23 +150,27 @@ async fn renewed(bench: &mut Bench, authority: &Authority, folder: &Path) -> Res
     let renewed = Authority::create(folder, "renewed")?;
     let both = std::fs::read_to_string(authority.ca())? + &std::fs::read_to_string(renewed.ca())?;
     std::fs::write(authority.ca(), both)?;
+
     let mut operator = flags(authority, &renewed.sign("operator", &["127.0.0.1"])?);
     let dmctl = bench.dmctl().with_flags(operator.clone());
     wait::until("a certificate of the new authority to be taken", SOON, || async {
         Ok((dmctl.run(&["list-member"]).await?.code == Some(0)).then_some(()))
     })
     .await?;
+
     // the certificates are replaced while the programs run
     let ours = renewed.sign("dm", &["127.0.0.1"])?;
     let old = authority.path_of("dm");
     std::fs::copy(&ours.cert, &old.cert)?;
     std::fs::copy(&ours.key, &old.key)?;
     operator[0] = format!("--ssl-ca={}", renewed.ca().display());
+
     let dmctl = bench.dmctl().with_flags(operator);
     wait::until("renewed certificates to be shown", SOON, || async {
         Ok((dmctl.run(&["list-member"]).await?.code == Some(0)).then_some(()))
     })
     .await?;
+
     // the programs accept each other's new certificates on new connections
     let leader = bench.cluster.wait_leader(SOON).await?;
     bench.cluster.process(&leader)?.kill()?;
@@ -167,6 +180,7 @@ async fn renewed(bench: &mut Bench, authority: &Authority, folder: &Path) -> Res
     bench.same_rows("sealed").await?;
     bench.dmctl().ok(&["pause-task", "sealed"]).await?;
     bench.dmctl().ok(&["resume-task", "sealed"]).await?;
+
     Ok(())
 }
 
@@ -182,6 +196,7 @@ pub(crate) async fn start(
         .with(format!("--ssl-ca={}", authority.ca().display()))
         .with(format!("--ssl-cert={}", signed.cert.display()))
         .with(format!("--ssl-key={}", signed.key.display()));
+
     Server::start(kind, options).await
 }
 
@@ -201,12 +216,14 @@ async fn demands_tls(bench: &mut Bench, source: ServerKind, target: ServerKind) 
     let id = format!("tls_{}", source.as_str());
     let folder = bench.folder().join(&id);
     std::fs::create_dir(&folder)?;
+
     let authority = Authority::create(&folder, "right")?;
     let stranger = Authority::create(&folder, "wrong")?;
     let client = authority.sign("dm", &["dm"])?;
     bench.source = start(source, &authority, 11).await?;
     bench.target = start(target, &authority, 12).await?;
     bench.make_rows(&id, 50).await?;
+
     for server in [&bench.source, &bench.target] {
         server
             .execute_as_root(&[
@@ -239,6 +256,7 @@ async fn demands_tls(bench: &mut Bench, source: ServerKind, target: ServerKind) 
     let file = bench
         .file(&format!("{id}.yaml"), &format!("{plain}{}", security(&authority, &client, "")))?;
     bench.dmctl().ok(&["operate-source", "create", &file]).await?;
+
     let task = bench.task(&id, "all", &[&id], &id);
     let to_target = format!(
         "  user: \"tls\"\n  password: \"dm\"\n{}",
@@ -246,12 +264,15 @@ async fn demands_tls(bench: &mut Bench, source: ServerKind, target: ServerKind) 
     );
     let plain_target = "  user: \"dm\"\n  password: \"dm\"\n";
     ensure!(task.contains(plain_target), "{task}");
+
     let file =
         bench.file(&format!("task-{id}.yaml"), &task.replacen(plain_target, &to_target, 1))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage(&id, "Running", "Sync").await?;
+
     bench.add_rows(&id, 1000, 20).await?;
     bench.same_rows(&id).await?;
     bench.dmctl().ok(&["stop-task", &id]).await?;
+
     Ok(())
 }

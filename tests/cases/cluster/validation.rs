@@ -18,6 +18,7 @@ async fn validated(mode: &str) -> Result<Bench> {
     bench.start_task("shop", mode, &["one"], "shop").await?;
     until(&bench, "report shop", |it| it["verdict"] == "valid" && it["tables"][0]["rows"] == "20")
         .await?;
+
     Ok(bench)
 }
 
@@ -79,6 +80,7 @@ async fn the_verdict_is_stale_while_an_error_stops_replication() -> Result<()> {
     bench.at_target(&["ALTER TABLE shop.t MODIFY id TINYINT"]).await?;
     bench.add_rows("shop", 100, 50).await?;
     bench.wait_error("shop").await?;
+
     let output = bench
         .dmctl()
         .run(&["--strict-exit", "validation", "report", "shop", "--output", "table"])
@@ -86,6 +88,7 @@ async fn the_verdict_is_stale_while_an_error_stops_replication() -> Result<()> {
     ensure!(output.code == Some(1) && output.stdout.contains("STALE"), "{}", output.stdout);
     ensure!(ok(bench, "status shop").await?["validators"][0]["comparison"]["verdict"] == "stale");
     ensure!(bench.subtask("shop").await?["validation"]["comparison"]["verdict"] != "valid");
+
     bench.at_target(&["ALTER TABLE shop.t MODIFY id INT"]).await?;
     bench.dmctl().ok(&["resume-task", "shop"]).await?;
     until(bench, "report shop", |it| it["verdict"] == "valid").await.map(drop)
@@ -97,9 +100,11 @@ async fn mode_and_budget_change_while_the_task_runs() -> Result<()> {
     let cutover = "update shop --cutover-binlog-pos mysql-bin.000099:4";
     refused(&ask(bench, cutover).await?, 60942)?;
     refused(&ask(bench, "update shop --budget 0%").await?, 60303)?;
+
     for line in ["start --all-task", cutover, "update shop --budget 100%"] {
         ok(bench, line).await?;
     }
+
     let shown = wait::until("the worker's new budget", SOON, || async {
         let shown = bench.subtask("shop").await?["validation"].clone();
         Ok((shown["comparison"]["budgetPercent"] == 100).then_some(shown))
@@ -109,13 +114,16 @@ async fn mode_and_budget_change_while_the_task_runs() -> Result<()> {
         shown["mode"] == "full" && shown["cutoverBinlogPos"] == "(mysql-bin.000099, 4)",
         "{shown:#}"
     );
+
     bench.add_rows("shop", 100, 2).await?;
     until(bench, "status shop", |it| {
         it["validators"][0]["processedRowsStatus"] == "insert/update/delete: 2/0/0"
     })
     .await?;
+
     ok(bench, "stop shop").await?;
     ensure!(ok(bench, "status shop").await?["validators"][0]["stage"] == "Stopped");
+
     Ok(())
 }
 

@@ -74,6 +74,7 @@ async fn an_update_does_not_take_the_rows_from_a_replicating_task() -> Result<()
     bench.create_source("src").await?;
     bench.start_task("replicate", "all", &["src"], "shop").await?;
     bench.source.execute_as_root(&["SET GLOBAL binlog_format = STATEMENT"]).await?;
+
     let file = bench.file("source.yaml", &bench.source_text("src"))?;
     refused(&bench.dmctl().json(&["operate-source", "update", &file]).await?, 60304)
 }

@@ -91,6 +91,7 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
                 let value = next.to_string();
                 let client = format!("writer-{}", chain.first);
                 let seq = next + 1;
+
                 if next == chain.first {
                     timeout(ANSWER, meta.put(PutRequest { key, value, client, seq }))
                         .await
@@ -105,17 +106,22 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
                         client,
                         seq,
                     };
+
                     let answer = timeout(ANSWER, meta.cas(request)).await.ok()?.ok()?.into_inner();
                     if !answer.swapped && answer.current.as_ref() != Some(&value) {
                         let found = format!("{:?} is there, not {expect:?}", answer.current);
                         return chain.broken.set(found).ok();
                     }
+
                     chain.acked.store(next, Ordering::Relaxed);
                 }
+
                 next += 1;
             }
+
             Some(())
         };
+
         // a master that did not answer may have written it, so the same number is sent again to
         // another master
         if written.await.is_none() {
@@ -138,11 +144,13 @@ pub(crate) async fn nothing_lost(bench: &Bench, acked: u64) -> Result<()> {
             Ok(answer.into_inner().value)
         })
         .await?;
+
         let found: u64 = value.parse().context("a number")?;
         ensure!(
             found >= acked && found <= acked + 1,
             "{addr} reads {found}, acknowledged was {acked}"
         );
     }
+
     Ok(())
 }

@@ -61,10 +61,12 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
         edit(&mut it, &task, &rule)?;
         refused(&task, "start-task new.yaml", text).await?;
     }
+
     task.start().await?;
     let update = "config task update new.yaml";
     edit(&mut it, &task, "")?;
     refused(&task, update, "61406").await?;
+
     edit(&mut it, &task, &rule("ssn, name", ""))?;
     refused(&task, update, "DROP COLUMN `name`").await?;
 
@@ -72,6 +74,7 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
         "ALTER TABLE users RENAME COLUMN ssn TO tax; INSERT INTO users VALUES (4, 'SECRET4', 'd')",
     )
     .await?;
+
     shows(&task, "61404").await?;
     script(&it.pair.target, "ALTER TABLE users DROP name").await?;
     edit(&mut it, &task, &rule("tax, name", "ssn"))?;
@@ -90,6 +93,7 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
     // A new copy does not read the DDL that the table has missed.
     task.dmctl("table suspend t app.users").await?;
     it.source("ALTER TABLE users RENAME COLUMN tax TO other").await?;
+
     let _may_report_the_refusal = task.dmctl("table copy t app.users").await;
     shows(&task, "has no column `tax`").await?;
     it.same("users", "id, a").await
@@ -148,6 +152,7 @@ async fn shards(mode: &str) -> Result<()> {
          target-schema: app, target-table: merged}}}}",
         rule("ssn", "phone")
     );
+
     let task = Box::pin(ValidatedTask::prepare(&it.pair, 1)).await?;
     task.start().await?;
     it.source(
@@ -159,19 +164,23 @@ async fn shards(mode: &str) -> Result<()> {
              UPDATE users2 SET a = id, phone = 'SECRET'",
     )
     .await?;
+
     let union = |tables: &[&str]| {
         Vec::from_iter(tables.iter().map(|it| format!("SELECT id, a, name FROM app.{it}")))
             .join(" UNION ")
     };
     becomes(&it, "merged", &union(&["users", "users2"])).await?;
+
     it.source(
         "CREATE TABLE users3 LIKE users; INSERT INTO users3 \
          VALUES (21, 'SECRET', 1, 'm', 'SECRET')",
     )
     .await?;
+
     let all = union(&["users", "users2", "users3"]);
     becomes(&it, "merged", &all).await?;
     script(&it.pair.target, "UPDATE merged SET name = 'damaged' WHERE id = 11").await?;
+
     task.dmctl("table copy t app.users2").await?;
     becomes(&it, "merged", &all).await?;
     it.source(
@@ -179,6 +188,7 @@ async fn shards(mode: &str) -> Result<()> {
     )
     .await?;
     shows(&task, "61404").await?;
+
     it.equals("merged", &all).await
 }
 

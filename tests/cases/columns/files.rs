@@ -13,18 +13,21 @@ async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {
     let mut it = Fixture::start(MARIA, MARIA).await?;
     let dir = tempfile::tempdir()?;
     it.pair.instance = format!("loader: {{dir: '{}'}}", dir.path().display());
+
     for mode in ["dump", "load"] {
         it.pair.mode = mode;
         let end = it.pair.spawn().await?.end().await?;
         ensure!(matches!(end, UnitEnd::Finished), "{mode}: {end:?}");
         it.pair.sections.clear();
     }
+
     let text: String =
         fs::read_dir(&dir)?.filter_map(|file| fs::read_to_string(file.ok()?.path()).ok()).collect();
     ensure!(
         text.contains("PUBLIC") && !text.contains("SECRET") && !text.contains("`ssn`"),
         "{text}"
     );
+
     it.same("users", "id, name").await
 }
 
@@ -34,6 +37,7 @@ async fn a_complete_dump_is_loaded_without_the_column() -> Result<()> {
     let dir = tempfile::tempdir()?;
     (it.pair.mode, it.pair.instance) =
         ("load&sync", format!("loader: {{dir: '{}'}}", dir.path().display()));
+
     let args = [
         "--single-transaction",
         "--master-data=2",
@@ -45,5 +49,6 @@ async fn a_complete_dump_is_loaded_without_the_column() -> Result<()> {
     mysqldump::run(&it.pair.source, &dir.path().join("app.sql"), &args).await?;
     it.source("INSERT INTO users VALUES (4, 'SECRET4', 'd')").await?;
     it.replicate().await?;
+
     it.same("users", "id, name").await
 }

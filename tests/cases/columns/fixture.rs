@@ -13,6 +13,7 @@ use tokio::{
 };
 
 pub(crate) const MARIA: Version = Version::MARIADB_10_11;
+
 const USERS: &str = "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20) NOT NULL, \
                          name VARCHAR(20), \
                      UNIQUE KEY by_ssn (ssn), KEY both_ (name, ssn), CHECK (ssn <> ''));
@@ -49,11 +50,13 @@ impl Fixture {
         let mut pair = Pair::start(source, target, true).await?;
         pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_general_ci"]).await?;
         script(&pair.source, USERS).await?;
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let sent = Recording::default();
         let mut proxy = JoinSet::new();
         (pair.mode, pair.sections, pair.target_port) =
             ("all", rule("ssn", ""), Some(listener.local_addr()?.port()));
+
         let port = pair.target.port();
         let recording = Arc::clone(&sent);
         proxy.spawn(async move {
@@ -63,6 +66,7 @@ impl Fixture {
                 connections.spawn(forward(client, port, Arc::clone(&recording), connections.len()));
             }
         });
+
         Ok(Self { pair, sent, _proxy: proxy })
     }
 
@@ -86,6 +90,7 @@ impl Fixture {
         );
         ensure!(self.was_sent("PUBLIC"), "the proxy cannot read the rows");
         ensure!(!self.was_sent("SECRET"), "an ignored value was sent to the target");
+
         Ok(())
     }
 
@@ -125,6 +130,7 @@ async fn forward(
 ) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
+
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
     let requests = async {

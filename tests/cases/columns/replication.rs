@@ -46,6 +46,7 @@ async fn rows_and_ddl(source: Version, target: Version) -> Result<()> {
     let mut it = Fixture::start(source, target).await?;
     it.pair.sections = rule("SSN", "phone");
     it.source(MORE_TABLES).await?;
+
     let run = it.pair.begin().await?;
     it.same("users", "id, name").await?;
     it.source(CHANGES).await?;
@@ -54,9 +55,11 @@ async fn rows_and_ddl(source: Version, target: Version) -> Result<()> {
     it.same("users_log", "n").await?;
     it.same("users_teams", "id, team").await?;
     it.same("users_old", "id, a").await?;
+
     let indexes = "SELECT COUNT(*) FROM information_schema.statistics \
                    WHERE table_name = 'users_old' AND index_name = 'l'";
     ensure!(it.pair.number_on_target(indexes).await? == 1);
+
     run.drain().await
 }
 
@@ -85,13 +88,16 @@ async fn xa_transactions_survive_a_restart_and_a_suspension_without_stored_event
              XA PREPARE 'x'"
         )
     };
+
     it.replicate().await?;
     it.source(&prepare(7)).await?;
     it.replicate().await?;
     it.source("XA COMMIT 'x'").await?;
+
     let run = it.pair.begin().await?;
     let users = TableName::new("app", "users");
     it.pair.settle(&run).await?;
+
     run.command(users.clone(), TableAction::Suspend).await?;
     it.source(&format!("{}; XA COMMIT 'x'", prepare(8))).await?;
     it.source("CREATE TABLE later (id INT PRIMARY KEY); INSERT INTO later VALUES (1)").await?;
@@ -99,6 +105,7 @@ async fn xa_transactions_survive_a_restart_and_a_suspension_without_stored_event
         it.same("later", "id").await.map(Some)
     })
     .await?;
+
     run.command(users, TableAction::Resume).await?;
     it.pair.settle(&run).await?;
     it.same("users", "id, name").await
@@ -114,12 +121,14 @@ async fn an_incremental_task_does_not_fill_a_column_that_the_target_has() -> Res
         "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20), name VARCHAR(20))",
     )
     .await?;
+
     it.replicate().await?;
     it.source(
         "UPDATE users SET name = 'PUBLIC2'; ALTER TABLE users ADD a INT; UPDATE users SET a = 1",
     )
     .await?;
     it.replicate().await?;
+
     it.equals("users", "SELECT id, NULL AS ssn, name, a FROM app.users").await
 }
 
@@ -143,11 +152,13 @@ async fn changes_that_would_expose_a_column_stop_the_task() -> Result<()> {
          RENAME TABLE users TO people; UPDATE people SET name = 'y'",
     )
     .await?;
+
     it.fails(61404).await?;
     it.pair.sections = rule("", "ssn, early, tax");
     it.fails(61403).await?;
     it.pair.sections = rule("", "ssn, early, tax, twin");
     it.fails(61404).await?;
+
     let people = "}, {schema-pattern: app, table-pattern: people, optional-columns: [tax, twin]}]";
     it.pair.sections = it.pair.sections.replace("}]", people);
     it.replicate().await?;
@@ -159,5 +170,6 @@ async fn changes_that_would_expose_a_column_stop_the_task() -> Result<()> {
     it.pair.instance = "block-allow-list: b".to_owned();
     it.pair.sections +=
         "block-allow-list: {b: {ignore-tables: [{db-name: app, tbl-name: people}]}}";
+
     it.replicate().await
 }

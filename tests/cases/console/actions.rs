@@ -19,13 +19,17 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
     ]) {
         ensure!(client.get(path).await?.status == 200, "{path}");
     }
+
     let manual = client.get("/dashboard/manual/").await?;
     manual.expect(&["Migrate a production database"])?;
     manual.expect_none(&["Contributing", "Exactly once"])?;
+
     let pause = client.click(&client.get(&tab("")).await?, "pause-task").await?;
     ensure!(it.stage().await? == "Running");
+
     client.confirm(&pause).await?;
     ensure!(it.stage().await? == "Paused");
+
     client.execute(&tab(""), "resume-task").await?;
     ensure!(it.stage().await? == "Running");
 
@@ -37,11 +41,13 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
     stop.expect(&["data-risk"])?;
     client.confirm(&stop).await?.expect(&["No tasks yet"])?;
     ensure!(client.submit(&pause, "data-confirm", &[]).await?.status == 409);
+
     for path in
         [tab("").as_str(), "/dashboard/task", "/dashboard/a/%3Cxss", "/dashboard/action?do=%FF"]
     {
         client.get(path).await?.expect(&["data-error=\"61080\""])?;
     }
+
     client
         .get(&format!("{HISTORY}?q=stop&page=99999999999"))
         .await?
@@ -58,6 +64,7 @@ async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> 
     ];
     it.target.execute(&["UPDATE app.`<xss>` SET v = 'same'"]).await?;
     it.source.execute(&ddls).await?;
+
     let first = client.until(&tab(""), "data-action=\"binlog skip\"").await?;
     let skip = client.click(&first, "binlog skip").await?;
     skip.expect(&["data-risk", "first_one", "dmctl binlog skip"])?;
@@ -65,14 +72,17 @@ async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> 
 
     client.until(&tab(""), "second_one").await?;
     let second = client.until(&tab(""), "data-problem=\"Error\"").await?;
+
     // An outdated confirmation must not skip the second statement.
     client.submit(&skip, "data-confirm", &[]).await?;
     let form = client.click(&second, "binlog replace").await?;
     form.expect(&["(8))</textarea>"])?;
+
     let typed = [("statements", "ALTER TABLE app.`<xss>`\r\nADD INDEX replaced (v(8))")];
     client.confirm(&client.submit(&form, "data-review", &typed).await?).await?;
     let replaced = "SELECT COUNT(*) FROM information_schema.statistics \
                     WHERE table_schema = 'app' AND index_name = 'replaced'";
+
     dm_tests::wait::until("the replacement", LIMIT, || async {
         Ok((it.target.number(replaced).await? == 1).then_some(()))
     })
@@ -84,11 +94,14 @@ async fn the_grid_shows_a_waiting_shard_and_unlocks_it() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     it.source.execute(&["ALTER TABLE app.shard_1 CHANGE v `<xss>` INT"]).await?;
     it.client.until(OVERVIEW, "data-problem=\"Shard DDL\"").await?;
+
     let grid = it.client.until(&tab("shards"), "data-cell=\"waiting\"").await?;
     grid.expect(&["data-cell=\"awaited\"", "app.shard_2"])?;
+
     let unlock = it.client.click(&grid, "shard-ddl-lock unlock").await?;
     unlock.expect(&["data-risk", "shard_2"])?;
     ensure!(it.cluster.dmctl().ok(&["shard-ddl-lock"]).await?["locks"][0]["task"] == TASK);
+
     it.client.confirm(&unlock).await?;
     it.client.until(&tab("shards"), "No shard DDL is pending").await?;
     it.target.execute(&["SELECT `<xss>` FROM app.merged"]).await
@@ -137,13 +150,16 @@ async fn a_follower_transfers_the_leadership_and_moves_a_source() -> Result<()> 
     let owner = async || {
         anyhow::Ok(dmctl.ok(&["operate-source", "show"]).await?["sources"][0]["worker"].take())
     };
+
     let (old, new) =
         if owner().await? == "worker1" { ("worker1", "worker2") } else { ("worker2", "worker1") };
     let page = it.client.until(CLUSTER, "data-action=\"transfer-source\"").await?;
     let form = it.client.click(&page, "transfer-source").await?;
     form.expect_none(&[old])?;
+
     it.client.confirm(&it.client.submit(&form, "data-review", &[("worker", new)]).await?).await?;
     ensure!(owner().await? == new);
     it.client.execute(CLUSTER, "drain-worker").await?;
+
     it.client.execute(CLUSTER, "drain-worker --cancel").await.map(drop)
 }

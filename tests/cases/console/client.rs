@@ -74,6 +74,7 @@ impl Client {
             .split('<')
             .take_while(|tag| !tag.starts_with("/form"))
             .filter(|tag| tag.contains("type=\"hidden\""));
+
         let hidden: Vec<_> =
             hidden.filter_map(|tag| attribute(tag, "name").zip(attribute(tag, "value"))).collect();
         let body = encode(
@@ -82,6 +83,7 @@ impl Client {
                 .map(|(name, value)| (name.as_str(), value.as_str()))
                 .chain(typed.iter().copied()),
         );
+
         let action = attribute(form, "action").context("find the form's action")?;
         match attribute(form, "method") {
             Some(_) => self.request("POST", &action, &body).await,
@@ -108,10 +110,12 @@ impl Client {
         if let Some(cookie) = answer.header("set-cookie").and_then(|it| it.split(';').next()) {
             self.cookie.replace(cookie.to_owned());
         }
+
         if let Some(location) = answer.header("location") {
             ensure!(location.starts_with("/dashboard/"), "redirected to {location}");
             return Box::pin(self.get(location)).await;
         }
+
         let is_strict = answer
             .header("content-security-policy")
             .is_some_and(|it| it.starts_with("default-src 'none'"));
@@ -119,6 +123,7 @@ impl Client {
             is_strict && !answer.body.contains("<xss") && !answer.body.contains(" style="),
             || format!("{answer:?}"),
         )?;
+
         Ok(Page {
             status: answer.head.split(' ').nth(1).unwrap_or_default().parse()?,
             html: answer.body,
@@ -135,11 +140,13 @@ impl Client {
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {n_bytes}\r\n\
              \r\n{body}"
         );
+
         let mut stream = TcpStream::connect(address).await?;
         let mut text = String::new();
         stream.write_all(request.as_bytes()).await?;
         stream.read_to_string(&mut text).await?;
         let (head, body) = text.split_once("\r\n\r\n").context("read the response")?;
+
         Ok(Answer { head: head.to_owned(), body: body.to_owned() })
     }
 }

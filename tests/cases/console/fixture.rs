@@ -17,6 +17,7 @@ pub(crate) const TASK: &str = "<xss> \"it's\" &x=#/../🦀";
 pub(crate) const OVERVIEW: &str = "/dashboard/";
 pub(crate) const CLUSTER: &str = "/dashboard/cluster";
 pub(crate) const HISTORY: &str = "/dashboard/history";
+
 pub(crate) const TABS: [&str; 9] = [
     "",
     "tables",
@@ -28,6 +29,7 @@ pub(crate) const TABS: [&str; 9] = [
     "cutover",
     "config",
 ];
+
 pub(crate) const REPLICATING: &str = "data-state=\"Replicating\"";
 
 pub(crate) struct Fixture {
@@ -53,6 +55,7 @@ impl Fixture {
             "CREATE TABLE app.shard_2 LIKE app.shard_1",
         ];
         source.execute(&statements).await?;
+
         let task = config_text::task_head(
             &json!(TASK).to_string(),
             "all",
@@ -70,6 +73,7 @@ impl Fixture {
             folder.path().join("source.yaml"),
             config_text::source("<xss>", &config_text::database(source.port()), true),
         )?;
+
         let mut cluster = Cluster::start(
             folder.path(),
             Options { n_masters: n_members, n_workers: n_members, ..Options::default() },
@@ -78,10 +82,12 @@ impl Fixture {
         let leader = cluster.wait_leader(LIMIT).await?;
         cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
         cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
+
         let master =
             cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
         let client = Client::new(cluster.master_addr(&master)?);
         client.until(OVERVIEW, REPLICATING).await?;
+
         Ok(Self { cluster, source, target, master, client, _folder: folder })
     }
 

@@ -41,6 +41,7 @@ async fn a_hung_worker_leaves_its_last_report() -> Result<()> {
         .until(&tab(""), "data-problem=\"No worker\"")
         .await?
         .expect(&[REPORTED, "data-stale"])?;
+
     it.client.get(CLUSTER).await?.expect(&["data-state=\"Offline\""])?;
     it.cluster.process("worker1")?.signal(Signal::SIGCONT)?;
     it.client.until(OVERVIEW, REPLICATING).await?.expect_none(&["data-stale"])
@@ -57,10 +58,12 @@ async fn unreachable_databases_leave_the_last_results() -> Result<()> {
         "when the source last answered",
         "data-action=\"resume-task\"",
     ])?;
+
     it.target.freeze()?;
     it.client.until(&tab("tables"), "Showing the tables as of").await?.expect(&["app.shard_1"])?;
     for path in TABS.map(tab) {
         ensure!(it.client.get(&path).await?.status == 200, "{path}");
     }
+
     it.target.thaw()
 }

@@ -14,6 +14,7 @@ use crate::console::fixture::*;
 const LOG: &str = "\t\t     7 Init DB\tapp\n\
                    \t\t     7 Query\tSELECT id FROM `<xss>` WHERE v IN ('B', '<xss>hush-1')\n\
                    \t\t     7 Query\tSELECT id FROM `<xss>` WHERE MATCH (v) AGAINST ('hush-2')\n";
+
 /// Neither the parser nor the source accepts these, and their errors quote the values.
 const MALFORMED: &str = "\t\t     7 Query\tSELECT id FROM `<xss>` WHERE WHERE 'hush-3'\n\
                          \t\t     7 Query\tSELECT id FROM `<xss>` WHERE v = DATE 'hush-4'\n";
@@ -64,10 +65,12 @@ async fn with_findings(it: &Fixture) -> Result<()> {
         ["hush-1", "hush-2"].iter().all(|value| report["findings"].to_string().contains(value)),
         "{report:#}"
     );
+
     it.client
         .click(&it.client.get(&tab("statements")).await?, "check-statements")
         .await?
         .expect(&["data-done"])?;
+
     let page = it.client.until(&tab("statements"), "data-statements=\"Findings\"").await?;
     page.expect(&[
         "data-effect=\"refused\"",
@@ -77,11 +80,13 @@ async fn with_findings(it: &Fixture) -> Result<()> {
     ])?;
     let accepted = item(it, &["--dry-run", "--accept-items=statements"]).await?;
     assert_eq!(accepted["state"], "accepted");
+
     // The ids do not depend on the number of calls.
     fs::write(it.cluster.folder().join("all.txt"), [LOG, LOG, MALFORMED].concat())?;
     check(it, &["--log", "all.txt"], 1).await?;
     let again = item(it, &["--dry-run"]).await?;
     ensure!(again["state"] == "accepted" && again["findings"] != accepted["findings"], "{again}");
+
     let ids = accepted["findings"]
         .as_array()
         .into_iter()
@@ -98,6 +103,7 @@ async fn with_findings(it: &Fixture) -> Result<()> {
         behind.contains("utf8mb4_bin") && behind.contains("This finding is from the last"),
         "{behind}"
     );
+
     Ok(())
 }
 
@@ -109,6 +115,7 @@ async fn as_a_viewer(it: &Fixture) -> Result<()> {
         it.cluster.folder().join("token"),
         admin["token"].as_str().context("find the token")?,
     )?;
+
     let viewer = dmctl
         .ok(&["--token-file", "token", "access", "create-token", "guest", "--role", "viewer"])
         .await?;
@@ -125,6 +132,7 @@ async fn as_a_viewer(it: &Fixture) -> Result<()> {
         },
     )
     .await?;
+
     for (path, shown) in [
         (tab("statements"), "data-effect=\"refused\""),
         (tab("cutover"), "61700"),
@@ -132,6 +140,7 @@ async fn as_a_viewer(it: &Fixture) -> Result<()> {
     ] {
         client.until(&path, shown).await?.expect_none(&["hush-", "data-action"])?;
     }
+
     ensure!(
         client
             .post("/dashboard/action", &[("do", "check-statements"), ("task", TASK)])
@@ -145,10 +154,12 @@ async fn as_a_viewer(it: &Fixture) -> Result<()> {
         with_statements: true,
     });
     request.metadata_mut().insert("authorization", format!("Bearer {token}").parse()?);
+
     let mut master =
         MasterClient::connect(format!("http://{}", it.cluster.master_addr(&it.master)?)).await?;
     let code = master.get_statement_check(request).await.err().map(|status| status.code());
     assert_eq!(code, Some(tonic::Code::PermissionDenied));
+
     Ok(())
 }
 
@@ -163,6 +174,7 @@ async fn check(it: &Fixture, flags: &[&str], exit_code: i32) -> Result<Value> {
 async fn item(it: &Fixture, flags: &[&str]) -> Result<Value> {
     let answer = it.cluster.dmctl().json(&[&["cutover", TASK], flags].concat()).await?;
     let items = answer.get("cutover").unwrap_or(&answer)["checklist"]["items"].as_array();
+
     items
         .into_iter()
         .flatten()

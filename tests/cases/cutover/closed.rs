@@ -30,6 +30,7 @@ fn item<'a>(report: &'a Value, name: &str) -> Result<&'a Value> {
 async fn shows(env: &Environment, code: Option<u64>, metric: u8) -> Result<String> {
     let series = format!("dm_master_reverse_task_state{{task=\"lib\"}} {metric}");
     let master = env.cluster.master_addrs().concat();
+
     wait::until("the health of the reverse task", SOON, || async {
         let report = env.json("cutover status lib").await?;
         let trouble = &report["cutover"]["reverseTrouble"];
@@ -37,6 +38,7 @@ async fn shows(env: &Environment, code: Option<u64>, metric: u8) -> Result<Strin
             trouble["code"].as_u64() == code && report["result"] == (code != Some(BROKEN)),
             "{report}"
         );
+
         let metrics = http::get_within(SOON, &master, "/metrics").await?.body;
         ensure!(metrics.lines().any(|line| line == series), "{metrics}");
         Ok(Some(trouble["msg"].to_string()))
@@ -59,14 +61,17 @@ async fn a_broken_reverse_task_is_shown_and_its_fix_is_no_stray_write() -> Resul
         item(&report, "readers")?["summary"].to_string().contains("found no replica"),
         "{report}"
     );
+
     shows(env, None, 0).await?;
 
     env.maria
         .execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE lib.book ENGINE=MyISAM"])
         .await?;
     ensure!(application_writes(&env.target, "moved").await?);
+
     let trouble = shows(env, Some(BROKEN), 2).await?;
     ensure!(trouble.contains("MyISAM"), "{trouble}");
+
     let shown = env.shown("cutover status lib").await?;
     ensure!(shown.contains("(62613)") && shown.contains("query-status lib-back"), "{shown}");
 
@@ -74,9 +79,11 @@ async fn a_broken_reverse_task_is_shown_and_its_fix_is_no_stray_write() -> Resul
     env.cluster.dmctl().ok(&["resume-task", "lib-back"]).await?;
     has_books(env, 2).await?;
     shows(env, None, 0).await?;
+
     // Only the first stray write is reported, so this one proves that the watch has passed the
     // ALTER TABLE.
     env.maria.execute_as_root(&["INSERT INTO lib.audit VALUES (200, 0)"]).await?;
+
     let first = wait::until("the report of the write", SOON, || async {
         let report = env.json("cutover status lib").await?;
         Ok(items(&report["cutover"]["findings"])
@@ -85,6 +92,7 @@ async fn a_broken_reverse_task_is_shown_and_its_fix_is_no_stray_write() -> Resul
     });
     let first = first.await?;
     ensure!(first.contains("rows of `lib`.`audit`"), "{first}");
+
     Ok(())
 }
 
@@ -92,12 +100,15 @@ async fn a_broken_reverse_task_is_shown_and_its_fix_is_no_stray_write() -> Resul
 async fn a_reverse_task_that_is_behind_is_shown() -> Result<()> {
     let env = &start().await?;
     env.cutover("lib", &[]).await?;
+
     let mut holder = env.maria.root().await?;
     holder.query_drop("BEGIN; SELECT * FROM lib.book FOR UPDATE").await?;
     ensure!(application_writes(&env.target, "moved").await?);
+
     shows(env, Some(BEHIND), 1).await?;
     holder.query_drop("ROLLBACK").await?;
     has_books(env, 2).await?;
+
     shows(env, None, 0).await.map(drop)
 }
 
@@ -125,6 +136,7 @@ async fn an_application_with_a_myisam_table_is_ready_and_rolls_back_by_compariso
     let table = "CREATE TABLE lib.searchindex (si_page INT UNSIGNED NOT NULL, si_text MEDIUMTEXT \
                  NOT NULL, UNIQUE KEY (si_page), FULLTEXT KEY (si_text)) ENGINE=MyISAM";
     env.maria.execute(&[table]).await?;
+
     let report = env.cutover("lib", &[]).await?;
     let rollback = item(&report, "rollback")?;
     ensure!(
@@ -140,6 +152,7 @@ async fn an_application_with_a_myisam_table_is_ready_and_rolls_back_by_compariso
     env.move_application("rollback lib --yes", &[]).await?;
     ensure!(env.maria.text("SELECT si_text FROM lib.searchindex").await? == "main page");
     ensure!(application_writes(&env.maria, "lib").await?);
+
     Ok(())
 }
 
@@ -153,9 +166,11 @@ async fn a_rollback_does_not_unlock_the_account_of_another_cutover() -> Result<(
         ])
         .await?;
     env.migrate("crm", &["maria"], "", "").await?;
+
     for server in [&env.maria, &env.target] {
         server.execute_as_root(&["GRANT INSERT ON crm.* TO app"]).await?;
     }
+
     let options = "--block accounts --accounts app --stop-others";
     env.cutover(&format!("lib {options}"), &[]).await?;
     env.cutover(&format!("crm {options} --no-reverse"), &[]).await?;
@@ -173,8 +188,10 @@ async fn a_rollback_does_not_unlock_the_account_of_another_cutover() -> Result<(
                 && !application_writes(&env.maria, "crm").await?
         );
     }
+
     env.maria.execute_as_root(&["REVOKE INSERT ON crm.* FROM app"]).await?;
     env.move_application(&format!("rollback lib --yes {options}"), &[]).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
+
     Ok(())
 }

@@ -61,6 +61,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
     let database = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
     env.maria.execute(&[database]).await?;
     env.target.execute(&[database, &table("app.existing", "INT")]).await?;
+
     let tables = [("tiny", "TINYINT"), ("plain", "INT"), ("spread", "INT"), ("existing", "INT")];
     for (name, of) in tables {
         let name = format!("app.{name}");
@@ -68,6 +69,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
             .execute(&[&table(&name, of), &format!("INSERT INTO {name} VALUES (1), (2), (3)")])
             .await?;
     }
+
     create_account(env).await?;
     env.migrate("app", &["maria"], "", "table-ids: ['spread=scattered']").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
@@ -76,6 +78,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
         report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`\""),
         "{report}"
     );
+
     env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
 
     for (name, _) in tables {
@@ -86,13 +89,16 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
         );
         env.target.execute(&[&format!("DELETE FROM app.{name} WHERE id = 5")]).await?;
     }
+
     let report = env.json(&format!("rollback app {ACCEPTED} --watch 1ms")).await?;
     ensure!(report["result"] == true, "{report}");
     contents::same((&env.maria, "app"), (&env.target, "app")).await?;
+
     for (name, _) in tables {
         env.maria.execute(&[&format!("INSERT INTO app.{name} VALUES (NULL)")]).await?;
         ensure!(env.maria.number(&format!("SELECT MAX(id) FROM app.{name}")).await? == 6, "{name}");
     }
+
     Ok(())
 }
 
@@ -105,14 +111,17 @@ async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Resu
                  PRIMARY KEY (id) /*T![clustered_index] NONCLUSTERED */)";
     env.target.execute(&[database, table]).await?;
     env.maria.execute(&[database, table, "INSERT INTO app.t VALUES (1), (2), (3)"]).await?;
+
     create_account(env).await?;
     env.migrate("app", &["maria"], "", "").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("column of `app`.`t`, so the first INSERT would fail"), "{report}");
+
     env.target.execute(&["ALTER TABLE app.t MODIFY id INT NOT NULL AUTO_INCREMENT"]).await?;
     env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
     env.target.execute(&["INSERT INTO app.t VALUES (NULL)"]).await?;
     ensure!(env.target.number("SELECT COUNT(*) FROM app.t WHERE id > 3").await? == 1);
+
     Ok(())
 }
 

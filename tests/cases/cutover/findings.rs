@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::cutover::fixture::{Environment, UTF8, checklist, items};
 
 const DRY_RUN: &str = "cutover wiki --dry-run --block external --no-reverse";
+
 /// A session as MediaWiki opens it, and one of DM's.
 const WIKI_SESSION: &str = "\t\t     7 Connect\twiki@localhost on wiki using TCP/IP\n\
                             \t\t     7 Query\tSELECT VERSION()\n\
@@ -17,6 +18,7 @@ const WIKI_SESSION: &str = "\t\t     7 Connect\twiki@localhost on wiki using TCP
                             \t\t     7 Query\tSELECT title FROM page WHERE id = 1\n\
                             \t\t     8 Connect\tdm@localhost on  using TCP/IP\n\
                             \t\t     8 Query\tSELECT `id` FROM `wiki`.`page` WHERE `id` = 1\n";
+
 /// A session that relies on the server's `sql_mode`, with a statement that DM does not run.
 const OTHER_SESSION: &str = "\t\t     9 Connect\tjob@localhost on wiki using TCP/IP\n\
                              \t\t     9 Query\tSET group_concat_max_len = 262144\n\
@@ -34,6 +36,7 @@ async fn start(target: impl Into<Version>, source: &str) -> Result<Environment> 
         ])
         .await?;
     env.migrate("wiki", &[source], "", "").await?;
+
     Ok(env)
 }
 
@@ -78,9 +81,11 @@ async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Resul
         .await?;
     let report = env.json(DRY_RUN).await?;
     ensure!(setting(&report, "drivers").is_err(), "the product is the same: {report}");
+
     let command = text(&setting(&report, "div_precision_increment")?["acceptCommand"]);
     let arguments = command.strip_prefix("dmctl ").context("find the command that accepts")?;
     ensure!(env.shown(DRY_RUN).await?.contains(arguments));
+
     let report = env.json(arguments).await?;
     ensure!(setting(&report, "div_precision_increment")?["severity"] == "accepted", "{report}");
     ensure!(
@@ -91,6 +96,7 @@ async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Resul
     let id = text(&setting(&report, "time_zone")?["id"]);
     env.cutover(&format!("wiki --dry-run --block external --no-reverse --accept {id}"), &[])
         .await?;
+
     let report =
         env.json("cutover rehearse wiki --block external --no-reverse --quiet-time 200ms").await?;
     let verdict = text(&checklist(&report)["verdict"]);
@@ -106,12 +112,15 @@ async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Resul
         "{report}"
     );
     ensure!(setting(&report, "div_precision_increment")?["severity"] == "accepted", "{report}");
+
     let id = text(&setting(&report, "div_precision_increment")?["id"]);
     let report = env.json(&format!("{DRY_RUN} --revoke {id}")).await?;
     ensure!(setting(&report, "div_precision_increment")?["severity"] == "blocks", "{report}");
+
     env.target
         .execute_as_root(&["SET GLOBAL div_precision_increment = DEFAULT, time_zone = DEFAULT"])
         .await?;
+
     Ok(())
 }
 
@@ -121,11 +130,13 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
             "SET GLOBAL group_concat_max_len = 1024, sql_mode = 'ONLY_FULL_GROUP_BY'",
         ])
         .await?;
+
     let severities = |report: &Value| -> Result<String> {
         let length = setting(report, "group_concat_max_len")?;
         let mode = setting(report, "sql_mode")?;
         Ok(format!("{}, {}", text(&length["severity"]), text(&mode["severity"])))
     };
+
     let report = env.json(DRY_RUN).await?;
     assert_eq!(severities(&report)?, "blocks, blocks");
     ensure!(not_checked(&report).contains("Statements"), "{report}");
@@ -136,6 +147,7 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
 
     let report = record(env, &[WIKI_SESSION, OTHER_SESSION].concat()).await?;
     assert_eq!(severities(&report)?, "warning, blocks");
+
     let verdict = text(&report["msg"]);
     let statements = item(&report, "statements")?;
     ensure!(
@@ -149,6 +161,7 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
             && items(&statements["findings"]).all(|it| it["severity"] == "warning"),
         "{statements}"
     );
+
     Ok(())
 }
 
@@ -164,5 +177,6 @@ async fn into_tidb_the_verdict_has_the_age_of_the_comparison_and_drivers_are_nam
     );
     ensure!(item(&report, "data")?["state"] == "partial", "{report}");
     ensure!(text(&setting(&report, "drivers")?["fix"]).contains("Restart"), "{report}");
+
     Ok(())
 }

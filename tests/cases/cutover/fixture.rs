@@ -32,6 +32,7 @@ impl Environment {
             Server::start(ServerKind::MySql, ServerOptions::default()),
             Server::start(target, ServerOptions::default().with_server_id(2)),
         )?;
+
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters, n_workers: 1, ..Options::default() },
@@ -42,6 +43,7 @@ impl Environment {
             config_text::source("maria", &config_text::database(env.maria.port()), false);
         env.with_file(&["operate-source", "create"], &by_position).await?;
         env.with_file(&["operate-source", "create"], &source_text("mysql", &env.mysql)).await?;
+
         Ok(env)
     }
 
@@ -88,6 +90,7 @@ impl Environment {
         let found: Vec<u64> =
             blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
         ensure!(found == codes && report["result"] == codes.is_empty(), "{line}: {report}");
+
         Ok(report)
     }
 
@@ -100,6 +103,7 @@ impl Environment {
             "{line}: {:?}, {report}",
             output.code
         );
+
         Ok(report)
     }
 
@@ -124,6 +128,7 @@ impl Environment {
         ]);
         let output = client.stdin(File::open(self.folder.path().join(name))?).output().await?;
         ensure!(output.status.success(), "{output:?}\n{}", self.file(name)?);
+
         Ok(())
     }
 
@@ -194,6 +199,7 @@ pub(crate) async fn migrate_application(env: &Environment) -> Result<()> {
 pub(crate) async fn application_writes(server: &Server, database: &str) -> Result<bool> {
     const READ_ONLY: u16 = 1290;
     const ACCOUNT_LOCKED: u16 = 4151;
+
     let insert =
         format!("INSERT INTO {database}.book VALUES ({})", rand::random_range(1000..i32::MAX));
     match async { Conn::new(server.opts_as("app", "x")).await?.query_drop(insert).await }.await {

@@ -22,6 +22,7 @@ async fn prepare(env: &Environment) -> Result<()> {
         report["result"] == false && items(&report["accountChanges"]).next().is_none(),
         "{report}"
     );
+
     Ok(())
 }
 
@@ -65,6 +66,7 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     migrate_library(env, "mysql", &env.mysql).await?;
     env.mysql.execute_as_root(&ACCOUNTS).await?;
     prepare(env).await?;
+
     // The application may insert into the view `z_ids`, and the source records no statements.
     env.cutover("lib --dry-run", &[61543, 62140]).await?;
     env.cutover("lib --accept-items=objects --watch 0s", &[]).await?;

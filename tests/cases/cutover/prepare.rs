@@ -25,11 +25,13 @@ async fn migrate_desk(
         "CREATE VIEW desk.total AS SELECT SUM(n) AS n FROM desk.ticket",
     ];
     source.execute(&[&schema[..], programs].concat()).await?;
+
     let account = format!("CREATE USER app IDENTIFIED BY '{PASSWORD}'");
     source
         .execute_as_root(&[&account, "GRANT SELECT, INSERT, UPDATE, DELETE ON *.* TO app"])
         .await?;
     std::fs::write(env.folder.path().join("passwords"), format!("app={PASSWORD}\n"))?;
+
     env.migrate("desk", &[id], "", "").await
 }
 
@@ -76,8 +78,10 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
         items(&plan["neededPasswords"]).chain(items(&plan["settingChanges"])).next().is_none(),
         "{plan}"
     );
+
     let unconfirmed = env.cluster.dmctl().run(&["prepare", "desk", "--admin", "root"]).await?;
     ensure!(unconfirmed.stderr.contains("add --yes") && env.target.number(n_accounts).await? == 0);
+
     // Only a dry run compares the rows while another item blocks. A cutover would report them as
     // pending.
     env.cutover("desk --accounts app --dry-run", &[61555]).await?;
@@ -94,6 +98,7 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
             & 0o777
             == 0o600
     );
+
     env.run_script("desk-accounts.sql", &env.target).await?;
     ensure!(env.json("prepare desk --yes").await?["complete"] == true);
     ensure!(cut_over(&env).await? == Some(7));
@@ -101,10 +106,12 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
     ensure!(env.json("prepare desk --dry-run").await?["complete"] == true);
     env.target.execute_as_root(&["GRANT CREATE TEMPORARY TABLES ON desk.* TO app"]).await?;
     ensure!(env.json("prepare desk --yes --admin root").await?["complete"] == true);
+
     let granted =
         "SELECT COUNT(*) FROM mysql.db WHERE user = 'app' AND create_tmp_table_priv = 'Y'";
     ensure!(old.number(granted).await? == 1);
     ensure!(Conn::new(old.opts_as("app", PASSWORD)).await.is_err(), "the write block is lifted");
+
     Ok(())
 }
 
@@ -139,6 +146,7 @@ async fn from_mysql_to_tidb_the_password_and_one_consent_suffice() -> Result<()>
     ensure!(report["complete"] == true, "{report}");
     ensure!(cut_over(env).await? == Some(1));
     ensure!(env.json("prepare desk --dry-run").await?["complete"] == true);
+
     expect_no_password(env.folder.path())
 }
 
@@ -155,9 +163,11 @@ async fn an_updatable_view_blocks_a_cutover_to_tidb_until_a_log_shows_that_it_is
         &["CREATE VIEW desk.fresh AS SELECT id, n FROM desk.ticket"],
     )
     .await?;
+
     let report =
         env.json("prepare desk --yes --admin root --passwords passwords --change-settings").await?;
     ensure!(report["complete"] == true, "{report}");
+
     let checklist =
         async || anyhow::Ok(env.json("cutover desk --accounts app --dry-run").await?.to_string());
     let unrecorded = checklist().await?;
@@ -174,11 +184,13 @@ async fn an_updatable_view_blocks_a_cutover_to_tidb_until_a_log_shows_that_it_is
             format!("\t\t     7 Init DB\tdesk\n\t\t     7 Query\t{sql}\n"),
         )?;
         env.shown("check-statements desk --log general.log").await?;
+
         let recorded = checklist().await?;
         ensure!(
             !recorded.contains("writes to views") && recorded.contains("error 1288") == is_refused,
             "{recorded}"
         );
     }
+
     Ok(())
 }

@@ -32,6 +32,7 @@ async fn a_replicated_table_takes_the_name_only_of_a_view_that_dm_has_created() 
         "RENAME TABLE counted TO a_count",
         "INSERT INTO a_count VALUES (80)",
     ];
+
     env.maria.execute(&release).await?;
     until_target_has(
         env,
@@ -52,10 +53,12 @@ async fn a_replicated_table_takes_the_name_only_of_a_view_that_dm_has_created() 
         Ok(status.to_string().contains("62100").then_some(()))
     })
     .await?;
+
     env.target.execute(&["DROP VIEW moved.theirs"]).await?;
     env.cluster.dmctl().ok(&["resume-task", "lib"]).await?;
     until_target_has(env, "SELECT SUM(id) FROM moved.theirs", 90).await?;
     ensure!(env.target.number("SELECT COUNT(*) FROM moved.book").await? == 1);
+
     Ok(())
 }
 
@@ -71,6 +74,7 @@ async fn an_event_that_is_due_during_the_outage_is_reported() -> Result<()> {
     // A reader holds up CREATE TRIGGER in the target, until the disabled event is overdue.
     let mut reader = env.target.root().await?;
     reader.query_drop("BEGIN; SELECT * FROM moved.book").await?;
+
     let release = async {
         let overdue = "SELECT COUNT(*) FROM information_schema.events WHERE event_name = 'tick' \
                        AND status = 'DISABLED' AND last_altered < NOW() - INTERVAL 1 SECOND";
@@ -80,11 +84,13 @@ async fn an_event_that_is_due_during_the_outage_is_reported() -> Result<()> {
         .await?;
         anyhow::Ok(reader.query_drop("COMMIT").await?)
     };
+
     tokio::try_join!(env.cutover("lib --no-reverse", &[]), release)?;
     let status = env.json("cutover status lib").await?.to_string();
     ensure!(
         status.contains("`lib`.`tick` did not run") && !status.contains("`nightly` did not run"),
         "{status}"
     );
+
     Ok(())
 }

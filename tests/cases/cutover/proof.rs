@@ -51,6 +51,7 @@ async fn recompare(env: &Environment, arguments: &str, codes: &[u64]) -> Result<
         checklist(&report)["items"][0]["name"] == "data" && data_codes(&report, "blocks") == codes,
         "{report}"
     );
+
     Ok(report)
 }
 
@@ -58,6 +59,7 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
     for server in [&env.maria, &env.mysql, &env.target] {
         server.execute(&[&format!("CREATE DATABASE types {UTF8}")]).await?;
     }
+
     let mut damage = Vec::new();
     for (at, (from, to, value, other)) in VALUES.iter().enumerate() {
         let create = |kind| format!("CREATE TABLE types.t{at} (id INT PRIMARY KEY, v {kind})");
@@ -67,14 +69,17 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
                 &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)"),
             ])
             .await?;
+
         env.mysql
             .execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")])
             .await?;
         env.target.execute(&[&create(to)]).await?;
         damage.push(format!("UPDATE types.t{at} SET v = {other} WHERE id = 1"));
     }
+
     env.migrate("types", &["maria", "mysql"], "", "").await?;
     ensure!(results(&recompare(env, "types", &[]).await?) == ["Equal"; VALUES.len()]);
+
     env.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let report = recompare(env, "types --accept-items=data", &[60544]).await?;
     ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
@@ -85,6 +90,7 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
         .await?;
     env.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
     ensure!(results(&recompare(env, "types", &[60544]).await?) == ["Different"; VALUES.len()]);
+
     env.stop("types").await
 }
 
@@ -102,6 +108,7 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
         "CREATE TABLE keyless (v INT) SELECT seq DIV 2 AS v FROM seq_0_to_3",
         "CREATE TABLE log (id INT PRIMARY KEY) SELECT seq AS id FROM seq_1_to_3",
     ];
+
     env.maria.execute(&in_maria).await?;
     env.mysql
         .execute(&[
@@ -110,12 +117,14 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
             "INSERT INTO shop.orders_03 VALUES (1, 3)",
         ])
         .await?;
+
     let in_target = [
         &schema,
         "CREATE TABLE shop.orders (id INT, shard INT, v INT, own INT, PRIMARY KEY (id, shard))",
         "CREATE TABLE shop.words (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
     ];
     env.target.execute(&in_target).await?;
+
     let sections = "routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: \
                     shop, target-table: orders, extract-table: {table-regexp: 'orders_(.*)', \
                     target-column: shard}}}\n\
@@ -143,12 +152,15 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
         "DROP TABLE shop.words",
     ];
     env.target.execute(&damage).await?;
+
     let report = recompare(env, "shop", &[60544]).await?;
     ensure!(results(&report) == ["Different", "Equal", "Different", "Different"], "{report}");
     ensure!(report["tables"][2]["msg"].to_string().contains("validation show-error"), "{report}");
+
     let report = recompare(env, "shop --skip shop.* --accept-items=data", &[]).await?;
     ensure!(data_codes(&report, "accepted") == [60545], "{report}");
     ensure!(checklist(&report)["items"][0]["state"] == "accepted", "{report}");
+
     env.stop("shop").await
 }
 
@@ -167,6 +179,7 @@ async fn under_writes(
         }
         Ok(())
     };
+
     Ok(tokio::try_join!(async { cutover.await.inspect(|_| is_done.set(true)) }, writer)?.0)
 }
 
@@ -183,6 +196,7 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
             ])
             .await?;
     }
+
     env.migrate(&task, &[id], "", "").await?;
     let write = format!("UPDATE {task}.t SET v = v + 1");
     under_writes(source, &write, recompare(env, &task, &[])).await?;
@@ -192,6 +206,7 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
         data_codes(&env.json(&format!("cutover {task} --dry-run")).await?, "blocks")
             .contains(&60543)
     );
+
     env.cluster.dmctl().ok(&["resume-task", &task]).await?;
 
     // Readers hold up the raising of one counter before the outage, and of another one in it. The
@@ -202,12 +217,15 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
             .execute(&["BEGIN", &format!("INSERT INTO {task}.{table} VALUES (900)"), "ROLLBACK"])
             .await
     };
+
     source.execute(&[&create("early"), &create("late")]).await?;
     spend_id("early").await?;
     recompare(env, &task, &[]).await?;
+
     let mut early_reader = env.target.session().await?;
     let mut late_reader = env.target.session().await?;
     early_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.early")).await?;
+
     let held_up = |table| {
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.processlist \
@@ -220,12 +238,14 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
             .await
         }
     };
+
     let late_write = async {
         held_up("early").await?;
         spend_id("late").await?;
         late_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.late")).await?;
         early_reader.query_drop("COMMIT").await?;
         held_up("late").await?;
+
         let compress = "/*!80020 SET binlog_transaction_compression = ON */";
         let others = [
             &["FLUSH BINARY LOGS", compress, "BEGIN"][..],
@@ -234,8 +254,10 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
         ];
         source.execute_as_root(&others.concat()).await?;
         source.execute_as_root(&[compress, &write, &write.replace('+', "-")]).await?;
+
         Ok(late_reader.query_drop("COMMIT").await?)
     };
+
     let arguments = format!("{task} {STOPPED}");
     if env.target.version() == Version::TIDB {
         // Every counter of TiDB is raised before the outage, so the second reader would hold up
@@ -252,6 +274,7 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
         env.target.execute(&[&format!("INSERT INTO {task}.{table} VALUES ()")]).await?;
         ensure!(env.target.number(&format!("SELECT id FROM {task}.{table}")).await? > 900);
     }
+
     Ok(())
 }
 
@@ -268,14 +291,17 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
         "INSERT INTO app.t VALUES (1), (2)",
     ];
     env.maria.execute(&in_source).await?;
+
     let own = table("moved.u")
         .replace("AUTO_INCREMENT", if is_tidb { "AUTO_RANDOM" } else { "AUTO_INCREMENT" });
     env.target
         .execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"])
         .await?;
+
     let routes = "routes: {s: {schema-pattern: app, target-schema: moved}, t: {schema-pattern: \
                   app, table-pattern: t, target-schema: moved, target-table: things}}";
     env.migrate("app", &["maria"], "route-rules: [s, t]", routes).await?;
+
     // ids that the binlog does not show
     let unseen = [
         "BEGIN",
@@ -301,6 +327,7 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
         .await?;
     ensure!(env.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
+
     Ok(())
 }
 
@@ -317,6 +344,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         env.maria
             .execute(&[&database[0], &database[1], table, "CREATE TABLE u (id INT PRIMARY KEY)"])
             .await?;
+
         env.migrate(
             task,
             &["maria"],
@@ -324,6 +352,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
             "validators: {v: {mode: full, validate-interval: 1h}}",
         )
         .await?;
+
         // Tables are scanned again after anybody's writes but DM's.
         let scanned_at = format!(
             "SELECT JSON_VALUE(status, '$.compared_at') FROM dm_meta.dm_validation_table \
@@ -331,6 +360,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         );
         let first_scan = env.target.text(&scanned_at).await?;
         env.maria.execute(&[&database[1], "UPDATE t SET v = 1", "ALTER TABLE u ADD v INT"]).await?;
+
         let rehearsal = format!("cutover rehearse {task} --quiet-time 200ms {STOPPED}");
         let report = env.json(&rehearsal).await?;
         ensure!(
@@ -342,6 +372,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         env.target.execute(&[&format!("DELETE FROM {task}.t WHERE id > 50")]).await?;
         let report = env.json(&rehearsal).await?;
         ensure!(report["result"] == false && data_codes(&report, "blocks") == [60544], "{report}");
+
         env.cluster.dmctl().ok(&["validation", "repair", task, "--all"]).await?;
         wait::until("the repair", SOON, || async {
             Ok(data_codes(&dry_run(task).await?, "blocks").is_empty().then_some(()))
@@ -361,6 +392,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
     for command in ["pause-task", "resume-task"] {
         env.cluster.dmctl().ok(&[command, "by_row"]).await?;
     }
+
     let report = recompare(env, "by_row", &[]).await?;
     ensure!(
         data_codes(&report, "warning").contains(&61521)
@@ -368,8 +400,10 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         "{report}"
     );
     ensure!(report["msg"].to_string().contains("Checked in part: Data (compared "), "{report}");
+
     env.target.execute(&["DELETE FROM by_row.t"]).await?;
     ensure!(data_codes(&dry_run("by_row").await?, "blocks") == [60971]);
+
     Ok(())
 }
 
@@ -381,12 +415,14 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
         let row = format!("INSERT INTO app.t VALUES ({id})");
         source.execute(&[&database, "CREATE TABLE app.t (id INT PRIMARY KEY)", &row]).await?;
     }
+
     let head = config_text::task_head("app", "full", &config_text::database(env.target.port()));
     let instances =
         "[{source-id: maria, block-allow-list: b}, {source-id: mysql, block-allow-list: b}]";
     let task =
         format!("{head}mysql-instances: {instances}\nblock-allow-list: {{b: {{do-dbs: [app]}}}}");
     env.with_file(&["start-task"], &task).await?;
+
     wait::until("the end of the copy", SOON, || async {
         let status = env.cluster.dmctl().json(&["query-status", "app"]).await?;
         Ok(items(&status["sources"])
@@ -395,6 +431,7 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
     })
     .await?;
     ensure!(results(&recompare(&env, "app", &[]).await?) == ["Equal"]);
+
     // Nobody watches the target of an idle subtask, so a cutover does not rely on those results.
     env.target.execute(&["DELETE FROM app.t WHERE id = 2"]).await?;
     let report = env.json(&format!("cutover app {STOPPED}")).await?;
@@ -405,6 +442,7 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
     env.cluster.process(&worker)?.kill()?;
     let output = env.cluster.dmctl().run(&["cutover", "app", "--dry-run", "--recompare"]).await?;
     ensure!(output.code != Some(0) && (output.stdout + &output.stderr).contains("60322"));
+
     Ok(())
 }
 
@@ -418,12 +456,14 @@ async fn new_numbers_end_equal() -> Result<()> {
             .join("; ");
         env.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
     };
+
     env.maria.execute(&["CREATE DATABASE numbers"]).await?;
     on_both(
         "CREATE TABLE # (a INT) ENGINE=MyISAM; INSERT INTO # VALUES (1), (2); \
          DELETE FROM # WHERE a = 1",
     )
     .await?;
+
     env.migrate("numbers", &["maria"], "", "").await?;
     env.target.execute(&["ALTER TABLE numbers.own ADD note INT"]).await?;
     on_both("INSERT INTO # VALUES (9); ALTER TABLE # ADD id INT AUTO_INCREMENT PRIMARY KEY")
@@ -433,10 +473,12 @@ async fn new_numbers_end_equal() -> Result<()> {
         Ok((status.contains("60715") && status.contains("Suspended")).then_some(()))
     })
     .await?;
+
     env.cluster.dmctl().ok(&["table", "resume", "numbers", "numbers.own"]).await?;
     let report = recompare(env, "numbers --skip numbers.own", &[60545]).await?;
     ensure!(results(&report)[1] == "Equal", "{report}");
     ensure!(env.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
+
     env.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
     wait::until("the copy", SOON, || async {
         Ok((env.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await?
@@ -444,6 +486,7 @@ async fn new_numbers_end_equal() -> Result<()> {
             .then_some(()))
     })
     .await?;
+
     recompare(env, "numbers", &[]).await?;
     env.stop("numbers").await
 }

@@ -55,6 +55,7 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
         ensure!(server.number(&format!("SELECT COUNT(*) FROM {db}.audit")).await? == n_books);
         ensure!(server.number(ENABLED_EVENTS).await? == 1);
     }
+
     ensure!(env.file("lib-validation.html")?.contains("audit"));
     ensure!(env.file("lib-validation.html")? != env.file("lib-validation-2.html")?);
     ensure!(
@@ -75,17 +76,21 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     ensure!(status["summary"].to_string().contains("dmctl rollback lib"), "{status}");
     ensure!(!status["nextSteps"].to_string().contains("the application to"), "{status}");
     refuses(&env, "rollback lib --method reverse", "61582").await?;
+
     let loss = refuses(&env, "rollback lib", "The target does not answer").await?;
     ensure!(
         loss.contains("lib-back has applied the target's binlog up to") && loss.contains("--yes"),
         "{loss}"
     );
+
     succeeds(&env, "rollback lib --yes").await?;
     env.mysql.execute(&["CALL lib.add_book(5)"]).await?;
     ensure!(env.mysql.number("SELECT COUNT(*) FROM lib.audit").await? == 5);
     ensure!(env.mysql.number(ENABLED_EVENTS).await? == 1);
+
     let status = env.cluster.dmctl().json(&["query-status", "lib-back"]).await?;
     ensure!(status["result"] == false, "the reverse task still exists: {status}");
+
     Ok(())
 }
 
@@ -94,6 +99,7 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     let mut owned = Environment::start(ServerKind::MariaDb.into(), 1).await?;
     let env = &owned;
     migrate_application(env).await?;
+
     // Without a key, a change that is applied twice shows.
     env.maria
         .execute(&["CREATE TABLE lib.visit (n INT)", "INSERT INTO lib.visit VALUES (1)"])
@@ -108,6 +114,7 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     env.with_file(&["start-task"], &format!("{head}{rest}")).await?;
 
     env.cutover("lib --no-reverse", &[]).await?;
+
     let changes = [
         "INSERT INTO moved.visit VALUES (10)",
         "ALTER TABLE moved.visit ADD note INT",
@@ -115,6 +122,7 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     ];
     env.target.execute_as_root(&changes).await?;
     ensure!(application_writes(&env.target, "moved").await?);
+
     succeeds(env, "cutover reverse lib").await?;
     converges(env, &env.maria).await?;
     ensure!(!application_writes(&env.maria, "lib").await?);
@@ -125,11 +133,14 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
         application_writes(&env.maria, "lib").await?
             && !application_writes(&env.target, "moved").await?
     );
+
     env.maria.execute_as_root(&["INSERT INTO lib.visit (n) VALUES (100)"]).await?;
     converges(env, &env.maria).await?;
+
     let compare =
         || async { contents::same((&env.target, "moved"), (&env.mysql, "moved")).await.map(Some) };
     wait::until("the end of the chain", SOON, compare).await?;
+
     let totals = "SELECT CONCAT(SUM(n), ' ', (SELECT COUNT(*) FROM moved.audit)) FROM moved.visit";
     ensure!(env.mysql.text(totals).await? == "111 4");
     Box::pin(falls_back_before_the_task_is_stopped(&mut owned)).await
@@ -139,6 +150,7 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
 async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<()> {
     let mut holder = env.target.root().await?;
     holder.query_drop("LOCK TABLES mysql.event READ").await?;
+
     let dmctl = env.cluster.dmctl();
     let fall_back = async {
         wait::until("the wait for the event", SOON, || async {
@@ -151,15 +163,18 @@ async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<
             Ok(Some(()))
         })
         .await?;
+
         env.target.kill();
         succeeds(env, "rollback lib --yes").await
     };
+
     let (cutover, ()) = tokio::try_join!(dmctl.run(&["cutover", "lib"]), fall_back)?;
     ensure!(cutover.code == Some(1) && application_writes(&env.maria, "lib").await?, "{cutover:?}");
     ensure!(
         dmctl.json(&["query-status", "lib"]).await?["result"] == false,
         "the task can be resumed"
     );
+
     Ok(())
 }
 
@@ -167,6 +182,7 @@ async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<
 async fn is_abandoned_after_a_purge(env: &Environment) -> Result<()> {
     env.cutover("lib --no-reverse", &[]).await?;
     env.target.execute_as_root(&["INSERT INTO moved.book VALUES (2)", "FLUSH BINARY LOGS"]).await?;
+
     let end: Option<Row> = env.target.root().await?.query_first("SHOW MASTER STATUS").await?;
     env.target
         .purge_binlogs_to(&end.and_then(|row| row.get::<String, _>(0)).context("a binlog")?)
@@ -184,11 +200,14 @@ async fn is_abandoned_after_a_purge(env: &Environment) -> Result<()> {
     )
     .await?;
     ensure!(!application_writes(&env.maria, "lib").await?);
+
     succeeds(env, "rollback lib --method discard --yes").await?;
     ensure!(env.json("cutover lib --dry-run --recompare").await?.to_string().contains("60544"));
+
     env.cluster.dmctl().ok(&["validation", "repair", "lib", "--all"]).await?;
     converges(env, &env.maria).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
+
     converges(env, &env.maria).await
 }
 

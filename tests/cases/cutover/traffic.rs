@@ -19,11 +19,13 @@ use tokio::sync::watch;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify/haproxy-traffic.sh");
+
 /// Logs its arguments. It then waits while the file `hold-COMMAND` exists, and fails once if
 /// `fail-COMMAND` does.
 const RECORDER: &str = "echo \"$@\" >> commands
 while [ -e hold-$1 ]; do sleep 0.05; done
 ! rm fail-$1 2> /dev/null || { echo no route to the proxy; exit 3; }";
+
 const RECORDED: [&str; 3] = [
     "--pause-command=sh record pause",
     "--switch-command=sh record switch $DM_TARGET_PORT",
@@ -49,6 +51,7 @@ impl Shop {
         source
             .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)"])
             .await?;
+
         for server in [&source, &target] {
             server
                 .execute_as_root(&[
@@ -57,6 +60,7 @@ impl Shop {
                 ])
                 .await?;
         }
+
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
             + "mysql-instances: [{source-id: s, block-allow-list: b}]\n\
                block-allow-list: {b: {do-dbs: [shop]}}";
@@ -66,10 +70,12 @@ impl Shop {
         {
             fs::write(folder.path().join(name), text)?;
         }
+
         cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
         cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
         let shop = Self { cluster, source, target, folder };
         shop.replicates(-1).await?;
+
         Ok(shop)
     }
 
@@ -101,6 +107,7 @@ impl Shop {
             output.stderr,
             output.stdout
         );
+
         Ok(answer)
     }
 
@@ -116,6 +123,7 @@ impl Shop {
             "--command-timeout=1m",
             "--max-downtime=1m",
         ];
+
         let arguments: Vec<String> = words.into_iter().chain(RECORDED).map(str::to_owned).collect();
         let name = format!("dmctl-{}", rand::random::<u32>());
         let dmctl = Process::start(self.folder.path(), &name, "dmctl", &arguments, &[])?;
@@ -123,6 +131,7 @@ impl Shop {
         wait::until(command, LIMIT, is_running)
             .await
             .with_context(|| dmctl.log_tail(usize::MAX))?;
+
         Ok(dmctl)
     }
 
@@ -168,6 +177,7 @@ fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
         found == Some(code) && output.contains(text),
         "expected {code} and `{text}`, got {found:?}:\n{output}"
     );
+
     Ok(())
 }
 
@@ -251,6 +261,7 @@ async fn one_section_of_the_masters_configuration_serves_cutover_and_rollback() 
         master_sections: master_sections.into(),
         ..Options::default()
     });
+
     let shop = shop.await?;
     let [there, back] =
         [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
@@ -261,6 +272,7 @@ async fn one_section_of_the_masters_configuration_serves_cutover_and_rollback() 
     shop.touch("fail-switch")?;
     shop.run(&["rollback", "shop"], &[], 0).await?;
     shop.has_run(&["pause", &back, &back, "resume"])?;
+
     shop.replicates(1).await
 }
 
@@ -277,6 +289,7 @@ async fn application(proxy: Opts, acknowledged: watch::Sender<Vec<u32>>) -> Resu
             };
             conn.query_drop(format!("INSERT INTO shop.orders VALUES ({id})")).await.map(|()| conn)
         };
+
         match insert.await {
             Ok(conn) => {
                 connection = Some(conn);
@@ -287,8 +300,10 @@ async fn application(proxy: Opts, acknowledged: watch::Sender<Vec<u32>>) -> Resu
                 "the application got: {error}"
             ),
         }
+
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     Ok(())
 }
 
@@ -305,12 +320,14 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
         shop.source.port()
     );
     fs::write(shop.folder.path().join("haproxy.cfg"), config)?;
+
     let arguments = ["-db", "-f", "haproxy.cfg"].map(str::to_owned);
     let program = dm_tests::tool::find("haproxy")?;
     let _haproxy = Process::start(shop.folder.path(), "haproxy", &program, &arguments, &[])
         .context("start HAProxy")?;
     let commands = ["pause", "switch", "resume"]
         .map(|name| format!("--{name}-command=HAPROXY_SOCKET=admin.sock '{RECIPE}' {name}"));
+
     let proxy = Opts::from(
         OptsBuilder::from_opts(shop.source.opts_as("app", "app"))
             .tcp_port(port)
@@ -335,15 +352,20 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
             tokio::time::timeout(LIMIT, acknowledged.wait_for(|ids| ids.len() > n_before + 10))
                 .await??;
         }
+
         let ids = acknowledged.borrow().clone();
         drop(acknowledged);
+
         Ok(ids)
     };
+
     let ((), ids) = tokio::try_join!(application, Box::pin(operator))?;
     shop.same().await?;
+
     let stored: Vec<u32> =
         shop.source.root().await?.query("SELECT id FROM shop.orders WHERE id > 0").await?;
     let lost: Vec<_> = ids.iter().filter(|id| !stored.contains(id)).collect();
     ensure!(lost.is_empty(), "acknowledged rows are lost: {lost:?}");
+
     Ok(())
 }

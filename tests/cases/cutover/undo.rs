@@ -27,10 +27,12 @@ async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process
         env.cluster.master_addrs().join(",")
     );
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
+
     // The tests themselves may run under `nohup`.
     let name = format!("dmctl-{}", rand::random::<u32>());
     let wrapper = ["env", "--default-signal=HUP"].map(str::to_owned);
     let dmctl = Process::start_under(env.folder.path(), &name, &wrapper, "dmctl", &args, &[])?;
+
     let waiting =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
     wait::until("the wait for the reader", SOON, || async {
@@ -39,6 +41,7 @@ async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process
     })
     .await?;
     ensure!(!application_writes(&env.maria, "lib").await?, "the source is not blocked");
+
     Ok(dmctl)
 }
 
@@ -56,6 +59,7 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
         Ok(application_writes(&env.maria, "lib").await?.then_some(()))
     })
     .await?;
+
     reader.query_drop("COMMIT").await?;
     wait::until("the end of the undo", SOON, || async {
         let status = &env.json("cutover status lib").await?["cutover"];
@@ -63,9 +67,11 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
         Ok(Some(()))
     })
     .await?;
+
     let triggers =
         "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved'";
     ensure!(env.target.number(triggers).await? == 0);
+
     converges(env).await
 }
 
@@ -74,6 +80,7 @@ async fn converges(env: &Environment) -> Result<()> {
     let rows = |db: &str| {
         format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit")
     };
+
     wait::until("equal tables", SOON, || async {
         let source = env.maria.text(&rows("lib")).await?;
         let target = env.target.text(&rows("moved")).await?;
@@ -109,8 +116,10 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
             summary.contains("open transactions in") && summary.contains("of root from"),
             "{report}"
         );
+
         Ok(())
     };
+
     let undone = async {
         wait::until("the undo", SOON, || async {
             Ok((env.json("cutover status lib").await?["cutover"]["cause"] == "timed-out")
@@ -126,11 +135,13 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
         rehearsal["msg"].as_str().is_some_and(|it| it.contains("Writes were paused for")),
         "{rehearsal}"
     );
+
     is_undone(&env, reader(&env.target, "moved.book").await?, "rehearsed").await?;
 
     let held = reader(&env.target, "moved.book").await?;
     let dmctl = begin(&env, &env.target).await?;
     ensure!(env.json("cutover lib").await?.to_string().contains("60966"));
+
     dmctl.signal(Signal::SIGHUP)?;
     is_undone(&env, held, "cancelled").await?;
     exits(dmctl, 1, "cancelled")?;
@@ -148,6 +159,7 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
         } else {
             master.terminate(SOON)?;
         }
+
         // A master that shuts down leaves no source blocked.
         ensure!(application_writes(&env.maria, "lib").await? != is_killed);
         env.cluster.start_master("master1")?;
@@ -163,6 +175,7 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
             && application_writes(&env.target, "moved").await?,
         "{report}"
     );
+
     Ok(())
 }
 
@@ -182,6 +195,7 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     let mut held = reader(&env.maria, "lib.book").await?;
     let dmctl = begin(&env, &env.maria).await?;
     ensure!(application_writes(&env.target, "moved").await?);
+
     let leader = env.cluster.wait_leader(SOON).await?;
     env.cluster.process(&leader)?.kill()?;
     held.query_drop("COMMIT").await.context("end the reader")?;
@@ -190,6 +204,7 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
         !application_writes(&env.maria, "lib").await?
             && application_writes(&env.target, "moved").await?
     );
+
     converges(&env).await?;
     ensure!(
         env.json("cutover forget lib").await?["msg"]
@@ -206,14 +221,17 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
         env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some)
     })
     .await?;
+
     env.target.kill();
     let report = env.json("rollback lib --yes").await?;
     ensure!(
         report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605,
         "{report}"
     );
+
     env.maria.execute(&["RENAME TABLE lib.volume TO lib.book"]).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
+
     Ok(())
 }
 
@@ -224,6 +242,7 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     env.cutover("lib", &[]).await?;
     env.cluster.dmctl().ok(&["pause-task", "lib-back"]).await?;
     ensure!(application_writes(&env.target, "moved").await?);
+
     env.move_application("rollback lib --max-downtime 1ms", &[62426]).await?;
     ensure!(
         env.cluster.dmctl().json(&["query-status", "lib-back"]).await?["result"] == true,
@@ -235,6 +254,7 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     let mut held = reader(&env.maria, "lib.book").await?;
     let dmctl = stall(&env, "rollback", &env.maria).await?;
     ensure!(!application_writes(&env.target, "moved").await?);
+
     env.cluster.process("master1")?.kill()?;
     env.cluster.start_master("master1")?;
     held.query_drop("COMMIT").await?;
@@ -243,12 +263,14 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
         application_writes(&env.target, "moved").await?
             && !application_writes(&env.maria, "lib").await?
     );
+
     let refusal = env.json("rollback lib --method discard --yes").await?;
     ensure!(refusal["msg"].to_string().contains("62425"), "{refusal}");
 
     let report = env.move_application("rollback lib", &[]).await?;
     ensure!(report["cutover"]["rollback"] == "compare", "{report}");
     ensure!(report["cutover"]["nextSteps"].to_string().contains("--start-over"), "{report}");
+
     converges(&env).await?;
     ensure!(
         application_writes(&env.maria, "lib").await?
@@ -258,5 +280,6 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
         env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 4,
         "the trigger has not returned"
     );
+
     Ok(())
 }

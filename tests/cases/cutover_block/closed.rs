@@ -31,6 +31,7 @@ async fn survives_a_restart(kind: ServerKind, options: Options) -> Result<()> {
     attempt.impose().await?;
     source.restart().await?;
     ensure!(source.number("SELECT @@read_only").await? == 0);
+
     let login = Conn::new(source.opts_as("app", "dm")).await.err();
     ensure!(
         matches!(
@@ -39,7 +40,9 @@ async fn survives_a_restart(kind: ServerKind, options: Options) -> Result<()> {
         ),
         "{login:?}"
     );
+
     attempt.lift().await?;
+
     Ok(Conn::new(source.opts_as("app", "dm")).await?.query_drop(INCREMENT).await?)
 }
 
@@ -68,9 +71,11 @@ async fn readers(shop: &Shop<'_>, user: &str, starts_reverse: bool) -> Result<It
 async fn readers_are_named(kind: ServerKind) -> Result<()> {
     const N_READERS: &str =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+
     let (source, target) = start(kind).await?;
     let shop = Shop::reset(&source, &target).await?;
     shop.add_lean().await?;
+
     let _worker = read_binlog(&source, "dm", 70).await?;
     shop.has("the worker's connection", N_READERS, 1).await?;
     let alone = readers(&shop, "dm", false).await?;
@@ -89,19 +94,23 @@ async fn readers_are_named(kind: ServerKind) -> Result<()> {
                 && names_both(&finding.text),
             "{item:?}"
         );
+
         Ok(Some(()))
     })
     .await?;
+
     let fed = readers(&shop, "dm", true).await?;
     ensure!(
         fed.findings.is_empty() && fed.summary.contains("until the reverse task is stopped"),
         "{fed:?}"
     );
+
     let hidden = readers(&shop, "lean", true).await?;
     ensure!(
         matches!(&hidden.findings[..], [it] if it.code == 62603 && it.command.contains("PROCESS")),
         "{hidden:?}"
     );
+
     Ok(())
 }
 

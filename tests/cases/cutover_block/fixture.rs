@@ -60,6 +60,7 @@ impl<'a> Shop<'a> {
             "GRANT ALL ON shop.* TO app",
         ];
         source.execute_as_root(&statements).await?;
+
         Ok(Self { source, target })
     }
 
@@ -145,6 +146,7 @@ impl<'a> Shop<'a> {
         for _ in 0..4 {
             let opts =
                 OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
+
             // A killed thread of MySQL 5.7 can keep its row lock for this long: see `begin`.
             let opts = opts.init(vec!["SET wait_timeout = 3"]);
             application.sessions.spawn(write_for_ever(
@@ -153,7 +155,9 @@ impl<'a> Shop<'a> {
                 application.n_commits.clone(),
             ));
         }
+
         application.await_commits().await?;
+
         Ok(application)
     }
 }
@@ -200,9 +204,11 @@ impl Attempt {
             let sources = watch.mark(migration).await?;
             watch.verify(migration, &self.assessment.blocks).await.map(|()| sources)
         });
+
         let sources = tokio::time::timeout(SOON, outage)
             .await
             .with_context(|| self.progress.borrow().clone())?;
+
         Ok((watch, CommitPoint { sources: ok(sources)?, ..CommitPoint::default() }))
     }
 
@@ -253,6 +259,7 @@ pub(crate) fn migration(
     let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
         + "mysql-instances: [{source-id: s1, block-allow-list: b}]\n\
            block-allow-list: {b: {do-dbs: [shop]}}";
+
     let source = config_text::source(
         "s1",
         &config_text::database_at("127.0.0.1", source.port(), user),
@@ -264,6 +271,7 @@ pub(crate) fn migration(
         None,
     )?;
     let (progress_tx, progress_rx) = watch::channel(String::new());
+
     Ok((Migration::new(vec![subtask], options, progress_tx)?.context("a subtask")?, progress_rx))
 }
 
@@ -296,6 +304,7 @@ async fn write_for_ever(opts: OptsBuilder, n_updates: u64, n_commits: Arc<Atomic
             tokio::time::sleep(Duration::from_millis(2)).await;
             continue;
         };
+
         let transaction = async |conn: &mut Conn| {
             conn.query_drop("BEGIN").await?;
             for _ in 0..n_updates {
@@ -304,6 +313,7 @@ async fn write_for_ever(opts: OptsBuilder, n_updates: u64, n_commits: Arc<Atomic
             }
             conn.query_drop("COMMIT").await
         };
+
         loop {
             match transaction(&mut conn).await {
                 Ok(()) => drop(n_commits.fetch_add(1, Ordering::SeqCst)),

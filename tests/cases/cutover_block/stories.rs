@@ -22,22 +22,27 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
             (BlockKind::Accounts, &[APP_LOCKED][..]),
             (BlockKind::Server, &[APP_LOCKED, "read_only on"]),
         ];
+
         for (kind, restrictions) in kinds {
             let attempt = shop.assess(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
             let (mut watch, _) = attempt.impose().await?;
             let n_commits = application.n_commits();
             let blocked = shop.counter().await?;
             ensure!(blocked >= before + n_commits * n_updates, "an acknowledged commit is missing");
+
             ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
             attempt.admit_reverse().await?;
+
             // No row lock is left for the reverse task to wait for.
             shop.source
                 .execute(&["SET innodb_lock_wait_timeout = 10", "SELECT * FROM shop.t FOR UPDATE"])
                 .await?;
             ensure!(shop.counter().await? == blocked);
+
             attempt.lift().await?;
             application.await_commits().await?;
         }
+
         let external = shop.assess(with(BlockKind::External)).await?.finds(&[])?;
         fails(external.impose().await, 60540)?;
         application.stop().await;
@@ -50,6 +55,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
     attempt.impose().await?;
     attempt.lift().await?;
     ensure!(careless.query_drop("COMMIT").await.is_err());
+
     Ok(())
 }
 
@@ -57,6 +63,7 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     shop.run(&["GRANT ALL ON *.* TO app"]).await?;
     let mut open = shop.begin("UPDATE shop.t SET n = 7 WHERE id = 2").await?;
     let application = shop.start_application("app", 1).await?;
+
     let attempt = shop.assess(with(BlockKind::Server)).await?.finds(&[])?;
     let attempt = attempt.plans(BlockKind::Server, &[APP_LOCKED, "read_only on"])?;
     attempt.impose().await?;
@@ -72,20 +79,24 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
     ))
     .await)?;
     ensure!(findings.is_empty() && inherited == attempt.block().restrictions[..2], "{inherited:?}");
+
     let mut session = attempt.session().await?;
     ok(write_block::lift(&mut session, &inherited).await)?;
     application.await_commits().await?;
+
     application.stop().await;
     ok(sendable(write_block::reimpose(&mut session, &inherited)).await)?;
     ensure!(
         shop.login("app", None).await.is_err()
             && shop.source.number("SELECT @@read_only").await? == 1
     );
+
     Ok(())
 }
 
 pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>) -> Result<()> {
     shop.add_crm().await?;
+
     let accounts = [
         "CREATE USER old ACCOUNT LOCK",
         "GRANT INSERT ON shop.* TO old",
@@ -94,6 +105,7 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
         "GRANT SELECT, EXECUTE ON shop.* TO dba",
     ];
     shop.run(&accounts).await?;
+
     if shop.source.version() == Version::MYSQL_5_7 {
         shop.run(&["GRANT DELETE ON `sh%`.* TO member"]).await?;
     } else {
@@ -104,12 +116,14 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
         ])
         .await?;
     }
+
     let server = shop.assess(with(BlockKind::Server)).await?.finds(&[61501])?;
     ensure!(server.assessment.item.findings[0].text.ends_with("would also stop database `crm`"));
     shop.assess(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
 
     let mut other = shop.login("crm", Some("crm")).await?;
     other.query_drop("BEGIN; INSERT INTO t VALUES (1)").await?;
+
     let locks = [APP_LOCKED, "account lean@% locked", "account member@% locked"];
     let options = Options { quiet_ms: 100, ..Options::default() };
     let attempt = shop.assess(options).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
@@ -119,6 +133,7 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
         attempt.session().await?.binlog_end().await? == end,
         "the locks have reached the binlog"
     );
+
     other
         .query_drop(
             "COMMIT; XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'; \
@@ -133,11 +148,13 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     shop.run(&[&format!("CREATE PROCEDURE crm.sell() {INCREMENT}")]).await?;
     let both = shop.assess(Options::default()).await?.finds(&[61501])?;
     ensure!(both.assessment.item.findings[0].text.contains("account crm@%"));
+
     other.disconnect().await?;
     shop.assess(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     ensure!(
         shop.assess(only("ap")).await?.assessment.item.findings.iter().any(|it| it.code == 61505)
     );
+
     Ok(())
 }
 
@@ -146,15 +163,18 @@ pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(
 ) -> Result<()> {
     shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"])
         .await?;
+
     let mut dba = shop.login("dba", None).await?;
     let attempt =
         shop.assess(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     attempt.impose().await?;
     attempt.lift().await?;
+
     dba.query_drop("USE shop").await?;
     shop.assess(Options::default()).await?.finds(&[61502])?;
     fails(attempt.impose().await, 61502)?;
     attempt.lift().await?;
+
     let named =
         Options { accounts: vec!["dba".to_owned(), "app".to_owned()], ..Options::default() };
     let attempt = shop.assess(named).await?.finds(&[])?;
@@ -167,6 +187,7 @@ pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(
     shop.assess_as("app", Options::default(), true).await?.finds(&[61504])?;
     let application = shop.start_application("app", 1).await?;
     shop.assess_as("app", Options::default(), true).await?.finds(&[61503])?;
+
     let attempt = shop.assess_as("app", Options::default(), false).await?;
     if shop.source.kind() == ServerKind::MySql {
         let attempt = attempt.finds(&[62600])?.plans(BlockKind::Server, &["read_only on"])?;
@@ -177,7 +198,9 @@ pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(
     } else {
         attempt.finds(&[61503])?;
     }
+
     application.stop().await;
+
     Ok(())
 }
 
@@ -187,6 +210,7 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
         "SET GLOBAL event_scheduler = ON",
     ])
     .await?;
+
     let application = shop.start_application("app", 1).await?;
     for kind in [BlockKind::Accounts, BlockKind::Server] {
         shop.add_lean().await?;
@@ -195,12 +219,14 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
         let grants = first.commands();
         ensure!(grants[0] == format!("-- on 127.0.0.1:{}", shop.source.port()), "{grants:?}");
         shop.run(&grants).await?;
+
         let attempt = shop.assess_as("lean", options(), true).await?.finds(&[])?;
         let start = attempt.session().await?.binlog_end().await?.unwrap_or_default().position;
         attempt.impose().await?;
         attempt.admit_reverse().await?;
         attempt.lift().await?;
         application.await_commits().await?;
+
         let sql = format!("SHOW BINLOG EVENTS IN '{}' FROM {}", start.file, start.offset);
         let logged: Vec<(String, u64, String, u64, u64, String)> =
             shop.source.root().await?.query(sql).await?;
@@ -209,6 +235,8 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
             "{logged:?}"
         );
     }
+
     application.stop().await;
+
     Ok(())
 }

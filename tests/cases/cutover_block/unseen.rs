@@ -22,16 +22,19 @@ pub(crate) async fn the_operator_decides_whether_an_administrator_is_the_applica
     shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"])
         .await?;
     shop.assess(with(BlockKind::Server)).await?.finds(&[61515])?;
+
     let undecided = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61515])?;
     let choices = undecided.commands().into_iter().filter_map(|it| it.split_once(" --accounts "));
     let choices: Vec<&str> = choices.map(|(_, names)| names.trim_matches('\'')).collect();
     ensure!(choices == ["app@%,dba@%", "app@%"], "{choices:?}");
+
     for (accounts, is_locked) in choices.into_iter().zip([true, false]) {
         let attempt = shop.assess(naming(accounts)).await?.finds(&[])?;
         attempt.impose().await?;
         ensure!(shop.login("dba", None).await.is_err() == is_locked);
         attempt.lift().await?;
     }
+
     Ok(())
 }
 
@@ -45,6 +48,7 @@ pub(crate) async fn root_is_suspected_of_writes_that_no_session_explains(
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     };
+
     let assessments = async {
         let commands = shop.assess(options()).await?.finds(&[61516])?.commands().join("\n");
         ensure!(commands.contains("root@127.0.0.1"), "{commands}");
@@ -63,6 +67,7 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
     shop.run(&["CREATE USER old IDENTIFIED BY 'dm'", "GRANT ALL ON shop.* TO old"]).await?;
     let mut pooled = shop.login("old", Some("shop")).await?;
     shop.run(&["DROP USER old"]).await?;
+
     let kill = format!("-- on 127.0.0.1:{}\nKILL {};", shop.source.port(), pooled.id());
     let refused = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61502])?;
     ensure!(refused.assessment.item.findings[0].command == kill, "{:?}", refused.assessment);
@@ -70,6 +75,7 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
     let migration = &earlier.migration;
     let blocks = &earlier.assessment.blocks;
     let mut watch = ok(Watch::connect(migration).await)?;
+
     ok(write_block::impose(
         migration,
         &migration.sources[0],
@@ -79,13 +85,16 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
     )
     .await)?;
     ok(watch.mark(migration).await)?;
+
     let findings = watch.verify(migration, blocks).await.err().map(|it| it.0).unwrap_or_default();
     ensure!(
         matches!(&findings[..], [it] if it.code == 61502 && it.command == kill),
         "{findings:?}"
     );
+
     shop.run(&[&kill]).await?;
     ok(watch.verify(migration, blocks).await)?;
     ensure!(pooled.query_drop(INCREMENT).await.is_err());
+
     earlier.lift().await
 }

@@ -34,6 +34,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     let attempt = shop.assess(with(BlockKind::Accounts)).await?.finds(&[])?;
     let migration = &attempt.migration;
     let (_, point) = attempt.impose().await?;
+
     // More than a page of events, in two files, as the reverse task writes them.
     let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;")
         .repeat(150);
@@ -51,6 +52,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
         "/* dm:2 */ DROP TABLE shop.u",
         &fenced,
     ];
+
     shop.run(&reverse_task).await?;
     let mut watch = ok(sendable(Watch::resume(migration, &point)).await)?;
     let findings = ok(sendable(watch.late_writes(migration)).await)?;
@@ -59,6 +61,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     shop.run(&[&fenced]).await?;
     let position = attempt.session().await?.binlog_end().await?.unwrap_or_default().position;
     shop.run(&[INCREMENT, INCREMENT]).await?;
+
     // The next leader finds the same.
     for watch in [&mut watch, &mut ok(Watch::resume(migration, &point).await)?] {
         let findings = ok(watch.late_writes(migration).await)?;
@@ -70,6 +73,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
         ensure!(findings[0].fix.contains("before any `validation repair`"));
         ensure!(ok(watch.late_writes(migration).await)?.is_empty());
     }
+
     Ok(())
 }
 
@@ -83,10 +87,12 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'".to_owned()
     };
     shop.run(&[&follow, "SET GLOBAL read_only = ON"]).await?;
+
     let blocks = || [Options::default(), with(BlockKind::Accounts), with(BlockKind::Server)];
     for options in blocks() {
         shop.assess(options).await?.finds(&[61500, 60822])?;
     }
+
     fails(shop.assess(with(BlockKind::External)).await?.finds(&[60822])?.impose().await, 60822)?;
     if !is_mariadb {
         return Ok(());
@@ -97,6 +103,7 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
     primary
         .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.t SELECT 1 AS id, 0 AS n"])
         .await?;
+
     let start = Inspector::connect(&primary.config())
         .await?
         .binlog_end()
@@ -108,15 +115,19 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
          MASTER_LOG_FILE = '{}', MASTER_LOG_POS = {}",
         start.file, start.offset
     );
+
     shop.run(&[&follow, "START SLAVE"]).await?;
     primary.execute(&[INCREMENT]).await?;
     shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 1).await?;
+
     for options in blocks() {
         shop.assess(options).await?.finds(&[61500])?;
     }
+
     let external = shop.assess(with(BlockKind::External)).await?.finds(&[])?;
     let (mut watch, _) = external.impose().await?;
     primary.execute(&[INCREMENT]).await?;
     shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 2).await?;
+
     fails(ok(watch.verify(&external.migration, &external.assessment.blocks).await), 60540)
 }

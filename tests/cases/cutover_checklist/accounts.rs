@@ -33,14 +33,17 @@ pub(crate) async fn definers_come_before_objects_and_their_grants_after(
         "GRANT EXECUTE ON PROCEDURE shop.addOrder TO app",
         "GRANT SELECT ON shop.sales TO app",
     ];
+
     shop.source.execute_as_root(&accounts).await?;
     Box::pin(repair(shop, "old")).await?;
     ensure!(shop.log_in("").await.is_err());
+
     let mut app = shop.log_in("old").await?;
     let is_tidb = shop.target.version() == Version::TIDB;
     ensure!(is_tidb == app.query_drop("CALL addOrder()").await.is_err());
     ensure!(app.query_first("SELECT n FROM sales").await? == Some(u8::from(!is_tidb)));
     ensure!(app.query_drop("SELECT * FROM orders").await.is_err());
+
     Ok(())
 }
 
@@ -53,10 +56,12 @@ pub(crate) async fn a_global_privilege_becomes_one_on_the_migrated_database(
         .await?;
     let remaining = Box::pin(repair(shop, "old")).await?;
     ensure!(remaining.notes.concat().contains("PROCESS"), "{:?}", remaining.notes);
+
     let mut app = shop.log_in("old").await?;
     app.query_drop("INSERT INTO orders () VALUES (); DELETE FROM orders").await?;
     ensure!(app.query_drop("SELECT 1 FROM mysql.user").await.is_err());
     ensure!(app.query_drop("DROP TABLE orders").await.is_err());
+
     Ok(())
 }
 
@@ -67,6 +72,7 @@ pub(crate) async fn a_password_that_is_rotated_after_the_script_is_noticed(
     let review = shop.review().await?;
     let client = format!("mysql --binary-mode -h 127.0.0.1 -P {} -u root", shop.target.port());
     run_in_shell(&review, &format!("{client} < shop-accounts.sql")).await?;
+
     let needs_password =
         item(&review, Topic::Accounts).findings.iter().any(|finding| finding.code == 61557);
     if needs_password {
@@ -77,6 +83,7 @@ pub(crate) async fn a_password_that_is_rotated_after_the_script_is_noticed(
         let review = shop.review().await?;
         ensure!(item(&review, Topic::Accounts).evidence.as_deref() == Some("all but 1 password"));
     }
+
     ensure!(blocking(shop).await?.is_empty());
 
     for password in ["new", r"it's \ newer"] {
@@ -88,8 +95,10 @@ pub(crate) async fn a_password_that_is_rotated_after_the_script_is_noticed(
         shop.log_in(password).await?;
         ensure!(shop.log_in("old").await.is_err());
     }
+
     shop.target.execute_as_root(&["ALTER USER app IDENTIFIED BY 'other'"]).await?;
     ensure!(blocking(shop).await?.contains(&DIFFERS));
+
     Ok(())
 }
 
@@ -99,9 +108,11 @@ pub(crate) async fn roles_are_active_as_in_the_source(shop: &Shop<'_>) -> Result
         .execute_as_root(&[&role[..], &["GRANT SELECT ON shop.orders TO app"]].concat())
         .await?;
     Box::pin(repair(shop, "old")).await?;
+
     let mut app = shop.log_in("old").await?;
     let insert = "INSERT INTO moved.orders () VALUES ()";
     ensure!(app.query_drop(insert).await.is_err());
+
     app.query_drop("SET ROLE clerk").await?;
     app.query_drop(insert).await?;
 
@@ -112,6 +123,7 @@ pub(crate) async fn roles_are_active_as_in_the_source(shop: &Shop<'_>) -> Result
             "SET GLOBAL activate_all_roles_on_login = OFF",
         ),
     };
+
     for (change, is_active) in [(activate, true), (deactivate, false)] {
         shop.source.execute_as_root(&[change]).await?;
         Box::pin(repair(shop, "old")).await?;
@@ -120,6 +132,7 @@ pub(crate) async fn roles_are_active_as_in_the_source(shop: &Shop<'_>) -> Result
             "{change}"
         );
     }
+
     Ok(())
 }
 
@@ -156,6 +169,7 @@ pub(crate) async fn somebody_elses_account_needs_consent(shop: &Shop<'_>) -> Res
         .await?;
     ensure!(blocking(shop).await? == [TAKEN]);
     ensure!(!Box::pin(apply(shop, Adoption::Refuse, "old")).await?.is_complete());
+
     // The locks of another task's cutover do not excuse its privileges on other databases, as a
     // rollback would.
     let migration = shop.migration("dm")?;
@@ -166,11 +180,13 @@ pub(crate) async fn somebody_elses_account_needs_consent(shop: &Shop<'_>) -> Res
         findings.iter().any(|finding| finding.code == TAKEN && finding.text.contains("crm")),
         "{findings:?}"
     );
+
     let mut tenant = Conn::new(shop.target.opts_as("app", "tenant")).await?;
     ensure!(tenant.query_drop("SELECT * FROM moved.orders").await.is_err());
 
     Box::pin(apply(shop, Adoption::Adopt, "old")).await?;
     shop.expect(Topic::Accounts, &[]).await?;
+
     Ok(shop.log_in("old").await?.query_drop("SELECT * FROM orders").await?)
 }
 
@@ -178,6 +194,7 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
     shop.source.execute_as_root(&[APP, "GRANT SELECT ON *.* TO app"]).await?;
     Box::pin(repair(shop, "old")).await?;
     shop.source.execute_as_root(&["ALTER USER app ACCOUNT LOCK"]).await?;
+
     let back = migration(
         "shop-back",
         &reverse_source_id("shop"),
@@ -185,6 +202,7 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
         (shop.target, "moved"),
         (shop.source, "shop"),
     )?;
+
     let own_locks = [Account { user: "app".into(), host: "%".into() }];
     let preparation = Preparation { own_locks: &own_locks, ..preparation(&back, Adoption::Refuse) };
     let plan = ok(Box::pin(preparation.preview()).await)?;
@@ -201,6 +219,7 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
             "ALTER USER app IDENTIFIED BY 'new'",
         ])
         .await?;
+
     let inventory = ok(Inventory::read(&back).await)?;
     let review =
         ok(Box::pin(checklist::review(&back, &inventory, &own_locks, &|_| false, &|_| false))
@@ -208,6 +227,7 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
     ensure!(item(&review, Topic::Accounts).findings.iter().any(|finding| finding.code == DIFFERS));
     ensure!(ok(Box::pin(preparation.apply(&consent("new"))).await)?.is_complete());
     ensure!(write(shop.source, "new").await.is_err(), "the write block is lifted");
+
     shop.source.execute_as_root(&["ALTER USER app ACCOUNT UNLOCK"]).await?;
     write(shop.source, "new").await
 }

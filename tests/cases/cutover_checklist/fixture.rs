@@ -73,6 +73,7 @@ impl<'a> Shop<'a> {
     pub(crate) async fn create_programs(&self, user: &str, review: &Review) -> Result<()> {
         let migration = self.migration(user)?;
         update(&migration, review).await?;
+
         let mut session = migration.connect_target().await?;
         for role in [Role::Trigger, Role::Event] {
             for program in
@@ -81,6 +82,7 @@ impl<'a> Shop<'a> {
                 ok(checklist::create(&mut session, program).await)?;
             }
         }
+
         Ok(())
     }
 
@@ -114,6 +116,7 @@ pub(crate) fn migration(
         &SourceConfig::parse(&source)?.0,
         None,
     )?;
+
     Migration::new(vec![subtask], Options::default(), watch::channel(String::new()).0)?
         .context("a subtask")
 }
@@ -156,6 +159,7 @@ pub(crate) async fn obey(review: &Review, topic: Topic, server: &Server) -> Resu
             run_in_shell(review, command).await?;
             continue;
         };
+
         for line in statements.lines().filter(|_| address == format!("127.0.0.1:{}", server.port()))
         {
             server
@@ -166,6 +170,7 @@ pub(crate) async fn obey(review: &Review, topic: Topic, server: &Server) -> Resu
                 .context(line.to_owned())?;
         }
     }
+
     Ok(())
 }
 
@@ -175,12 +180,14 @@ pub(crate) async fn run_in_shell(review: &Review, command: &str) -> Result<()> {
     for (name, text) in &review.scripts {
         std::fs::write(folder.path().join(format!("shop-{name}.sql")), text)?;
     }
+
     let line = format!(
         "mysql() {{ mariadb --no-defaults \"$@\"; }}; {}",
         command.replace(" -u root -p", " -u root")
     );
     let output = Command::new("sh").args(["-c", &line]).current_dir(folder.path()).output().await?;
     ensure!(output.status.success(), "{command}: {output:?}\n{:#?}", review.scripts);
+
     Ok(())
 }
 

@@ -20,6 +20,7 @@ async fn resists(version: Version) -> Result<Server> {
     if version != Version::TIDB {
         triggers_are_read_as_by_their_server(&server).await?;
     }
+
     server.execute(&["CREATE DATABASE owned", "DROP DATABASE owned"]).await?;
     Ok(server)
 }
@@ -58,6 +59,7 @@ async fn a_second_statement_never_runs(server: &Server) -> Result<()> {
         "CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW DO 1",
         "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DO 1",
     ];
+
     let attacks = [
         ("", "; CREATE DATABASE owned"),
         ("", "; CREATE DATABASE owned -- "),
@@ -72,6 +74,7 @@ async fn a_second_statement_never_runs(server: &Server) -> Result<()> {
         create: it.statements("a"),
         drop: String::new(),
     };
+
     for sql in creations.into_iter().take(if session.facts().is_tidb { 1 } else { usize::MAX }) {
         for (sql_mode, tail) in attacks {
             let definition = Definition {
@@ -85,10 +88,12 @@ async fn a_second_statement_never_runs(server: &Server) -> Result<()> {
             );
             ensure!(create(&mut session, &program(&definition)).await.is_err(), "{definition:?}");
         }
+
         let definition = Definition { sql: sql.into(), ..Definition::default() };
         ensure!(check_object(&mut session, "a", &definition).await?.is_none(), "{sql}");
         ok(create(&mut session, &program(&definition)).await)?;
     }
+
     Ok(())
 }
 
@@ -97,6 +102,7 @@ async fn triggers_are_read_as_by_their_server(server: &Server) -> Result<()> {
     let mut author = server.session().await?;
     author.query_drop("CREATE DATABASE b; CREATE TABLE b.t (v TEXT) CHARSET utf8mb4").await?;
     author.query_drop("CREATE DATABASE c; CREATE TABLE c.t LIKE b.t; USE b").await?;
+
     let migration = migration("b", "s1", "dm", (server, "b"), (server, "c"))?;
     let mut session = Inspector::connect(&server.config()).await?;
     let cases: [(&str, &[u8], bool); 10] = [
@@ -111,10 +117,12 @@ async fn triggers_are_read_as_by_their_server(server: &Server) -> Result<()> {
         ("latin1", b"1 --\xa0; CREATE DATABASE owned\n + 0", false),
         ("utf8mb4", b"HEX(_binary'\xff')", false),
     ];
+
     for (names, value, is_restorable) in cases {
         author
             .query_drop(format!("DROP TRIGGER IF EXISTS g; TRUNCATE t; SET NAMES {names}"))
             .await?;
+
         let sql =
             [b"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.v = ", value].concat();
         match author.query_drop(sql).await {
@@ -124,6 +132,7 @@ async fn triggers_are_read_as_by_their_server(server: &Server) -> Result<()> {
             }
             created => created?,
         }
+
         let found = review(&migration).await.with_context(|| value.escape_ascii().to_string())?;
         ensure!(
             found.irreversible.is_empty() == is_restorable,
@@ -131,18 +140,22 @@ async fn triggers_are_read_as_by_their_server(server: &Server) -> Result<()> {
             value.escape_ascii(),
             found.irreversible
         );
+
         let roles: Vec<Role> = found.programs.iter().map(|it| it.role).collect();
         ensure!(
             roles == if is_restorable { &[Role::Trigger, Role::SourceTrigger][..] } else { &[] },
             "{roles:?}"
         );
+
         let Some(trigger) = found.programs.last() else { continue };
+
         server.execute(&["INSERT INTO b.t VALUES ('')"]).await?;
         ok(remove(&mut session, trigger).await)?;
         ok(create(&mut session, trigger).await)?;
         server.execute(&["INSERT INTO b.t VALUES ('')"]).await?;
         ensure!(server.number("SELECT COUNT(DISTINCT HEX(v)) FROM b.t").await? == 1, "{trigger:?}");
     }
+
     Ok(())
 }
 
@@ -161,12 +174,15 @@ async fn scripts_only_create_the_objects(shop: &Shop<'_>) -> Result<()> {
         "CREATE PROCEDURE bracket() SELECT 1 AS ['], ';\nCREATE DATABASE owned;'",
         "UPDATE mysql.proc SET body = 'DO 1; CREATE DATABASE owned' WHERE name = 'stacked'",
     ];
+
     shop.source.execute_as_root(&hostile).await?;
     let found = shop.expect(Topic::Accounts, &[61761, 61555]).await?;
     ensure!(found.scripts.iter().all(|(_, text)| !text.contains('\x1b')));
+
     let client = format!("mysql --binary-mode -h 127.0.0.1 -P {} -u root", shop.target.port());
     run_in_shell(&found, &format!("{client} < shop-objects.sql")).await?;
     run_in_shell(&shop.review().await?, &format!("{client} < shop-accounts.sql")).await?;
     shop.log_in("").await?.query_drop("CALL quoted()").await?;
+
     shop.target.execute(&["CREATE DATABASE owned"]).await
 }

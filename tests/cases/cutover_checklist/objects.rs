@@ -54,9 +54,11 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
     add_objects(shop).await?;
     let lean = "CREATE USER lean IDENTIFIED BY 'dm'";
     shop.source.execute_as_root(&[lean, "GRANT SELECT ON shop.* TO lean"]).await?;
+
     let in_target =
         [lean, "GRANT SELECT, INSERT ON moved.* TO lean", "SET GLOBAL event_scheduler = OFF"];
     shop.target.execute_as_root(&in_target).await?;
+
     let migration = shop.migration("lean")?;
     for (topic, codes, server) in [
         (Topic::Objects, &[61548][..], shop.source),
@@ -68,6 +70,7 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
         expect(&found, topic, codes)?;
         obey(&found, topic, server).await?;
     }
+
     let found = review(&migration).await?;
     expect(&found, Topic::Objects, &[])?;
     ensure!(
@@ -80,6 +83,7 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
         "{:?}",
         found.irreversible
     );
+
     shop.create_programs("lean", &found).await?;
     shop.target.execute(&["CALL moved.buy()"]).await?;
     ensure!(shop.target.number("SELECT n FROM moved.a_count").await? == 2);
@@ -94,9 +98,11 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
     {
         ok(checklist::remove(&mut session, program).await)?;
     }
+
     let again = shop.expect(Topic::Objects, &[]).await?;
     ensure!(again.irreversible.is_empty(), "{:?}", again.irreversible);
     ensure!(review(&migration).await?.programs == found.programs);
+
     Ok(())
 }
 
@@ -104,8 +110,10 @@ pub(crate) async fn what_the_target_has_already_is_examined(shop: &Shop<'_>) -> 
     add_objects(shop).await?;
     shop.target.execute(&["SET GLOBAL event_scheduler = ON"]).await?;
     shop.create_programs("dm", &shop.review().await?).await?;
+
     // Each server prints the views and routines in its own way, which is no difference.
     shop.fix(Topic::Objects, &[61551]).await?;
+
     // The meta schema is lost, so only the printed texts can be compared.
     shop.target.execute(&["DROP DATABASE dm_meta"]).await?;
     shop.expect(Topic::Objects, &[]).await?;
@@ -115,6 +123,7 @@ pub(crate) async fn what_the_target_has_already_is_examined(shop: &Shop<'_>) -> 
     shop.create_programs("dm", &shop.review().await?).await?;
     ensure!(shop.target.number("SELECT n FROM moved.a_count").await? == 0);
     ensure!(shop.target.text("SELECT status FROM information_schema.events").await? == "ENABLED");
+
     shop.fix(Topic::Objects, &[61551]).await?;
     shop.target.execute(&["ALTER EVENT moved.nightly DO DO 2"]).await?;
     shop.fix(Topic::Objects, &[61552]).await.map(drop)
@@ -129,9 +138,11 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
         "CREATE DATABASE other; CREATE TABLE other.t (n INT); ALTER TABLE other.t ADD m INT; \
          DROP DATABASE other",
     ];
+
     let mut fingerprint = shop.review().await?.fingerprint;
     shop.source.execute(&harmless).await?;
     ok(fingerprint.verify(&migration).await)?;
+
     for (name, ddl) in [
         ("`z_notes`", "ALTER VIEW shop.z_notes AS SELECT note FROM shop.orders"),
         ("`orders`", "DROP TRIGGER shop.a_second"),
@@ -149,6 +160,7 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
     // The server has counted this ALTER before the review, and executes it afterwards.
     let mut reader = shop.source.session().await?;
     reader.query_drop("BEGIN; SELECT * FROM shop.added").await?;
+
     let review = async {
         let sql =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
@@ -158,11 +170,13 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
         reader.query_drop("COMMIT").await?;
         Ok(review)
     };
+
     let ((), mut review) = tokio::try_join!(
         shop.source.execute(&["ALTER TABLE shop.added ADD m INT"]),
         Box::pin(review)
     )?;
     ensure!(review.fingerprint.verify(&migration).await.is_err());
+
     Ok(())
 }
 

@@ -11,22 +11,26 @@ use crate::cutover_checklist::fixture::{Shop, expect, item, migration, obey, ok,
 
 pub(crate) async fn what_a_table_has_lost_is_repaired(shop: &Shop<'_>) -> Result<()> {
     shop.expect(Topic::Schema, &[]).await?;
+
     let damage = [
         "ALTER TABLE moved.orders DROP FOREIGN KEY buyer",
         "ALTER TABLE moved.orders MODIFY id INT, MODIFY is_paid TINYINT(1), DROP KEY by_note, \
          MODIFY note VARCHAR(20) COLLATE utf8mb4_bin",
     ];
     shop.target.execute(&damage).await?;
+
     let text = shop.fix(Topic::Schema, &[61540]).await?.findings.remove(0).text;
     for loss in ["AUTO_INCREMENT", "DEFAULT", "utf8mb4_bin", "by_note", "FOREIGN KEY"] {
         ensure!(text.contains(loss), "{text}");
     }
+
     if shop.source.kind() == ServerKind::MariaDb && shop.target.kind() != ServerKind::MariaDb {
         shop.target
             .execute(&["ALTER TABLE moved.customer MODIFY tags LONGTEXT COLLATE utf8mb4_bin"])
             .await?;
         shop.expect(Topic::Schema, &[61953]).await?;
     }
+
     shop.target.execute(&["SET foreign_key_checks = 0", "DROP TABLE moved.customer"]).await?;
     shop.expect(Topic::Schema, &[61541]).await.map(drop)
 }
@@ -39,9 +43,11 @@ pub(crate) async fn a_rollback_expects_the_original_tables(shop: &Shop<'_>) -> R
     let back =
         |id: &str| migration("shop-back", id, "dm", (shop.target, "moved"), (shop.source, "shop"));
     expect(&review(&back("s2")?).await?, Topic::Schema, &[61540])?;
+
     let back = back(&reverse_source_id("shop"))?;
     expect(&review(&back).await?, Topic::Schema, &[])?;
     shop.target.execute(&["ALTER TABLE moved.customer ADD KEY (name)"]).await?;
+
     expect(&review(&back).await?, Topic::Schema, &[61540])
 }
 
@@ -52,6 +58,7 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
     shop.target
         .execute(&["SET GLOBAL sql_mode = 'STRICT_TRANS_TABLES,ONLY_FULL_GROUP_BY'"])
         .await?;
+
     let works = async |server: &dm_tests::Server, database: &str| {
         let mut session = server.connect().await?;
         session.query_drop(format!("USE {database}; SET NAMES utf8mb4; SET @name = 'a'")).await?;
@@ -63,18 +70,22 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
     };
     let expected = works(shop.source, "shop").await?;
     let before = works(shop.target, "moved").await?;
+
     // In MySQL, a connection does not have the collation of these tables.
     let is_from_mariadb = shop.source.kind() == ServerKind::MariaDb;
     ensure!(before[..2] == [false; 2] && !(is_from_mariadb && before[2]), "{before:?}");
+
     obey(&shop.review().await?, Topic::Settings, shop.target).await?;
     let after = works(shop.target, "moved").await?;
     ensure!(
         expected.iter().zip(after).all(|(needed, works)| works || !needed),
         "{expected:?} {after:?}"
     );
+
     let product =
         |server: &dm_tests::Server| (server.kind(), server.version() == dm_tests::Version::TIDB);
     let drivers: &[u32] = if product(shop.source) == product(shop.target) { &[] } else { &[61721] };
+
     shop.expect(Topic::Settings, drivers).await.map(drop)
 }
 
@@ -84,12 +95,14 @@ pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {
         "INSERT INTO moved.customer (id) VALUES (1), (2)",
     ];
     shop.target.execute(&load).await?;
+
     let summary = async || {
         anyhow::Ok(
             item(&shop.expect(Topic::Statistics, &[]).await?, Topic::Statistics).summary.clone(),
         )
     };
     ensure!(summary().await? == "The cutover analyses 1 table first.");
+
     let migration = shop.migration("dm")?;
     ok(checklist::analyze(&migration, &ok(Inventory::read(&migration).await)?).await)?;
     ensure!(
@@ -99,5 +112,6 @@ pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {
             == 2
     );
     ensure!(summary().await? == "The statistics of all tables are current.");
+
     Ok(())
 }

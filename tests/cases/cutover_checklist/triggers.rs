@@ -31,6 +31,7 @@ fn migration(shop: &Shop<'_>) -> Result<Migration> {
         &SourceConfig::parse(&source)?.0,
         None,
     )?;
+
     Migration::new(vec![subtask], Options::default(), watch::channel(String::new()).0)?
         .context("a subtask")
 }
@@ -47,11 +48,13 @@ pub(crate) async fn what_a_program_names_must_exist(shop: &Shop<'_>) -> Result<(
     shop.source.execute(&in_source).await?;
     let found = review(&migration(shop)?).await?;
     expect(&found, Topic::Objects, &[62101])?;
+
     let text = &item(&found, Topic::Objects).findings[0].text;
     ensure!(
         text == "the target lacks `moved`.`excluded`, which TRIGGER `moved`.`audited` uses",
         "{text}"
     );
+
     // If that is accepted, the application can still insert.
     shop.create_programs("dm", &found).await?;
     shop.target
@@ -60,6 +63,7 @@ pub(crate) async fn what_a_program_names_must_exist(shop: &Shop<'_>) -> Result<(
 
     let found = review(&migration(shop)?).await?;
     expect(&found, Topic::Objects, &[])?;
+
     shop.create_programs("dm", &found).await?;
     shop.target.execute(&["INSERT INTO moved.orders () VALUES ()"]).await?;
     ensure!(shop.target.number("SELECT COUNT(*) FROM moved.excluded").await? == 1);
@@ -71,11 +75,13 @@ pub(crate) async fn what_a_program_names_must_exist(shop: &Shop<'_>) -> Result<(
             "CREATE PROCEDURE shop.wipe() DELETE FROM excluded",
         ])
         .await?;
+
     let task = migration(shop)?;
     let inventory = ok(Box::pin(Inventory::read(&task)).await)?;
     ok(Box::pin(ObjectPlan::apply(&task, &inventory, Adoption::Refuse)).await)?;
     shop.target.execute(&["DROP TRIGGER moved.audited", "DROP TABLE moved.excluded"]).await?;
     expect(&review(&task).await?, Topic::Objects, &[62101])?;
+
     Ok(())
 }
 
@@ -86,6 +92,7 @@ pub(crate) async fn a_merged_table_gets_equal_triggers_once(shop: &Shop<'_>) -> 
              FOR EACH ROW INSERT INTO audit VALUES ({value})"
         )
     };
+
     let table = |name: &str| format!("CREATE TABLE {name} (id INT PRIMARY KEY)");
     shop.source
         .execute(&[
@@ -95,6 +102,7 @@ pub(crate) async fn a_merged_table_gets_equal_triggers_once(shop: &Shop<'_>) -> 
         ])
         .await?;
     shop.target.execute(&[&table("moved.parts"), "CREATE TABLE moved.audit (id INT)"]).await?;
+
     for change in [trigger(1, "NEW.id"), trigger(2, "-NEW.id")] {
         shop.source.execute(&[&change]).await?;
         let found = review(&migration(shop)?).await?;
@@ -105,8 +113,10 @@ pub(crate) async fn a_merged_table_gets_equal_triggers_once(shop: &Shop<'_>) -> 
     shop.source.execute(&["DROP TRIGGER shop.log_2", &trigger(2, "NEW.id")]).await?;
     let found = review(&migration(shop)?).await?;
     expect(&found, Topic::Objects, &[])?;
+
     shop.create_programs("dm", &found).await?;
     shop.target.execute(&["INSERT INTO moved.parts VALUES (1)"]).await?;
     ensure!(shop.target.number("SELECT COUNT(*) FROM moved.audit").await? == 1);
+
     Ok(())
 }

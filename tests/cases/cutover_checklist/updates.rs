@@ -28,6 +28,7 @@ async fn prepare(
         done.findings.iter().map(|finding| finding.code).eq(codes.iter().copied()),
         "{done:#?}"
     );
+
     Ok(())
 }
 
@@ -49,6 +50,7 @@ pub(crate) async fn a_cutover_brings_prepared_views_up_to_date(shop: &Shop<'_>) 
     // Replicated DDL leaves the prepared view invalid. The new view needs a column of the replaced
     // one.
     shop.target.execute(&["ALTER TABLE moved.orders DROP note"]).await?;
+
     let release = [
         "ALTER TABLE shop.orders DROP note",
         "CREATE OR REPLACE VIEW shop.total AS SELECT COUNT(*) + 7 AS m FROM shop.orders",
@@ -56,12 +58,14 @@ pub(crate) async fn a_cutover_brings_prepared_views_up_to_date(shop: &Shop<'_>) 
         "DROP VIEW shop.old",
     ];
     shop.source.execute(&release).await?;
+
     let found = shop.expect(Topic::Objects, &[]).await?;
     let summary = &item(&found, Topic::Objects).summary;
     ensure!(
         summary == "The cutover creates 1 view; it replaces 1 view; it drops 1 view.",
         "{summary}"
     );
+
     update(&there, &found).await?;
     ensure!(shop.target.number("SELECT m FROM moved.above").await? == 7);
     ensure!(
@@ -79,6 +83,7 @@ pub(crate) async fn a_cutover_brings_prepared_views_up_to_date(shop: &Shop<'_>) 
         .await?;
     prepare(&there, Adoption::Refuse, &["replace VIEW moved.total"], &[]).await?;
     ensure!(shop.target.number("SELECT m FROM moved.above").await? == 0);
+
     Ok(())
 }
 
@@ -92,12 +97,14 @@ pub(crate) async fn what_others_have_created_changes_only_after_adoption(
             "CREATE VIEW shop.tuned AS SELECT 3 AS n",
         ])
         .await?;
+
     shop.target
         .execute(&[
             "CREATE VIEW moved.taken AS SELECT 8 AS n",
             "CREATE VIEW moved.own AS SELECT 9 AS n",
         ])
         .await?;
+
     prepare(&there, Adoption::Refuse, &["create VIEW moved.tuned"], &[62103]).await?;
     shop.target.execute(&["CREATE OR REPLACE VIEW moved.tuned AS SELECT 4 AS n"]).await?;
     shop.source.execute(&["DROP VIEW shop.tuned"]).await?;
@@ -106,9 +113,11 @@ pub(crate) async fn what_others_have_created_changes_only_after_adoption(
 
     prepare(&there, Adoption::Adopt, &["replace VIEW moved.taken"], &[]).await?;
     ensure!(shop.target.number("SELECT n FROM moved.taken").await? == 2);
+
     shop.source.execute(&["DROP VIEW shop.taken"]).await?;
     prepare(&there, Adoption::Adopt, &["drop VIEW moved.taken"], &[]).await?;
     ensure!(shop.target.number("SELECT own.n + tuned.n FROM moved.own, moved.tuned").await? == 13);
+
     Ok(())
 }
 
@@ -165,6 +174,7 @@ pub(crate) async fn a_view_may_call_a_function_that_the_target_has(shop: &Shop<'
             "CREATE FUNCTION {name}() RETURNS INT DETERMINISTIC SQL SECURITY {security} RETURN 2"
         )
     };
+
     let account = [
         "SET GLOBAL log_bin_trust_function_creators = ON",
         "CREATE USER lean IDENTIFIED BY 'dm'",
@@ -172,6 +182,7 @@ pub(crate) async fn a_view_may_call_a_function_that_the_target_has(shop: &Shop<'
          ALTER ROUTINE, TRIGGER, EVENT, SET USER ON *.* TO lean WITH GRANT OPTION",
     ];
     shop.target.execute_as_root(&account).await?;
+
     let lean = shop.migration("lean")?;
     let functions = [
         function("shop.by_hand", "DEFINER"),
@@ -186,6 +197,7 @@ pub(crate) async fn a_view_may_call_a_function_that_the_target_has(shop: &Shop<'
     shop.source
         .execute(&["CREATE VIEW shop.below AS SELECT shop.by_hand() + shop.prepared() AS n"])
         .await?;
+
     prepare(
         &lean,
         Adoption::Refuse,
@@ -196,11 +208,13 @@ pub(crate) async fn a_view_may_call_a_function_that_the_target_has(shop: &Shop<'
     shop.source.execute(&["CREATE VIEW shop.above AS SELECT n FROM shop.below"]).await?;
     let found = review(&lean).await?;
     expect(&found, Topic::Objects, &[])?;
+
     update(&lean, &found).await?;
     ensure!(shop.target.number("SELECT n FROM moved.above").await? == 4);
 
     shop.source.execute(&["CREATE VIEW shop.bait AS SELECT shop.risky() AS n"]).await?;
     prepare(&lean, Adoption::Refuse, &[], &[61543]).await?;
+
     let adopted = [
         "create VIEW moved.bait",
         "replace FUNCTION moved.by_hand",
@@ -208,8 +222,10 @@ pub(crate) async fn a_view_may_call_a_function_that_the_target_has(shop: &Shop<'
     ];
     prepare(&lean, Adoption::Adopt, &adopted, &[]).await?;
     ensure!(shop.target.number("SELECT n FROM moved.bait").await? == 2);
+
     let kept = "SELECT COUNT(*) FROM mysql.procs_priv WHERE user = 'lean' \
                 AND FIND_IN_SET('Execute', proc_priv)";
     ensure!(shop.target.number(kept).await? == 0);
+
     Ok(())
 }

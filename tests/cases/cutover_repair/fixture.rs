@@ -68,6 +68,7 @@ impl Sides {
                 )])
                 .await?;
         }
+
         Ok(Self { source, target })
     }
 
@@ -104,6 +105,7 @@ impl Sides {
             &SourceConfig::parse(&source)?.0,
             None,
         )?;
+
         let migration = Migration::new(
             vec![config.clone()],
             Options::default(),
@@ -112,6 +114,7 @@ impl Sides {
         let migration = migration.context("a subtask")?;
         let inventory = ok(Box::pin(Inventory::read(&migration)).await)?;
         let baseline = ok(Box::pin(repair::baseline(&migration, &inventory, &[])).await)?;
+
         let mut server = migration.sources[0].connect().await?;
         let end =
             (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
@@ -120,6 +123,7 @@ impl Sides {
             ..CommitPoint::default()
         };
         let worker = LocalWorker { config, last_request: Mutex::default() };
+
         Ok(Cutover {
             migration,
             programs: Vec::new(),
@@ -160,12 +164,14 @@ impl Cutover {
     pub(crate) async fn lose(&mut self, expected: &[u32]) -> Result<Repair> {
         let refused = self.plan(expected).await?;
         self.losses.clear();
+
         for finding in refused.findings() {
             ensure!(finding.severity == Severity::Fatal && finding.id.is_none(), "{finding:?}");
             let printed =
                 finding.fix.split_once("--lose ").and_then(|(_, rest)| rest.split('`').next());
             self.losses.insert(printed.and_then(FindingId::parse).context("the id of the loss")?);
         }
+
         let repair = self.plan(expected).await?;
         ensure!(repair.findings().iter().all(|finding| finding.severity == Severity::Warning));
         Ok(repair)
@@ -180,6 +186,7 @@ impl Cutover {
             restrictions: vec![Restriction::ReadOnly],
             writers: Vec::new(),
         };
+
         let mut session = source.connect().await?;
         ok(Box::pin(repair.begin(&self.migration, &mut session, &block, &BTreeSet::new())).await)?;
         Ok(session)

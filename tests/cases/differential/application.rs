@@ -29,6 +29,7 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<String>> {
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|it| it == "sql"));
     ensure!(!files.is_empty(), "{} has no .sql files", folder.display());
+
     files.sort_by_cached_key(|file| {
         let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         (
@@ -38,16 +39,19 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<String>> {
             name,
         )
     });
+
     let mut all = Vec::new();
     for file in files {
         all.extend(sql_file::statements(&String::from_utf8_lossy(&fs::read(&file)?)));
     }
+
     // Everything happens in `app`.
     all.retain(|sql| {
         !["USE ", "CREATE DATABASE ", "DROP DATABASE "]
             .iter()
             .any(|it| sql.to_uppercase().starts_with(it))
     });
+
     Ok(all)
 }
 
@@ -67,6 +71,7 @@ pub(crate) async fn history(
     servers: Servers,
 ) -> Result<History> {
     clean(source).await?;
+
     let mut it = Rehearsal {
         conn: source.session().await?,
         world: World::new(seed, servers),
@@ -75,14 +80,17 @@ pub(crate) async fn history(
     if seed.is_multiple_of(2) {
         it.steps.push(Step::Route(Route::parse("app to shop")?));
     }
+
     for sql in ["CREATE DATABASE app", "USE app"] {
         it.execute(sql).await?;
     }
+
     let first_at = it.world.dice.random_range(0..=statements.len() / 2);
     let first = [Step::Start(Start::Follow), Step::Start(Start::Copy), Step::Dump]
         [(seed % 3) as usize]
         .clone();
     let mut n_refused = 0;
+
     for (n, sql) in statements.iter().enumerate() {
         if n == first_at {
             it.steps.push(first.clone());
@@ -95,9 +103,11 @@ pub(crate) async fn history(
             n_refused += 1;
         }
     }
+
     if first == Step::Dump {
         it.steps.push(Step::Start(Start::Follow));
     }
+
     it.conn.disconnect().await?;
     println!(
         "seed {seed}: the source refuses {n_refused} of {} statements; {} steps",
@@ -108,6 +118,7 @@ pub(crate) async fn history(
         n_refused * 2 < statements.len(),
         "the files do not begin with a whole schema, or are for another server"
     );
+
     Ok(History { servers, steps: it.steps })
 }
 
@@ -124,6 +135,7 @@ impl Rehearsal {
                 return Ok(false);
             }
         }
+
         if ["CREATE", "ALTER", "RENAME", "DROP", "TRUNCATE"]
             .iter()
             .any(|verb| sql.to_uppercase().starts_with(verb))
@@ -136,6 +148,7 @@ impl Rehearsal {
                 .collect();
             self.change_rows(rows).await?;
         }
+
         Ok(true)
     }
 
@@ -169,9 +182,11 @@ impl Rehearsal {
         const COLUMNS: &str = "SELECT column_name, data_type, collation_name <=> 'utf8mb4_bin', \
                                extra REGEXP 'VIRTUAL|STORED' FROM information_schema.columns WHERE \
                                table_schema = 'app' AND table_name = ? ORDER BY ordinal_position";
+
         let words: Vec<&str> = sql.split(|it: char| !it.is_alphanumeric() && it != '_').collect();
         let tables: Vec<(String, String)> = self.conn.query(TABLES).await?;
         self.world.tables.clear();
+
         for (table, _) in tables.into_iter().filter(|(table, _)| words.contains(&table.as_str())) {
             let column =
                 |(name, kind, is_bin, is_generated): (String, String, bool, bool)| Column {
@@ -183,6 +198,7 @@ impl Rehearsal {
             let columns = self.conn.exec_map(COLUMNS, (&table,), column).await?;
             self.world.tables.push(Table::new(format!("`{table}`"), columns));
         }
+
         Ok(())
     }
 }

@@ -154,6 +154,7 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
         }
         _ => return text(dice, servers),
     };
+
     let class = if sql == "YEAR" { Class::Year } else { class };
     Type { sql, class }
 }
@@ -169,6 +170,7 @@ pub(crate) fn special(dice: &mut StdRng, servers: Servers) -> Type {
     ];
     let (sql, class) =
         pick(dice, if servers.source.kind == ServerKind::MariaDb { &all } else { &all[..2] });
+
     Type { sql: sql.to_owned(), class }
 }
 
@@ -262,6 +264,7 @@ const DATES: &[&str] = &[
     "2021-03-28",
     "0001-01-01",
 ];
+
 const CLOCKS: &[&str] =
     &["00:00:00", "02:30:00", "23:59:59.999999", "12:34:56.5", "23:59:59.9", "00:00:00.000001"];
 
@@ -271,6 +274,7 @@ pub(crate) fn value(dice: &mut StdRng, class: Class) -> String {
     if dice.random_bool(0.07) {
         return "NULL".to_owned();
     }
+
     match class {
         Class::Integer => match dice.random_range(0..4) {
             0 => pick(

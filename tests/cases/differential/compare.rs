@@ -20,12 +20,14 @@ pub(crate) async fn same(pair: &Pair, task: &Task) -> Result<()> {
     let mut to = pair.target.session().await?;
     let there = list(task.source_schemas());
     let here = list(task.target_schemas());
+
     let mut merged: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     for table in
         tables(&mut from, &there).await?.into_iter().filter(|table| table.table != PROGRESS)
     {
         merged.entry(task.target_of(&table)).or_default().push(table);
     }
+
     let wanted = merged.keys().cloned().collect();
     let found = tables(&mut to, &here).await?;
     let only = |these: &BTreeSet<TableName>, those| {
@@ -37,11 +39,13 @@ pub(crate) async fn same(pair: &Pair, task: &Task) -> Result<()> {
         only(&wanted, &found),
         only(&found, &wanted)
     );
+
     for (target, shards) in &merged {
         contents::same_table((&mut from, shards), (&mut to, target)).await?;
         keys::same((&mut from, &shards[0]), (&mut to, target), task).await?;
     }
     from.disconnect().await?;
+
     Ok(to.disconnect().await?)
 }
 

@@ -19,6 +19,7 @@ pub(super) fn add_or_drop(world: &mut World) -> Option<Vec<String>> {
             std::iter::once(drop).chain((0..2).filter_map(|_| world.insert(at))).collect(),
         );
     }
+
     let (at, name) = table(world)?;
     let column = world.some_column(at).filter(|it| it.class == Class::Integer)?.name;
     let constraint = world.name("k");
@@ -27,5 +28,6 @@ pub(super) fn add_or_drop(world: &mut World) -> Option<Vec<String>> {
     let add =
         format!("ALTER TABLE {name} ADD CONSTRAINT {constraint} {}", rule.replace('?', &column));
     world.tables[at].constraints.push(constraint);
+
     Some(std::iter::once(add).chain(world.insert(at)).collect())
 }

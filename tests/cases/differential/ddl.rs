@@ -89,16 +89,19 @@ fn add_several(world: &mut World) -> Option<Vec<String>> {
     } else {
         String::new()
     };
+
     let charset = if world.dice.random_bool(0.3) {
         format!(",{}", world.table_charset())
     } else {
         String::new()
     };
+
     let charset = if charset == "," { String::new() } else { charset };
     let sql = format!(
         "ALTER TABLE {name} ADD COLUMN {first}, ADD COLUMN {second} AFTER {}{key}{charset}",
         a.name
     );
+
     world.tables[at].columns.extend([a, b]);
     Some(vec![sql])
 }
@@ -108,14 +111,17 @@ fn add_automatic_key(world: &mut World) -> Option<Vec<String>> {
     if world.tables[at].has_primary_key {
         return None;
     }
+
     let key = world.name("id");
     world.tables[at].has_primary_key = true;
+
     let place = place(world, at);
     world.tables[at].columns.push(Column {
         name: key.clone(),
         class: Class::Integer,
         is_generated: true,
     });
+
     Some(vec![
         // The source deletes the last of two equal rows, and the target the first. Then their
         // orders differ.
@@ -134,11 +140,13 @@ fn add_generated(world: &mut World) -> Option<Vec<String>> {
     let of = world.some_column(at).filter(|column| column.class == Class::Integer)?;
     let column = world.name("g");
     let kind = pick(&mut world.dice, &["VIRTUAL", "STORED"]);
+
     world.tables[at].columns.push(Column {
         name: column.clone(),
         class: Class::Integer,
         is_generated: true,
     });
+
     Some(vec![format!(
         "ALTER TABLE {name} ADD {column} BIGINT GENERATED ALWAYS AS ({} % 100 + 1) {kind}",
         of.name
@@ -164,9 +172,11 @@ fn drop_and_add(world: &mut World) -> Option<Vec<String>> {
     let kind = world.any_type();
     let place = place(world, at);
     let place = if place.ends_with(&format!(" {}", column.name)) { String::new() } else { place };
+
     for other in world.tables[at].columns.iter_mut().filter(|other| other.name == column.name) {
         other.class = kind.class;
     }
+
     Some(vec![format!(
         "ALTER TABLE {name} DROP COLUMN {0}, ADD COLUMN {0} {1}{place}",
         column.name, kind.sql
@@ -180,6 +190,7 @@ fn modify_type(world: &mut World) -> Option<Vec<String>> {
     for other in world.tables[at].columns.iter_mut().filter(|other| other.name == column.name) {
         other.class = kind.class;
     }
+
     Some(vec![format!("ALTER TABLE {name} MODIFY {} {}", column.name, kind.sql)])
 }
 
@@ -196,10 +207,12 @@ fn move_column(world: &mut World) -> Option<Vec<String>> {
             is_generated: false,
         });
     }
+
     let mut statements = vec![format!("ALTER TABLE {name} ADD {a} {0}, ADD {b} {0}", kind.sql)];
     statements.extend(world.insert(at));
     statements.push(format!("ALTER TABLE {name} MODIFY {a} {} AFTER {b}", kind.sql));
     statements.extend(world.insert(at));
+
     Some(statements)
 }
 
@@ -211,6 +224,7 @@ fn change_name(world: &mut World) -> Option<Vec<String>> {
     for other in world.tables[at].columns.iter_mut().filter(|other| other.name == column.name) {
         (other.name, other.class) = (new.clone(), kind.class);
     }
+
     Some(vec![format!("ALTER TABLE {name} CHANGE {} {new} {}", column.name, kind.sql)])
 }
 
@@ -218,6 +232,7 @@ fn swap_names(world: &mut World) -> Option<Vec<String>> {
     let (_, name) = table(world)?;
     let a = world.name("s");
     let b = world.name("s");
+
     Some(vec![
         format!("ALTER TABLE {name} ADD {a} INT, ADD {b} INT"),
         format!("UPDATE {name} SET {a} = 1, {b} = 2"),
@@ -230,12 +245,14 @@ fn convert_charset(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let collation = column::collation(&mut world.dice, world.servers);
     let charset = collation.split('_').next().unwrap_or(collation);
+
     // Servers damage the members of an ENUM or SET in their own table, each in another way
     // (translation.md).
     let has_members = world.tables[at].columns.iter().any(|it| it.class == column::Class::Member);
     if has_members && world.servers.source != world.servers.target {
         return None;
     }
+
     Some(vec![format!("ALTER TABLE {name} CONVERT TO CHARACTER SET {charset} COLLATE {collation}")])
 }
 
@@ -259,6 +276,7 @@ fn add_index(world: &mut World) -> Option<Vec<String>> {
     let index = world.name("i");
     let kind = pick(&mut world.dice, &["KEY", "KEY", "UNIQUE KEY"]);
     world.tables[at].indexes.push(index.clone());
+
     Some(vec![match world.dice.random_range(0..2) {
         0 => format!("ALTER TABLE {name} ADD {kind} {index} ({})", key_part(&column)),
         _ => format!("CREATE INDEX {index} ON {name} ({})", key_part(&column)),
@@ -280,6 +298,7 @@ fn set_default(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let column = free_column(world, at).filter(|column| column.class == Class::Integer)?;
     let default = pick(&mut world.dice, &["SET DEFAULT 3", "DROP DEFAULT"]);
+
     Some(vec![
         format!("ALTER TABLE {name} ALTER COLUMN {} {default}", column.name),
         format!("ALTER TABLE {name} COMMENT 'it''s'"),
@@ -295,6 +314,7 @@ fn rename_table(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let new = world.table_name();
     world.tables[at].name.clone_from(&new);
+
     Some(vec![match world.dice.random_range(0..2) {
         0 => format!("RENAME TABLE {name} TO {new}"),
         _ => format!("ALTER TABLE {name} RENAME TO {new}"),
@@ -306,12 +326,14 @@ fn rename_in_a_ring(world: &mut World) -> Option<Vec<String>> {
     let n_tables =
         Some(world.dice.random_range(2..4).min(world.tables.len())).filter(|n| *n > 1)?;
     let ring = sample(&mut world.dice, world.tables.len(), n_tables).into_vec();
+
     let mut free = world.table_name();
     let mut pairs = Vec::new();
     for at in ring.iter().chain(&ring[..1]) {
         pairs.push(format!("{} TO {free}", world.tables[*at].name));
         std::mem::swap(&mut world.tables[*at].name, &mut free);
     }
+
     let rename = format!("RENAME TABLE {}", pairs.join(", "));
     Some(std::iter::once(rename).chain(ring.iter().filter_map(|at| world.insert(*at))).collect())
 }
@@ -322,18 +344,21 @@ fn drop_schema(world: &mut World) -> Option<Vec<String>> {
     let used = world.schemas[0];
     let is_gone = |name: &str| name.split_once('.').map_or(used, |(schema, _)| schema) == schema;
     let gone: Vec<_> = world.tables.extract_if(.., |table| is_gone(&table.name)).collect();
+
     let mut statements =
         vec![format!("DROP DATABASE {schema}"), world.create_schema(schema), format!("USE {used}")];
     for table in gone.iter().take(2) {
         statements.push(world.create_table_called(&table.name));
         statements.extend(world.insert(world.tables.len() - 1));
     }
+
     Some(statements)
 }
 
 fn create_or_replace(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     world.tables.remove(at);
+
     let create = world.create_table_called(&name);
     let mut statements = match world.servers.source.kind {
         ServerKind::MariaDb => vec![create.replacen("CREATE", "CREATE OR REPLACE", 1)],
@@ -367,6 +392,7 @@ fn create_select(world: &mut World) -> Option<Vec<String>> {
     copy.name = world.table_name();
     (copy.has_primary_key, copy.first_partition) = (false, None);
     copy.indexes.clear();
+
     let sql = format!("CREATE TABLE {} SELECT * FROM {name}", copy.name);
     world.tables.push(copy);
     Some(vec![sql])
@@ -381,6 +407,7 @@ fn partition(world: &mut World) -> Option<Vec<String>> {
         .name
         .clone();
     world.tables[at].first_partition = None;
+
     Some(vec![match world.dice.random_range(0..3) {
         0 => format!("ALTER TABLE {name} REMOVE PARTITIONING"),
         1 => format!(
@@ -396,12 +423,14 @@ fn temporary_table(world: &mut World) -> Option<Vec<String>> {
     let temporary = world.name("x");
     let mut statements = vec![format!("CREATE TEMPORARY TABLE {temporary} (a INT)")];
     statements.extend(world.insert(at));
+
     // a temporary table that hides a real one
     statements.extend([
         format!("CREATE TEMPORARY TABLE {name} (a INT)"),
         format!("INSERT INTO {name} VALUES (1)"),
         format!("DROP TEMPORARY TABLE {temporary}, {name}"),
     ]);
+
     Some(statements)
 }
 

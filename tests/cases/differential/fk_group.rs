@@ -10,6 +10,7 @@ pub(super) const N_TABLES: usize = 4;
 const N_KEYS: u32 = 9;
 const RULES: &[&str] =
     &["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET NULL", "RESTRICT"];
+
 /// A type, and the text of a value around its digit.
 const KEY_TYPES: &[(&str, [&str; 2])] = &[
     ("INT", ["", ""]),
@@ -49,15 +50,18 @@ impl FkGroup {
             table_names: Vec::new(),
             n_names: 0,
         };
+
         let mut statements: Vec<String> =
             schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
         statements.push(format!("USE {}", schemas[0]));
+
         for table in 0..N_TABLES {
             let name = fk_group.table_name(dice, &format!("f{table}"));
             fk_group.names.push((name.clone(), "id".to_owned()));
             statements.push(format!("CREATE TABLE {name} {}", fk_group.definition(dice, table)));
             statements.extend((0..3).map(|_| fk_group.insert(dice, table)));
         }
+
         (fk_group, statements)
     }
 
@@ -68,6 +72,7 @@ impl FkGroup {
         let one = self.value(dice);
         let other = self.value(dice);
         let delete = format!("DELETE FROM {name} WHERE {id} = {one}");
+
         match dice.random_range(0..16) {
             0 | 1 => vec![delete],
             2 => vec![
@@ -97,6 +102,7 @@ impl FkGroup {
         let label = &self.labels[table];
         let [a, b] = [0; 2].map(|_| dice.random_range(0..=table));
         let (parent, parent_id) = &self.names[b];
+
         format!(
             "({id} {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, v INT, \
              at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, \
@@ -129,6 +135,7 @@ impl FkGroup {
                 .map(|p| if dice.random_bool(p) { self.value(dice) } else { "NULL".to_owned() });
             format!("({}, 1, {a}, 1, {b})", self.value(dice))
         };
+
         let (name, id) = &self.names[table];
         let rows = (0..8).map(row).collect::<Vec<_>>().join(", ");
         format!("INSERT IGNORE INTO {name} ({id}, part, a, b_part, b) VALUES {rows}")

@@ -13,6 +13,7 @@ pub(super) fn any(fk_group: &mut FkGroup, dice: &mut StdRng, source: Version) ->
     let table = dice.random_range(0..N_TABLES);
     let (name, id) = fk_group.names[table].clone();
     let new = fk_group.name();
+
     match dice.random_range(0..if source.kind == ServerKind::MariaDb { 14 } else { 10 }) {
         0 => {
             fk_group.names[table].0 = fk_group.table_name(dice, &new);
@@ -50,6 +51,7 @@ fn other_parent(fk_group: &FkGroup, dice: &mut StdRng, table: usize) -> Vec<Stri
             fk_group.key_a(dice, table, parent)
         )]));
     }
+
     statements
 }
 
@@ -61,6 +63,7 @@ fn swap(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> 
     let b = fk_group.names[other].0.clone();
     let free = fk_group.table_name(dice, &free);
     (fk_group.names[table].0, fk_group.names[other].0) = (b.clone(), a.clone());
+
     vec![format!("RENAME TABLE {a} TO {free}, {b} TO {a}, {free} TO {b}")]
 }
 
@@ -73,6 +76,7 @@ fn replace(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
         format!("CREATE TABLE {copy} LIKE {name}"),
         format!("INSERT INTO {copy} SELECT * FROM {name}"),
     ];
+
     if dice.random_bool(0.6) {
         statements.extend(unchecked([
             format!("DROP TABLE {name}"),
@@ -85,6 +89,7 @@ fn replace(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
         statements.extend(fk_group.rows(dice));
         statements.push(format!("DELETE FROM {old} LIMIT 2"));
     }
+
     statements
 }
 
@@ -94,19 +99,23 @@ fn drop_and_create(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> V
     let name = fk_group.names[table].0.clone();
     let mut statements = Vec::new();
     let mut last = name.clone();
+
     if dice.random_bool(0.4) {
         for ((name, _), label) in fk_group.names.iter().zip(&fk_group.labels).skip(table + 1) {
             statements.extend(
                 ["a", "b"].map(|key| format!("ALTER TABLE {name} DROP FOREIGN KEY {key}{label}")),
             );
         }
+
         let new = fk_group.name();
         last = fk_group.table_name(dice, &new);
         statements.push(format!("RENAME TABLE {name} TO {last}"));
     }
+
     let create = format!("CREATE TABLE {name} {}", fk_group.definition(dice, table));
     statements.extend(unchecked([format!("DROP TABLE {last}"), create]));
     statements.extend((0..2).map(|_| fk_group.insert(dice, table)));
+
     statements
 }
 
@@ -116,6 +125,7 @@ fn guarded(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
     let gone = fk_group.name();
     let label = fk_group.labels[table].clone();
     let parent = dice.random_range(0..N_TABLES);
+
     let column = pick(dice, &["a", "b", &id]);
     let add = format!(
         "ADD {}",
@@ -142,6 +152,7 @@ fn guarded(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
         }
         _ => add,
     };
+
     unchecked([format!("ALTER TABLE {name} {clauses}")])
 }
 

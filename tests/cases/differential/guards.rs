@@ -32,6 +32,7 @@ pub(super) fn create(world: &mut World) -> Option<Vec<String>> {
             world.tables[at].first_definition.as_ref()?
         )],
     };
+
     statements.extend([at, world.tables.len() - 1].into_iter().filter_map(|at| world.insert(at)));
     Some(statements)
 }
@@ -49,6 +50,7 @@ fn column_clause(world: &mut World, at: usize) -> Option<String> {
     let gone = world.name("c");
     let kind = world.any_type();
     let column = world.tables[at].columns.iter().position(|it| it.name == old)?;
+
     Some(match world.dice.random_range(0..12) {
         0 => format!("ADD IF NOT EXISTS {old} {}{}", kind.sql, place(world, at)),
         1 => format!("DROP COLUMN IF EXISTS {gone}"),
@@ -60,6 +62,7 @@ fn column_clause(world: &mut World, at: usize) -> Option<String> {
             let (definition, new) = world.new_column();
             let place = place(world, at);
             world.tables[at].columns.push(new);
+
             if place.is_empty() {
                 format!("ADD IF NOT EXISTS ({old} {}, {definition})", kind.sql)
             } else {
@@ -109,8 +112,10 @@ pub(super) fn keys(world: &mut World) -> Option<Vec<String>> {
                  DROP CONSTRAINT IF EXISTS {new}"
             ),
         });
+
         world.tables[at].indexes.extend((index == new).then_some(new));
     }
+
     statements.extend(world.insert(at));
     Some(statements)
 }
@@ -136,12 +141,14 @@ pub(super) fn tables(world: &mut World) -> Option<Vec<String>> {
             format!("RENAME TABLE {guard}{first}{name} TO {new}")
         }
     };
+
     let mut statements = vec![statement];
     if guard.is_empty() {
         statements.insert(0, "SET sql_if_exists = 1".to_owned());
         statements.push("SET sql_if_exists = 0".to_owned());
     }
     statements.extend(world.insert(at));
+
     Some(statements)
 }
 

@@ -17,6 +17,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
              table shows none",
         );
     }
+
     let all = statements(&history.steps);
     let at = all.iter().position(|sql| error.contains(&format!("[{sql}]")))?;
     let table = without_schema(all[at].strip_prefix("ALTER TABLE ")?.split(' ').next()?);
@@ -25,6 +26,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         return (dropped_as != table)
             .then_some("a table that may have had an implicit key was renamed and dropped");
     }
+
     let may_copy = all[at].contains(" DROP CONSTRAINT ") && all[at].contains(", MODIFY ");
     (may_copy && error.contains("has ignored its DROP CONSTRAINT"))
         .then_some("a table was dropped after an ALTER that may have kept its foreign key")
@@ -34,6 +36,7 @@ fn may_be_foreign_key(name: &str, history: &History) -> bool {
     let Some(dump) = history.steps.iter().position(|step| *step == Step::Dump) else {
         return false;
     };
+
     let (before, after) = history.steps.split_at(dump);
     let says = |steps, words: String| {
         statements(steps).iter().any(|sql| format!("{sql} ").replace(',', " ").contains(&words))
@@ -42,6 +45,7 @@ fn may_be_foreign_key(name: &str, history: &History) -> bool {
         .iter()
         .all(|it| ![Version::TIDB, Version::MYSQL_5_7].contains(it));
     let is_shown = keeps_checks && says(before, format!("CONSTRAINT {name} CHECK"));
+
     says(after, format!(" IF EXISTS {name} "))
         || says(after, format!("CONSTRAINT {name} FOREIGN KEY IF NOT EXISTS"))
         || (says(after, format!("DROP CONSTRAINT {name} ")) && !is_shown)
@@ -75,10 +79,12 @@ fn only_a_history_that_hides_the_key_excuses_a_stop() {
         );
         why(error, &History::parse(&script.replace("; ", "\n")).unwrap()).is_some()
     };
+
     let unknown = "whether `t` has a foreign key k at this position";
     assert!(is_excused("tidb", "ALTER TABLE t DROP CONSTRAINT k", unknown));
     assert!(!is_excused("mysql-8.0", "ALTER TABLE t DROP CONSTRAINT k", unknown));
     assert!(!is_excused("tidb", "ALTER TABLE t DROP FOREIGN KEY k", unknown));
+
     let unnamed = "[ALTER TABLE t ADD KEY (a)]: it adds a key without a name";
     assert!(is_excused(
         "tidb",

@@ -71,6 +71,7 @@ impl History {
             .context("begin with `-- SOURCE to TARGET`")?;
         let (source, target) =
             first.split_once(" to ").context("begin with `-- SOURCE to TARGET`")?;
+
         let version = |name: &str| {
             let found = Version::ALL
                 .into_iter()
@@ -79,17 +80,20 @@ impl History {
             found.with_context(|| format!("find a server called {name}"))
         };
         let servers = Servers { source: version(source)?, target: version(target)? };
+
         Ok(Self { servers, steps: lines.map(Step::parse).collect::<Result<_>>()? })
     }
 }
 
 fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     const N_STEPS: usize = 50;
+
     let layout = Layout::new(&mut world.dice, switches);
     let copies = world.dice.random_bool(0.6);
     let starts_at = world.dice.random_range(0..if copies { 20 } else { N_STEPS });
     let dumps_at =
         (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
+
     // The task would not know all tables that go with a schema (docs/special/shard-merge.md).
     world.may_drop_schemas = dumps_at.is_none() || layout == Layout::Plain;
 
@@ -98,6 +102,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     for (schemas, n_tables) in layout.schemas().iter().zip([3, 2]).rev() {
         first.extend(world.add_source(schemas, n_tables));
     }
+
     let (mut shards, statements) = Shards::new(&mut world.dice, layout.schemas_of_shards());
     let mut steps: Vec<Step> = first.into_iter().chain(statements).map(Step::Sql).collect();
     for n in 0..N_STEPS {
@@ -107,6 +112,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
         if n == starts_at {
             steps.push(Step::Start(if copies { Start::Copy } else { Start::Follow }));
         }
+
         let has_started = n > starts_at;
         match world.dice.random_range(0..100) {
             0..3 if has_started => steps.push(Step::Kill),
@@ -118,10 +124,12 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
                 if !switches.is_on(name) {
                     continue;
                 }
+
                 if has_started && world.dice.random_bool(0.08) {
                     steps.push(Step::LoseAnswer);
                 }
                 steps.extend(make(&mut world).unwrap_or_default().into_iter().map(Step::Sql));
+
                 // a table without rows would not show whether its definition is right
                 let at = world.some_table();
                 steps.extend(world.insert(at).map(Step::Sql));
@@ -139,12 +147,14 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
             _ => steps.extend(row(&mut world)),
         }
     }
+
     steps.splice(0..0, layout.rules(&mut world.dice, &world.table_names));
     steps
 }
 
 fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Step> {
     const N_STEPS: usize = 60;
+
     let sql = |text: &str| Step::Sql(text.to_owned());
     let layout = Layout::new(dice, switches).min(Layout::Routed);
     let (mut fk_group, statements) = FkGroup::new(dice, layout.schemas()[0]);
@@ -154,6 +164,7 @@ fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<S
     if start == Start::Follow && dice.random_bool(0.7) {
         steps.push(Step::Dump);
     }
+
     let starts_at = dice.random_range(0..N_STEPS / 3);
     for n in 0..N_STEPS {
         match dice.random_range(0..100) {
@@ -172,6 +183,7 @@ fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<S
             }
         }
     }
+
     steps.splice(0..0, layout.rules(dice, &fk_group.table_names));
     steps
 }
@@ -197,6 +209,7 @@ fn transaction(world: &mut World) -> Vec<Step> {
             _ => steps.extend(row(world)),
         }
     }
+
     let end = if world.dice.random_bool(0.1) { "ROLLBACK" } else { "COMMIT" };
     steps.push(Step::Sql(end.to_owned()));
     steps

@@ -47,8 +47,10 @@ impl Layout {
         if self == Self::Plain {
             return Vec::new();
         }
+
         let route = |from, to| Step::Route(Route { from, to });
         let mut steps = Vec::from_iter((self == Self::TwoSources).then_some(Step::SecondSource));
+
         // Schemas may exchange their names, or share one.
         let mut targets = Vec::new();
         for schema in self.schemas().concat() {
@@ -59,6 +61,7 @@ impl Layout {
                     .then(|| route(TableName::new(schema, ""), TableName::new(target, ""))),
             );
         }
+
         let merged = TableName::new(targets[0], "orders");
         steps.extend(
             self.schemas_of_shards()
@@ -66,6 +69,7 @@ impl Layout {
                 .map(|it| route(TableName::new(*it, "orders_*"), merged.clone())),
         );
         targets.push("moved");
+
         for table in tables {
             if dice.random_bool(0.25) {
                 steps.push(route(
@@ -74,6 +78,7 @@ impl Layout {
                 ));
             }
         }
+
         steps
     }
 }

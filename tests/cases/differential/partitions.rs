@@ -29,6 +29,7 @@ fn partitioned(world: &mut World) -> (usize, Vec<String>) {
     if let Some(at) = old.filter(|_| world.dice.random_bool(0.7)) {
         return (at, Vec::new());
     }
+
     let name = world.table_name();
     let (way, first) = pick(&mut world.dice, WAYS);
     let kind = world.any_type();
@@ -38,9 +39,11 @@ fn partitioned(world: &mut World) -> (usize, Vec<String>) {
         "CREATE TABLE {name} (id INT PRIMARY KEY, {other} {}){charset} PARTITION BY {way}",
         kind.sql
     );
+
     let columns = [("id".to_owned(), Class::Integer), (other, kind.class)];
     let columns = columns.map(|(name, class)| Column { name, class, is_generated: false });
     world.tables.push(Table { first_partition: Some(first), ..Table::new(name, columns.to_vec()) });
+
     let at = world.tables.len() - 1;
     (at, std::iter::once(create).chain((0..3).filter_map(|_| world.insert(at))).collect())
 }
@@ -58,6 +61,7 @@ pub(super) fn remove(world: &mut World) -> Option<Vec<String>> {
             "DROP PARTITION IF EXISTS p1, p9",
         ],
     );
+
     statements.push(format!("ALTER TABLE {} {clause}", world.tables[at].name));
     statements.extend(world.insert(at));
     Some(statements)
@@ -70,6 +74,7 @@ pub(super) fn exchange(world: &mut World) -> Option<Vec<String>> {
     let name = table.name.clone();
     let fits = table.first_partition?;
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
+
     let aside = world.tables.len() - 1;
     statements.extend([
         format!("CREATE TABLE {other} LIKE {name}"),
@@ -79,6 +84,7 @@ pub(super) fn exchange(world: &mut World) -> Option<Vec<String>> {
     statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
     statements.push(format!("ALTER TABLE {name} EXCHANGE PARTITION p0 WITH TABLE {other}"));
     statements.extend([at, aside].into_iter().filter_map(|at| world.change(at)));
+
     Some(statements)
 }
 
@@ -87,6 +93,7 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
     if world.servers.source.kind != ServerKind::MariaDb {
         return None;
     }
+
     let (at, mut statements) = partitioned(world);
     let table = world.tables[at].clone();
     let other = world.table_name();
@@ -95,9 +102,11 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
     let (values, fits) =
         if is_range { ("LESS THAN MAXVALUE", "id >= 15") } else { ("IN (2)", "ABS(id % 3) = 2") };
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
+
     let aside = world.tables.len() - 1;
     statements.push(format!("ALTER TABLE {name} CONVERT PARTITION p2 TO TABLE {other}"));
     statements.extend([at, aside].into_iter().filter_map(|at| world.insert(at)));
+
     if world.dice.random_bool(0.5) {
         world.tables.pop();
         statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
@@ -106,5 +115,6 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
         ));
         statements.extend(world.change(at));
     }
+
     Some(statements)
 }

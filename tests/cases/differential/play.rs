@@ -91,10 +91,12 @@ struct Play<'a> {
 pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
     clean(&pair.source).await?;
     clean(&pair.target).await?;
+
     if history.steps.iter().any(|step| matches!(step, Step::Start(Start::AtTime))) {
         pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
         pair.source.purge_binlogs_to(&end_of_log(&pair.source).await?.position.file).await?;
     }
+
     let task = &Task::of(&history.steps);
     let mut play = Play {
         pair,
@@ -105,6 +107,7 @@ pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
         stop: None,
         counted: BTreeMap::new(),
     };
+
     let mut outcome = Ok(Outcome::Same);
     for step in history.steps.iter().chain([&Step::Compare]) {
         outcome = play.step(step).await;
@@ -112,6 +115,7 @@ pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
             break;
         }
     }
+
     play.workers.close().await;
     play.conn.disconnect().await?;
     outcome
@@ -124,6 +128,7 @@ pub(crate) async fn clean(server: &Server) -> Result<()> {
         conn.query_drop("SET SESSION sql_log_bin = 0").await?;
     }
     conn.query_drop("SET SESSION foreign_key_checks = 0").await?;
+
     for schema in conn.query::<String, _>("SHOW DATABASES").await? {
         if !(schema.to_lowercase().ends_with("_schema")
             || ["mysql", "sys"].contains(&schema.as_str()))
@@ -131,6 +136,7 @@ pub(crate) async fn clean(server: &Server) -> Result<()> {
             conn.query_drop(format!("DROP DATABASE `{schema}`")).await?;
         }
     }
+
     Ok(conn.disconnect().await?)
 }
 
@@ -211,6 +217,7 @@ impl Play<'_> {
                 return Ok(if outcome == Outcome::Same { self.same().await } else { outcome });
             }
         }
+
         Ok(Outcome::Same)
     }
 
@@ -219,6 +226,7 @@ impl Play<'_> {
         // `late_…`.
         const ONLY_LATE: &str = "SELECT MIN(src_table LIKE 'late%') FROM dm_meta.dm_snapshot_chunk \
                                  WHERE state <> 'done'";
+
         let pair = self.pair;
         let gate = Gate::close_to_table(&pair.target, "t", "late").await?;
         self.workers.start(Start::Copy, &self.target).await?;
@@ -226,6 +234,7 @@ impl Play<'_> {
             Ok((pair.number_on_target(ONLY_LATE).await? == 1).then_some(()))
         })
         .await?;
+
         self.workers.abort().await;
         gate.open().await
     }
@@ -236,6 +245,7 @@ impl Play<'_> {
         if let Some(failure) = self.workers.dump(&self.target).await? {
             return Ok(Outcome::refused(&failure));
         }
+
         self.pair.target.execute(&["DROP DATABASE dm_meta"]).await?;
         Ok(Outcome::Same)
     }
@@ -252,6 +262,7 @@ impl Play<'_> {
             Ok(stored.filter(|it| it.low_watermark_offset >= end))
         })
         .await?;
+
         self.target.restore().await?;
         let begun = Instant::now();
         loop {
@@ -259,10 +270,12 @@ impl Play<'_> {
                 Outcome::Same => {}
                 outcome => return Ok(outcome),
             }
+
             let outcome = self.same().await;
             if outcome == Outcome::Same || begun.elapsed() > LIMIT {
                 return Ok(outcome);
             }
+
             tokio::time::sleep(10 * POLL).await;
         }
     }
@@ -285,23 +298,27 @@ impl Play<'_> {
         let end = end_of_log(&self.pair.source).await?.position;
         let mut places = Vec::new();
         let mut since = Instant::now();
+
         loop {
             if self.target.has_worker_frozen() {
                 self.workers.abort().await;
                 self.target.change_user(self.task).await?;
                 self.workers.take_over(&self.target)?;
             }
+
             if let Some(refused) = self.supervise().await? {
                 return Ok(refused);
             }
             if self.workers.have_reached(&end) {
                 return Ok(Outcome::Same);
             }
+
             if self.workers.places() != places {
                 (places, since) = (self.workers.places(), Instant::now());
             } else if since.elapsed() > LIMIT {
                 return Ok(Outcome::Stuck(self.workers.describe()));
             }
+
             tokio::time::sleep(POLL).await;
         }
     }

@@ -38,6 +38,7 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
         return replay(&std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?)
             .await;
     }
+
     let first = number("DM_HISTORY_SEED").unwrap_or(1);
     let soak_s = number("DM_SOAK");
     let n_histories = number("DM_HISTORIES").unwrap_or(if soak_s.is_some() {
@@ -45,6 +46,7 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
     } else {
         N_HISTORIES
     });
+
     let switches = Switches::from_env()?;
     let pairs = match std::env::var("DM_PAIR") {
         Ok(pair) => vec![History::parse(&format!("-- {pair}"))?.servers],
@@ -52,12 +54,14 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
     };
     let begun = Instant::now();
     let mut failures = Vec::new();
+
     for (n, servers) in (0..).zip(pairs.iter().cycle()) {
         if soak_s
             .map_or(n == pairs.len().isqrt() as u64, |limit| begun.elapsed().as_secs() >= limit)
         {
             break;
         }
+
         let found =
             campaign(*servers, first + n * n_histories..first + (n + 1) * n_histories, &switches)
                 .await?;
@@ -67,7 +71,9 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
                 .map(|seed| format!("{} to {}, {seed}", servers.source, servers.target)),
         );
     }
+
     ensure!(failures.is_empty(), "pairs and seeds that end otherwise: {failures:#?}");
+
     Ok(())
 }
 
@@ -78,12 +84,14 @@ async fn the_schema_files_of_an_application_arrive() -> Result<()> {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/application");
     let statements =
         application::read(&std::env::var_os("DM_APPLICATION").map_or(own, Into::into))?;
+
     let names =
         std::env::var("DM_PAIR").unwrap_or_else(|_| "mariadb-10.11 to mariadb-10.11".to_owned());
     let servers = History::parse(&format!("-- {names}"))?.servers;
     let pair = start(servers).await?;
     let first = number("DM_HISTORY_SEED").unwrap_or(1);
     let mut tally = Tally::default();
+
     for seed in first..first + number("DM_HISTORIES").unwrap_or(3) {
         tally
             .play(
@@ -93,9 +101,11 @@ async fn the_schema_files_of_an_application_arrive() -> Result<()> {
             )
             .await?;
     }
+
     println!("{} histories ended equal", tally.n_equal);
     ensure!(tally.failures.is_empty(), "seeds that end otherwise: {:?}", tally.failures);
     ensure!(tally.n_equal > 0, "all histories were refused");
+
     Ok(())
 }
 
@@ -108,6 +118,7 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
     let pair = start(servers).await?;
     let begun = Instant::now();
+
     let mut tally = Tally::default();
     let mut n_histories = 0;
     for seed in seeds {
@@ -117,11 +128,13 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
             tally.play(&pair, seed, history).await?;
         }
     }
+
     let Tally { mut failures, n_equal, .. } = tally;
     println!(
         "{n_equal} of {n_histories} histories ended equal in {:.0} s",
         begun.elapsed().as_secs_f64()
     );
+
     // A task that refuses everything must not pass. The share says nothing of a few histories, or
     // of chosen kinds of DDL.
     if failures.is_empty()
@@ -133,6 +146,7 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
             "only {n_equal} of {n_histories} histories ended equal, and the others were refused"
         ));
     }
+
     Ok(failures)
 }
 
@@ -153,6 +167,7 @@ impl Tally {
             history.steps.insert(0, Step::AutoCopy);
             outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
         }
+
         if outcome == Outcome::Same {
             self.n_equal += 1;
         } else if let Outcome::Refused { error, .. } = &outcome
@@ -173,6 +188,7 @@ impl Tally {
                 self.seen.push(outcome);
             }
         }
+
         Ok(())
     }
 }
@@ -204,6 +220,7 @@ fn pairs(seed: u64) -> Vec<Servers> {
         source: versions[at % n],
         target: versions[(at + at / n + seed as usize % n) % n],
     };
+
     (0..n * n).map(pair).collect()
 }
 
@@ -220,6 +237,7 @@ async fn shrink(pair: &Pair, mut history: History, outcome: &Outcome) -> Result<
             let end = (at + n_steps).min(smaller.steps.len());
             smaller.steps.drain(at..end);
             let still_starts = smaller.steps.iter().any(|step| matches!(step, Step::Start(_)));
+
             // A step may fail without one that was removed.
             if still_starts && play(pair, &smaller).await.is_ok_and(|it| it.is_like(outcome)) {
                 history = smaller;
@@ -227,7 +245,9 @@ async fn shrink(pair: &Pair, mut history: History, outcome: &Outcome) -> Result<
                 at += n_steps;
             }
         }
+
         n_steps /= 2;
     }
+
     Ok(history)
 }

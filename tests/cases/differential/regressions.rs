@@ -62,13 +62,16 @@ async fn play_all(group: Group) -> Result<()> {
         if std::env::var("DM_REGRESSION").is_ok_and(|only| only != name) {
             continue;
         }
+
         let history = History::parse(&fs::read_to_string(&path)?).with_context(|| name.clone())?;
         if Group::of(&history) != group {
             continue;
         }
+
         let pair = format!("{} to {}", history.servers.source, history.servers.target);
         by_servers.entry(pair).or_default().push((name, history));
     }
+
     let mut failures = Vec::new();
     for (pair, histories) in by_servers {
         let servers = histories[0].1.servers;
@@ -80,6 +83,8 @@ async fn play_all(group: Group) -> Result<()> {
             }
         }
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
     Ok(())
 }

@@ -15,10 +15,12 @@ pub(super) fn numbers(world: &mut World) -> Option<Vec<String>> {
     let (definition, other) = world.new_column();
     let key = Column { name: "k".to_owned(), class: Class::Integer, is_generated: false };
     world.tables.push(Table::new(name.clone(), vec![key, other]));
+
     let at = world.tables.len() - 1;
     let (increment, offset) = pick(&mut world.dice, &[(2, 1), (10, 3), (1, 1)]);
     let mut statements = vec![format!("CREATE TABLE {name} (k INT PRIMARY KEY, {definition})")];
     statements.extend((0..2).filter_map(|_| world.insert(at)));
+
     statements.push(format!(
         "SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"
     ));
@@ -27,6 +29,7 @@ pub(super) fn numbers(world: &mut World) -> Option<Vec<String>> {
         world.name("n")
     ));
     statements.extend(world.insert(at));
+
     Some(statements)
 }
 
@@ -51,6 +54,7 @@ pub(super) fn computed_default(world: &mut World) -> Option<Vec<String>> {
             ("timestamp = 1000000000.5", "DATETIME(3) DEFAULT NOW(3)"),
         ],
     );
+
     let alter = format!("ALTER TABLE {name} ADD {} {definition}", world.name("d"));
     let keep = "SET @mode = @@sql_mode";
     let reset = "SET timestamp = DEFAULT, sql_mode = @mode";
@@ -66,12 +70,14 @@ pub(super) fn timestamps(world: &mut World) -> Option<Vec<String>> {
     let column = world.name("d");
     let null = pick(&mut world.dice, &["", "", " NOT NULL", "(3)"]);
     statements.push(format!("ALTER TABLE {name} ADD {column} TIMESTAMP{null}"));
+
     world.tables[at].columns.push(Column {
         name: column,
         class: Class::CommonTimestamp,
         is_generated: false,
     });
     statements.extend(world.insert(at).into_iter().chain(world.change(at)));
+
     Some(statements)
 }
 
@@ -81,6 +87,7 @@ pub(super) fn engine(world: &mut World) -> Option<Vec<String>> {
     let parent =
         if parent.contains('.') { parent } else { format!("{}.{parent}", world.schemas[0]) };
     let key = format!("FOREIGN KEY (p) REFERENCES {parent} (id) ON DELETE CASCADE");
+
     let mut statements = vec![
         format!("CREATE TABLE {parent} (id INT PRIMARY KEY)"),
         format!(
@@ -94,6 +101,7 @@ pub(super) fn engine(world: &mut World) -> Option<Vec<String>> {
         statements.push(format!("CREATE TABLE {child} (id INT PRIMARY KEY, p INT)"));
         statements.push(format!("ALTER TABLE {child} ADD {key}"));
     }
+
     statements.extend([
         "SET default_storage_engine = DEFAULT".to_owned(),
         format!("INSERT INTO {parent} VALUES (1), (2)"),
@@ -104,5 +112,6 @@ pub(super) fn engine(world: &mut World) -> Option<Vec<String>> {
         world.dice.random_bool(0.5).then(|| format!("ALTER TABLE {child} ENGINE = InnoDB")),
     );
     statements.push(format!("DELETE FROM {parent}"));
+
     Some(statements)
 }

@@ -41,6 +41,7 @@ impl Shards {
             ));
             statements.push(insert(dice, &shard));
         }
+
         (shards, statements)
     }
 

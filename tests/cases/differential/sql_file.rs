@@ -35,8 +35,10 @@ pub(crate) fn statements(text: &str) -> Vec<String> {
             }
             first.len_utf8()
         };
+
         rest = &rest[n_bytes..];
     }
+
     all.push(statement);
     all.iter().map(|it| it.trim_end().to_owned()).filter(|it| !it.is_empty()).collect()
 }
@@ -51,6 +53,7 @@ fn end_of_quoted(text: &str, quote: char) -> usize {
             chars.next();
         }
     }
+
     text.len()
 }
 

@@ -128,6 +128,7 @@ impl Step {
         if let Some((_, step)) = FIXED.iter().find(|(name, _)| *name == text) {
             return Ok(step.clone());
         }
+
         Ok(match text.split_once(": ") {
             Some(("on the target", sql)) => Self::OnTarget(sql.to_owned()),
             Some(("route", route)) => Self::Route(Route::parse(route)?),

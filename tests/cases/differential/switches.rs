@@ -77,8 +77,10 @@ impl Switches {
                     .collect();
                 ensure!(all.contains(&name.as_str()), "{variable} names {name}; there are {all:?}");
             }
+
             Ok(names)
         };
+
         Ok(Self { without: names("DM_WITHOUT")?, only: names("DM_ONLY")? })
     }
 
@@ -114,9 +116,11 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
             "an ALTER converts values for which the two servers may have different rules",
         );
     }
+
     if let Some(why) = undecided::why(error, history).or_else(|| hidden_keys::why(error, history)) {
         return Some(why);
     }
+
     REFUSED
         .iter()
         .find(|(text, between, _)| error.contains(text) && between(history.servers))
@@ -133,16 +137,19 @@ pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
         else {
             return false;
         };
+
         let to_itself = format!(" REFERENCES {table} ");
         let rules = sql
             .split(&to_itself)
             .skip(1)
             .filter_map(|rest| Some(rest.split_once(" ON DELETE ")?.1));
+
         matches!(
             rules.collect::<Vec<_>>()[..],
             [first, second] if first.starts_with("SET NULL") && second.starts_with("CASCADE")
         )
     };
+
     history.servers.source == Version::MYSQL_5_7
         && difference.matches("\n source: 1 ").count() == 1
         && difference.lines().count() == 2
@@ -159,6 +166,7 @@ pub(crate) fn needs_copy(error: &str, history: &History) -> bool {
     let converts_key = error.contains("TiDB cannot drop or change a clustered primary key")
         && error.contains(" CONVERT TO ")
         && undecided::statements(&history.steps).into_iter().any(has_text_key);
+
     converts_key || error.contains("Error 8200 (HY000): Unsupported modify charset from gbk to ")
 }
 
@@ -170,10 +178,12 @@ fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
         return false;
     };
     let Some((_, charset)) = all[at].split_once(" CONVERT TO CHARACTER SET ") else { return false };
+
     let mut before = all[..at].iter().rev();
     let mode = before.clone().find(|sql| sql.starts_with("SET sql_mode = '"));
     let data_type = before.find_map(|sql| undecided::type_of(sql, column));
     let is_json_text = history.servers.source.kind == ServerKind::MariaDb;
+
     history.servers.target == Version::TIDB
         && !["utf8mb4", "utf16", "utf32", "gb18030"].iter().any(|whole| charset.starts_with(whole))
         && mode.is_some_and(|mode| !mode.contains("STRICT") && !mode.contains("TRADITIONAL"))
@@ -189,11 +199,13 @@ fn may_be_converted(column: &str, history: &History) -> bool {
     let says = |words: &str| {
         history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)))
     };
+
     let had_type =
         |name: &str| says(&format!(" {column} {name}")) || says(&format!("({column} {name}"));
     let verbs = ["MODIFY", "CHANGE", "MODIFY IF EXISTS", "CHANGE IF EXISTS"];
     let is_redefined = verbs.iter().any(|verb| says(&format!(" {verb} {column} ")));
     let has_converted_members = (had_type("ENUM") || had_type("SET")) && says(" CONVERT TO ");
+
     match (source.kind, target.kind) {
         _ if is_redefined && had_type("CHAR(") && says("PAD_CHAR_TO_FULL_LENGTH") => true,
         (ServerKind::MariaDb, ServerKind::MariaDb) => false,
@@ -216,6 +228,7 @@ fn only_columns_that_servers_may_convert_differently_excuse_a_refusal() {
             format!("cannot be trusted to compute the same values for `{column}` as the source");
         may_refuse(&error, &History::parse(&format!("-- {servers}\n{script}")).unwrap()).is_some()
     };
+
     let of = |servers: &str| ["c1", "c2", "c3"].map(|column| is_excused(servers, column));
     assert_eq!(of("mysql-8.0 to mariadb-10.11"), [false, true, true]);
     assert_eq!(of("mysql-8.0 to mysql-9.7"), [false, false, true]);
@@ -234,8 +247,10 @@ fn only_a_lenient_conversion_of_text_to_a_smaller_charset_excuses_a_refusal() {
             "[{alter}]: TiDB cannot be trusted to compute the same values for `{column}` \
              as the source"
         );
+
         may_refuse(&error, &History::parse(&script).unwrap()).is_some()
     };
+
     assert!(is_excused("", "cp1251", "c1"));
     assert!(!is_excused("STRICT_ALL_TABLES", "cp1251", "c1"));
     assert!(!is_excused("", "utf8mb4", "c1"));

@@ -57,6 +57,7 @@ impl<'a> Target<'a> {
         let mut root = self.server.root().await?;
         let now: Vec<(String, u64)> = root.query(r"SHOW GLOBAL STATUS LIKE 'Com\_%'").await?;
         root.disconnect().await?;
+
         Ok(now
             .into_iter()
             .map(|(name, n)| (name.clone(), n - counted.insert(name, n).unwrap_or(0)))
@@ -94,6 +95,7 @@ impl<'a> Target<'a> {
         for schema in task.target_schemas().into_iter().chain(["dm_meta"]) {
             root.query_drop(format!("GRANT ALL ON {schema}.* TO later")).await?;
         }
+
         self.frozen = self.proxy.replace(LossyProxy::start(self.server.port()).await?);
         Ok(root.disconnect().await?)
     }
@@ -102,6 +104,7 @@ impl<'a> Target<'a> {
     pub(crate) async fn thaw(&self) -> Result<bool> {
         let Some(frozen) = &self.frozen else { return Ok(false) };
         frozen.wake();
+
         wait::until("the end of the frozen worker's connection", LIMIT, || async {
             let mut root = self.server.root().await?;
             let left: Vec<u64> = root.query(WORKERS).await?;
@@ -117,25 +120,30 @@ impl<'a> Target<'a> {
         let schemas = compare::list(task.target_schemas().into_iter().chain(["dm_meta"]));
         self.saved = compare::tables(&mut root, &schemas).await?.into_iter().collect();
         root.query_drop(format!("CREATE DATABASE {BACKUP}")).await?;
+
         for (n, table) in self.saved.iter().enumerate() {
             root.query_drop(format!("CREATE TABLE {BACKUP}.t{n} SELECT * FROM {table}")).await?;
         }
+
         Ok(root.disconnect().await?)
     }
 
     pub(crate) async fn restore(&self) -> Result<()> {
         let mut root = self.server.root().await?;
         root.query_drop("BEGIN").await?;
+
         for (n, table) in self.saved.iter().enumerate() {
             root.query_drop(format!(
                 "DELETE FROM {table}; INSERT INTO {table} SELECT * FROM {BACKUP}.t{n}"
             ))
             .await?;
         }
+
         root.query_drop("COMMIT").await?;
         for id in root.query::<u64, _>(WORKERS).await? {
             let _has_ended = root.query_drop(format!("KILL {id}")).await;
         }
+
         Ok(root.disconnect().await?)
     }
 }

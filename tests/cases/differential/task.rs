@@ -59,6 +59,7 @@ impl Task {
             .iter()
             .filter_map(|step| if let Step::Route(route) = step { Some(route) } else { None });
         let n_sources = 1 + usize::from(steps.contains(&Step::SecondSource));
+
         Self {
             sources: &SOURCES[..n_sources],
             routes: routes.cloned().collect(),
@@ -94,6 +95,7 @@ impl Task {
         let mut instances = Vec::new();
         let mut lists = Vec::new();
         let mut routes = Vec::new();
+
         for (id, schemas) in self.sources {
             let mut names = Vec::new();
             for Route { from, to } in
@@ -107,6 +109,7 @@ impl Task {
                 ));
                 names.push(name);
             }
+
             instances.push(format!(
                 "{{source-id: {id}, syncer-config-name: s, block-allow-list: {id}, \
                  route-rules: [{}]{meta}}}",
@@ -114,6 +117,7 @@ impl Task {
             ));
             lists.push(format!("{id}: {{do-dbs: [{}]}}", schemas.join(", ")));
         }
+
         let [instances, lists, routes] = [instances, lists, routes].map(|all| all.join(", "));
         format!(
             "{}mysql-instances: [{instances}]\nsyncers: {{s: {{worker-count: 4}}}}\n\

@@ -15,6 +15,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         history.steps.split_at(history.steps.iter().position(|step| *step == Step::Dump)?);
     let before = statements(before);
     let after = statements(after);
+
     let says =
         |words: &str| after.iter().any(|sql| sql.starts_with("ALTER TABLE") && sql.contains(words));
     let has_substitutes =
@@ -24,6 +25,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         return (is_lost && has_substitutes)
             .then_some("a default charset was replaced, and the target has a substitute");
     }
+
     let looks_new = |column: &str| {
         let old = before.iter().rev().find_map(|sql| type_of(sql, column));
         // A text that has a substitute may be larger in the target.
@@ -32,6 +34,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         };
         after.iter().filter_map(|sql| type_of(sql, column)).any(is_alike)
     };
+
     if let Some((_, sql)) = error.split_once("may be from before or after a later statement (") {
         let column =
             sql.split([' ', ',', '`']).find(|word| word.starts_with('c') && looks_new(word));
@@ -39,19 +42,23 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
             "a column got its old type again, and the target does not show whether it has moved"
         });
     }
+
     let (_, rest) = error.split_once("the source no longer shows which ")?;
     let column = rest.split('`').nth(1)?;
     let logs_collations = source.kind == ServerKind::MySql && source != Version::MYSQL_5_7;
+
     // At a DDL there is no table map.
     if logs_collations && error.contains("fits its rows") {
         return None;
     }
+
     if rest.contains("may be from after a later statement") {
         let is_same = looks_new(column) || (rest.starts_with("charset") && says(" CONVERT TO "));
         return is_same.then_some(
             "a column was redefined, and the target's column may be the old or the new one",
         );
     }
+
     let is_replaced = ["MODIFY", "CHANGE", "DROP COLUMN"]
         .iter()
         .flat_map(|verb| [format!(" {verb} {column}"), format!(" {verb} IF EXISTS {column}")])
@@ -60,11 +67,13 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
                 || says(&format!("{clause},"))
                 || after.iter().any(|sql| sql.ends_with(&clause))
         });
+
     // The source does not show the charsets of a table that it has dropped.
     let is_dropped = !error.contains("fits its rows")
         || after.iter().any(|sql| sql.starts_with("RENAME") || sql.contains(" RENAME TO "));
     let is_gone = is_dropped
         && after.iter().any(|sql| sql.starts_with("DROP ") || sql.starts_with("CREATE OR REPLACE"));
+
     (has_substitutes && (is_replaced || is_gone || says(" CONVERT TO "))).then_some(
         "a column was redefined, and the target's collation is the substitute for several charsets",
     )
@@ -100,6 +109,7 @@ fn only_what_the_history_has_replaced_excuses_a_stop() {
         let error = format!("no known definition of t fits its rows: {reason}");
         why(&error, &History::parse(&script).unwrap()).is_some()
     };
+
     let unknown = "the source no longer shows which charset column `c1` had; ";
     let several = "it may have been latin1 or koi8r";
     let newer = "the target's column may be from after a later statement";
@@ -117,6 +127,7 @@ fn only_what_the_history_has_replaced_excuses_a_stop() {
             "{servers}: {change}"
         );
     }
+
     assert!(!is_excused(
         "mariadb-10.11 to tidb",
         "CHANGE c1 c3 INT",

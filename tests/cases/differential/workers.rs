@@ -45,6 +45,7 @@ impl<'a> Workers<'a> {
         let operators = Vec::new();
         let runs = Vec::new();
         let former = Vec::new();
+
         Self {
             task,
             source,
@@ -79,6 +80,7 @@ impl<'a> Workers<'a> {
                 end => bail!("the dump ended as {end:#?}"),
             }
         }
+
         Ok(None)
     }
 
@@ -136,6 +138,7 @@ impl<'a> Workers<'a> {
                 end => bail!("the task ended as {end:#?}"),
             }
         }
+
         Ok(None)
     }
 
@@ -174,9 +177,11 @@ impl<'a> Workers<'a> {
             Some(Start::Follow) => ("incremental", Some(place.as_str())),
             Some(Start::AtTime) => ("incremental", Some("{binlog-name: '', binlog-pos: 0}")),
         };
+
         let from = config_text::database(self.source.port());
         let by_gtid = self.start != Some(Start::Follow);
         self.epoch += 1;
+
         let subtask = Subtask {
             task_yaml: self.task.yaml(mode, meta, &target.database()),
             source_yaml: config_text::source(self.task.sources[at].0, &from, by_gtid),
@@ -186,6 +191,7 @@ impl<'a> Workers<'a> {
             operators: self.operators.clone(),
             table_commands: Vec::new(),
         };
+
         subtask.run(self.epoch)
     }
 }

@@ -129,6 +129,7 @@ impl World {
         let schema = pick(&mut self.dice, self.schemas);
         let name = self.name("t");
         self.table_names.push(TableName::new(schema, &name));
+
         if schema == self.schemas[0] && self.dice.random_bool(0.7) {
             name
         } else {
@@ -168,6 +169,7 @@ impl World {
             6..14 => ("u", column::special(&mut self.dice, self.servers)),
             _ => ("c", self.any_type()),
         };
+
         let name = self.name(prefix);
         let default = if self.dice.random_bool(0.3) && kind.class == Class::Integer {
             " NOT NULL DEFAULT 7"
@@ -191,6 +193,7 @@ impl World {
             parts.push(definition);
             table.columns.push(Column { name: name.to_owned(), class, is_generated: false });
         };
+
         let key = column::of_key(&mut self.dice, self.servers);
         let keys = match self.dice.random_range(0..6) {
             0 | 1 => {
@@ -216,23 +219,28 @@ impl World {
                 ""
             }
         };
+
         table.has_primary_key = !keys.is_empty();
         for _ in 0..self.dice.random_range(1..6) {
             let (definition, column) = self.new_column();
             parts.push(definition);
             table.columns.push(column);
         }
+
         if !keys.is_empty() {
             parts.push(keys.to_owned());
         }
+
         if keys.is_empty() && self.dice.random_bool(0.5) {
             let check = self.name("k");
             parts.push(format!("CONSTRAINT {check} CHECK (a <> 11)"));
             table.constraints.push(check);
         }
+
         let definition = format!("({}){}", parts.join(", "), self.table_charset());
         let create = format!("CREATE TABLE {name} {definition}");
         self.tables.push(Table { first_definition: Some(definition), ..table });
+
         create
     }
 
@@ -255,6 +263,7 @@ impl World {
                 format!("({})", values.join(", "))
             })
             .collect();
+
         let verb = pick(&mut self.dice, &["INSERT", "INSERT IGNORE", "INSERT IGNORE", "REPLACE"]);
         Some(format!(
             "{verb} INTO {} ({}) VALUES {}",
@@ -275,6 +284,7 @@ impl World {
             _ => format!("{} = {}", by.name, value(&mut self.dice, by.class)),
         };
         let limit = self.dice.random_range(1..6);
+
         Some(match self.dice.random_range(0..4) {
             0 => format!("DELETE FROM {name} WHERE {condition} LIMIT {limit}"),
             _ => {

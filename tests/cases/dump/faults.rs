@@ -18,6 +18,7 @@ async fn start_held(fixture: &Fixture) -> Result<(Conn, String)> {
     gate.query_drop("DO GET_LOCK('gate', 0)").await?;
     let condition = "IF(id = 900, GET_LOCK('gate', 600) + RELEASE_LOCK('gate'), 1)";
     fixture.start_dump("out", &format!("threads: 1, rows: 100, where: \"{condition}\"")).await?;
+
     let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User lock'";
     wait::until("the gate", LIMIT, || async {
         Ok((fixture.source.number(sql).await? > 0).then_some(()))
@@ -27,6 +28,7 @@ async fn start_held(fixture: &Fixture) -> Result<(Conn, String)> {
         n_staged(fixture)? > 1 && fs::read_dir(fixture.out())?.count() == 1,
         "only staged files may exist"
     );
+
     let status = fixture.wait_stage("Running").await?;
     Ok((gate, status["sourceStatus"]["worker"].as_str().context("a worker")?.to_owned()))
 }
@@ -48,16 +50,19 @@ async fn survives(signal: Signal) -> Result<()> {
         .execute(&["DELETE FROM shop.t WHERE id > 300", "UPDATE shop.t SET v = 1"])
         .await?;
     fixture.cluster.process(&worker)?.signal(signal)?;
+
     // The successor's snapshot lacks the row at which the gate holds the former owner.
     fixture.wait_stage("Finished").await?;
     ensure!(n_staged(&fixture)? == 0);
     gate.disconnect().await?;
+
     if signal == Signal::SIGSTOP {
         fixture.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
         let sql = "SELECT COUNT(*) FROM information_schema.innodb_trx";
         let ended = || async { Ok((fixture.source.number(sql).await? == 0).then_some(())) };
         wait::until("the end of the former owner's snapshot", LIMIT, ended).await?;
     }
+
     require_current_rows(&fixture).await
 }
 
@@ -74,10 +79,12 @@ async fn a_frozen_worker_wakes_after_the_dump_is_complete() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_on_an_unread_table_restarts_the_dump() -> Result<()> {
     let fixture = Fixture::start(MARIADB, 1).await?;
+
     // The larger table is read last.
     let create =
         "CREATE TABLE shop.u (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1000_to_5000";
     fixture.source.execute(&[create, "ANALYZE TABLE shop.u"]).await?;
+
     let (gate, _) = start_held(&fixture).await?;
     fixture
         .source
@@ -85,6 +92,7 @@ async fn ddl_on_an_unread_table_restarts_the_dump() -> Result<()> {
         .await?;
     gate.disconnect().await?;
     fixture.wait_stage("Finished").await?;
+
     require_current_rows(&fixture).await
 }
 
@@ -95,10 +103,12 @@ async fn a_pause_frees_the_space_and_a_resume_starts_over() -> Result<()> {
     fixture.cluster.dmctl().ok(&["pause-task", "dump"]).await?;
     fixture.wait_stage("Paused").await?;
     ensure!(n_staged(&fixture)? == 0);
+
     gate.disconnect().await?;
     fixture.source.execute(&["UPDATE shop.t SET v = 1"]).await?;
     fixture.cluster.dmctl().ok(&["resume-task", "dump"]).await?;
     fixture.wait_stage("Finished").await?;
+
     require_current_rows(&fixture).await
 }
 
@@ -135,10 +145,12 @@ async fn a_condition_is_one_expression_whatever_the_task_ignores() -> Result<()>
         let answer = fixture.start_task(head, &format!("mydumper: {{{key}}}")).await.unwrap_err();
         ensure!(answer.to_string().contains("60013"), "{answer}");
     }
+
     fixture
         .start_dump("out", "where: \"CONCAT(id, CHAR(59 USING ascii)) LIKE '1_;' -- ten rows\"")
         .await?;
     fixture.wait_stage("Finished").await?;
     ensure!(fixture.myloader(MARIADB).await?.number("SELECT COUNT(*) FROM shop.t").await? == 10);
+
     Ok(())
 }

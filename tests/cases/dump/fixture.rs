@@ -34,6 +34,7 @@ impl Fixture {
             Cluster::start(folder.path(), options),
             Server::start(version, ServerOptions::default())
         )?;
+
         let rows: Vec<String> = (1..=900).map(|id| format!("({id}, 0)")).collect();
         let insert = format!("INSERT INTO shop.t VALUES {}", rows.join(","));
         let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)";
@@ -45,17 +46,20 @@ impl Fixture {
                 "ANALYZE TABLE shop.t",
             ])
             .await?;
+
         fs::write(
             folder.path().join("s.yaml"),
             config_text::source("s", &config_text::database(source.port()), true),
         )?;
         cluster.dmctl().ok(&["operate-source", "create", "s.yaml"]).await?;
+
         let fixture = Self { cluster, source, _folder: folder };
         let bound = || async {
             let sources = fixture.cluster.dmctl().ok(&["operate-source", "show"]).await?;
             Ok((sources["sources"][0]["worker"] != "").then_some(()))
         };
         wait::until("a worker", LIMIT, bound).await?;
+
         Ok(fixture)
     }
 
@@ -76,6 +80,7 @@ impl Fixture {
             "{head}block-allow-list: {{b: {{do-dbs: [shop]}}}}\nmysql-instances: [{instance}]\n"
         );
         fs::write(self.cluster.folder().join("task.yaml"), text)?;
+
         let answer =
             self.cluster.dmctl().json(&["start-task", "task.yaml", "--remove-meta"]).await?;
         ensure!(answer["sources"][0].is_object(), "{answer}");
@@ -100,6 +105,7 @@ impl Fixture {
                 .await?;
         target.execute_as_root(&["SET GLOBAL time_zone = '+05:00'"]).await?;
         let mut command = Command::new("myloader");
+
         // Its threads can deadlock on an empty table of MariaDB, and it does not retry.
         command.arg("--threads=1");
         command
@@ -107,6 +113,7 @@ impl Fixture {
             .arg(self.out());
         let output = command.output().await?;
         ensure!(output.status.success(), "myloader: {}", String::from_utf8_lossy(&output.stderr));
+
         Ok(target)
     }
 }

@@ -22,6 +22,7 @@ const TABLES: [&str; 5] = [
     "CREATE TABLE shop.no_rows (id INT PRIMARY KEY)",
     "CREATE VIEW shop.left_out AS SELECT 1",
 ];
+
 const NOT_IN_TIDB: [&str; 2] = [
     "CREATE TABLE shop.charsets (l VARCHAR(9) CHARSET latin1, u CHAR(9) CHARSET utf16, \
      c CHAR(9) CHARSET cp932, p POINT)",
@@ -50,7 +51,9 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
     if to != Version::TIDB {
         fixture.source.execute(&NOT_IN_TIDB).await?;
     }
+
     let mut conn = fixture.source.session().await?;
+
     // In a table without a key, a position that is off by one transaction loses or doubles a row.
     let writer = Writer::spawn(|control| async move {
         while !control.is_stopped() {
@@ -59,12 +62,14 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
         }
         Ok(())
     });
+
     writer.go_on(5).await?;
     fixture
         .start_dump("out", &format!("extra-args: '-F 2KiB -s 1024 --compress {compression}'"))
         .await?;
     let status = fixture.wait_stage("Finished").await?["subTaskStatus"][0].take();
     ensure!(status["unit"] == "Dump" && status["load"]["progress"] == "100.00 %", "{status}");
+
     writer.go_on(5).await?;
     writer.stop().await?;
     let names = fs::read_dir(fixture.out())?
@@ -79,15 +84,18 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
     let field = |key: &'static str| {
         metadata.lines().find_map(|line| line.trim().strip_prefix(key)).context(key)
     };
+
     let file = field("Log: ")?;
     let offset = field("Pos: ")?;
     let gtid = field("GTID:")?;
     ensure!(status["load"]["metaBinlog"] == format!("({file}, {offset})"), "{status}");
+
     let head = config_text::task_head("sync", "incremental", &config_text::database(target.port()));
     let meta =
         format!("meta: {{binlog-name: {file}, binlog-pos: {offset}, binlog-gtid: '{gtid}'}}");
     fixture.start_task(&head, &meta).await?;
     fixture.source.execute(&["INSERT INTO shop.keyless VALUES (1)"]).await?;
+
     let same =
         || async { contents::same((&fixture.source, "shop"), (&target, "shop")).await.map(Some) };
     wait::until("equal rows", LIMIT, same).await
@@ -100,6 +108,7 @@ async fn a_throttled_dump_reads_every_row_once() -> Result<()> {
         .source
         .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1"])
         .await?;
+
     fixture
         .start_task(
             "name: dump\ntask-mode: dump\nthrottle: {copy-rows-per-second: 400}\n",
@@ -107,9 +116,11 @@ async fn a_throttled_dump_reads_every_row_once() -> Result<()> {
         )
         .await?;
     fixture.wait_stage("Finished").await?;
+
     let pages =
         "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT `id`,`v`% LIMIT %'";
     ensure!(fixture.source.root().await?.query_first::<u64, _>(pages).await? > Some(2));
+
     contents::same(
         (&fixture.source, "shop"),
         (&fixture.myloader(Version::MARIADB_10_11).await?, "shop"),

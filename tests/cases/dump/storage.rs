@@ -28,15 +28,19 @@ async fn listing_error(address: &str) -> Result<Report> {
 
 async fn check_contract(storage: Storage) -> Result<()> {
     const ODD: &str = "a%2Eb ä+#.sql";
+
     let large = Bytes::from(b"0123456789".repeat(500_000));
     assert_eq!(storage.list().await?, []);
+
     storage.child("sub")?.create(ODD, large.clone()).await?;
     storage.create("sub/x", "1".into()).await?;
     assert!(storage.create("sub/x", "2".into()).await.unwrap_err().is_already_exists());
+
     storage.rename(&format!("sub/{ODD}"), ODD).await?;
     assert!(storage.rename("sub/x", ODD).await.unwrap_err().is_already_exists());
     assert!(storage.rename("missing", "y").await.unwrap_err().is_not_found());
     assert!(storage.get("missing").await.unwrap_err().is_not_found());
+
     storage.delete("missing").await?;
     assert_eq!(
         Vec::from_iter(storage.list_all().await?.into_iter().map(|it| it.name)),
@@ -50,15 +54,18 @@ async fn check_contract(storage: Storage) -> Result<()> {
     while let Some(block) = reader.next().await? {
         read.extend_from_slice(&block);
     }
+
     assert!(read == large[7..]);
     storage.put(ODD, large.slice(1..)).await?;
     assert!(stale.next().await.unwrap_err().to_string().ends_with(&format!("{ODD}` at offset 3")));
+
     for name in ["../x", "/x", "sub/../../x", ""] {
         assert!(
             storage.put(name, Bytes::new()).await.is_err() && storage.delete(name).await.is_err(),
             "{name}"
         );
     }
+
     Ok(())
 }
 
@@ -66,6 +73,7 @@ async fn check_contract(storage: Storage) -> Result<()> {
 async fn the_contract_holds_in_a_folder() -> Result<()> {
     let folder = tempfile::tempdir()?;
     check_contract(open(&format!("{}/new", folder.path().display()))?).await?;
+
     for name in ["new", "new/sub", "new/sub/x"] {
         assert_eq!(
             fs::metadata(folder.path().join(name))?.permissions().mode() & 0o077,
@@ -73,6 +81,7 @@ async fn the_contract_holds_in_a_folder() -> Result<()> {
             "{name}"
         );
     }
+
     Ok(())
 }
 
@@ -111,12 +120,14 @@ async fn a_silent_bucket_times_out() -> Result<()> {
         "s3://b/p?endpoint=http://{}&access-key=a&secret-access-key=b&timeout=100ms",
         silent.local_addr()?
     );
+
     let report = listing_error(&url).await?;
     assert_eq!(
         (report.code, report.retry, report.message.as_str()),
         (61260, Retry::Backoff, "cannot list `s3://b/p/`")
     );
     ensure!(report.raw_cause.contains("timed out"), "{report}");
+
     Ok(())
 }
 
@@ -125,6 +136,7 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
     let (s3, fixture) =
         tokio::try_join!(S3Server::start(), Fixture::start(Version::MARIADB_10_11, 1))?;
     let dmctl = fixture.cluster.dmctl();
+
     let mut shown =
         vec![fixture.start_dump(&format!("{}-wrong", s3.url("out")), "").await?.to_string()];
     shown.push(fixture.wait_stage("Paused").await?.to_string());
@@ -133,11 +145,13 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
         "{}",
         shown[1]
     );
+
     dmctl.ok(&["stop-task", "dump"]).await?;
 
     fixture.start_dump(&s3.url("out"), "rows: 300").await?;
     fixture.wait_stage("Finished").await?;
     shown.push(dmctl.ok(&["config", "task", "dump"]).await?.to_string());
+
     for path in [
         "/api/v1/tasks/dump?with_status=true",
         "/dashboard/task?name=dump",
@@ -145,6 +159,7 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
     ] {
         shown.push(http::get_within(LIMIT, &fixture.cluster.master_addrs()[0], path).await?.body);
     }
+
     for text in shown {
         ensure!(text.contains("s3://dumps/out") && !text.contains(SECRET_KEY), "{text}");
     }
@@ -155,6 +170,7 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
     for entry in storage.list().await? {
         fs::write(fixture.out().join(&entry.name), storage.get(&entry.name).await?)?;
     }
+
     contents::same(
         (&fixture.source, "shop"),
         (&fixture.myloader(Version::MARIADB_10_11).await?, "shop"),
@@ -175,6 +191,7 @@ async fn a_worker_uses_its_own_credentials_where_its_flag_allows() -> Result<()>
         worker_env: keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         ..Options::default()
     };
+
     let fixture = Fixture::start_with(Version::MARIADB_10_11, options).await?;
     fixture.start_dump(&url.replace("127.0.0.1", "localhost"), "").await?;
     let status = fixture.wait_stage("Paused").await?;
@@ -184,5 +201,6 @@ async fn a_worker_uses_its_own_credentials_where_its_flag_allows() -> Result<()>
     fixture.start_dump(url, "").await?;
     fixture.wait_stage("Finished").await?;
     ensure!(!s3.storage("out")?.get("metadata").await?.is_empty());
+
     Ok(())
 }

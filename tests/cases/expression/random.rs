@@ -7,6 +7,7 @@ const TEXTS: &str = r"''; 'a'; 'A'; 'a '; ' a'; 'ä'; 'ab'; 'Abc'; 'a_c'; 'a%'; 
 const DATES: &str = "'2024-02-29'; '2024-01-31 23:59:59'; '2023-12-31 16:00:00.5'; '2024-03-01'; \
                      '2024-02-29 07:30:00'";
 const INTEGERS: &str = "0; 1; 2; 3; -1; -2; 7; 12";
+
 const DOCUMENTS: &str = concat!(
     r#"'{"a": 1, "b": "ab", "c": [1, "2", [3], {"a": 2}], "d": "2024-02-29"}'; "#,
     r#"'{"a": "1", "b": "Ab", "c": []}'; '{"a": 1.5, "b": null, "c": {"a": 1, "b": true}}'; "#,
@@ -225,6 +226,7 @@ fn expand(template: &str, depth: usize, reference: Reference, dice: &mut StdRng)
             ('A', Reference::TiDb) => ("@x; @x; @x; @x; @z", ""),
             (name, _) => rule(name),
         };
+
         // Rule `A` only chooses among other rules.
         let depth = if part.starts_with('A') { depth } else { depth + 1 };
         let choices =
@@ -232,6 +234,7 @@ fn expand(template: &str, depth: usize, reference: Reference, dice: &mut StdRng)
         text += &expand(pick(choices, dice), depth, reference, dice);
         text += &part[1..];
     }
+
     text
 }
 

@@ -29,9 +29,11 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Versio
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
+
     for (transaction, fate) in [(1, Loss::Pass), (2, Loss::Answer), (3, Loss::Statement)] {
         let statement = format!("ALTER TABLE t ADD COLUMN c{transaction} INT DEFAULT 7");
         let piece = piece_of(transaction, &statement, "t", DdlEffect::TableDef);
+
         // The announcement also contains the statement's text.
         proxy.play("ALTER TABLE t", [Loss::Pass, fate]);
         let finish =
@@ -41,6 +43,7 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Versio
         let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
             panic!("{fate:?}: {outcome:?}")
         };
+
         owner.row.apply(&finish, Some(batch_crc));
         let columns: Option<u64> = conn
             .query_first(format!(
@@ -50,11 +53,13 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Versio
             .await?;
         assert_eq!(columns, Some(1));
     }
+
     let states: Vec<String> =
         conn.query("SELECT state FROM dm_meta.dm_ddl_intent ORDER BY sequence_number").await?;
     assert_eq!(states, ["done", "done", "done"]);
     assert!(owner.apply(4, &["INSERT INTO app.t (id) VALUES (4)".to_owned()]).await.is_committed());
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-4");
+
     Ok(())
 }
 
@@ -71,11 +76,13 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
     )
     .await?;
     assert!(owner.insert(1).await.is_committed());
+
     // The statements that complete the DDL are lost, then their COMMIT. The first COMMIT belongs to
     // the announcement.
     let fates =
         [("state = 'done'", vec![Loss::Statement]), ("COMMIT", vec![Loss::Pass, Loss::Statement])];
     let mut transaction = 1;
+
     for (n_done, (text, losses)) in (1..).zip(fates) {
         for (statement, table, effect) in [
             (
@@ -91,17 +98,22 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
                 owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
             let mut run = DdlRun::new(None);
             proxy.play(text, losses.clone());
+
             let outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}).await;
             assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
             assert_eq!(proxy.n_left(), 0, "every loss was met");
+
             let outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}).await;
             let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
                 panic!("{statement}: {outcome:?}")
             };
+
             owner.row.apply(&finish, Some(batch_crc));
         }
+
         let n_aside: Option<u64> = conn.query_first("SELECT COUNT(*) FROM app.aside").await?;
         assert_eq!(n_aside, Some(n_done % 2), "the row changes places once for each statement");
+
         let n_indexes: Option<u64> = conn
             .query_first(
                 "SELECT COUNT(*) FROM information_schema.statistics \
@@ -110,7 +122,9 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
             .await?;
         assert_eq!(n_indexes, Some(n_done));
     }
+
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-5");
+
     Ok(())
 }
 
@@ -167,6 +181,7 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(
          CREATE TABLE app.a (id INT); CREATE TABLE app.b (id INT); INSERT INTO app.a VALUES (1)",
     )
     .await?;
+
     let mut transaction = 0;
     for (n_run, fate) in (1..).zip([Loss::Answer, Loss::Statement, Loss::Pass]) {
         for (statement, table, effect) in [
@@ -184,6 +199,7 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(
         ] {
             transaction += 1;
             proxy.play(";/* dm:", [fate]);
+
             let piece = piece_of(transaction, statement, table, effect);
             let finish =
                 owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
@@ -194,9 +210,11 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(
             let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
                 panic!("{statement}, {fate:?}: {outcome:?}")
             };
+
             owner.row.apply(&finish, Some(batch_crc));
             assert_eq!(proxy.n_left(), 0, "the loss was met");
         }
+
         for table in ["aside", "b"] {
             let n_rows: Option<u64> =
                 conn.query_first(format!("SELECT COUNT(*) FROM app.{table}")).await?;
@@ -207,6 +225,7 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(
             );
         }
     }
+
     Ok(())
 }
 
@@ -217,6 +236,7 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut conn = bench.server.connect().await?;
     let mut root = Conn::from_url(bench.server.root_dsn()).await?;
+
     for sql in [
         "CREATE USER IF NOT EXISTS later IDENTIFIED BY 'secret'",
         "GRANT SELECT ON mysql.* TO later",
@@ -225,12 +245,14 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     ] {
         root.query_drop(sql).await?;
     }
+
     let truncate = piece_of(1, "TRUNCATE TABLE app.t", "t", DdlEffect::Repeatable);
 
     let mut frozen = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     frozen.applier.open().await.map_err(|outcome| anyhow::anyhow!("{outcome:?}"))?;
     let id = frozen.applier.connection_id().context("a connection")?;
     let finish = frozen.row.advance(progress(&frozen.row, &[1])).expect("a new transaction");
+
     // GET_LOCK passes, and the proxy holds the next packet back
     proxy.play("GET_LOCK", [Loss::Hang]);
     let mut run = DdlRun::new(None);
@@ -247,6 +269,7 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
     let outcome = owner.applier.execute_ddl(&truncate, &mut run, &finish, &[], &|_| {}).await;
     let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{outcome:?}") };
+
     owner.row.apply(&finish, Some(batch_crc));
     assert!(owner.insert(2).await.is_committed());
 
@@ -256,6 +279,7 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     proxy.wake();
     reaches(&mut conn, &there, 0).await?;
     assert_eq!(bench.count().await?, 1, "the second owner's row stays");
+
     Ok(())
 }
 
@@ -265,12 +289,14 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     let bench = Bench::start(kind).await?;
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
+
     let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let told: Arc<Mutex<Vec<Option<u64>>>> = Arc::default();
     let hears = |told: &Arc<Mutex<Vec<Option<u64>>>>| {
         let told = Arc::clone(told);
         move |ddl: RunningDdl| told.lock().expect("no holder panics").push(ddl.connection)
     };
+
     let mut conn = bench.server.connect().await?;
     let waiting =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
@@ -285,11 +311,13 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
             panic!("{outcome:?}")
         }
     }
+
     drop(first);
 
     let mut next = bench.own(2).await?;
     let found = next.report.taken.intents.first().cloned().context("an intent")?;
     assert_eq!(found.state, IntentState::Sent);
+
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(Some(found));
     let notify = hears(&told);
@@ -300,19 +328,24 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
             std::future::ready(Ok(has_reported.then_some(())))
         })
         .await?;
+
         let n_waiting: Option<u64> = reader.query_first(waiting).await?;
         assert_eq!(n_waiting, Some(1), "it was not begun again");
         reader.query_drop("COMMIT").await?;
+
         anyhow::Ok(())
     };
+
     let (outcome, released) = tokio::join!(adopting, released);
     released?;
     assert!(outcome.is_committed(), "{outcome:?}");
+
     let told = told.lock().expect("no holder panics").clone();
     assert!(
         told.iter().all(|connection| connection.is_some() && *connection == told[0]),
         "{told:?}"
     );
+
     let n_indexes: Option<u64> = conn
         .query_first(
             "SELECT COUNT(*) FROM information_schema.statistics \
@@ -320,6 +353,7 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
         )
         .await?;
     assert_eq!(n_indexes, Some(1));
+
     Ok(())
 }
 
@@ -327,9 +361,11 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
     let bench = Bench::start(kind).await?;
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
+
     let mut owner = bench.own(1).await?;
     let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
+
     let mut run = DdlRun::new(None);
     let (told, mut heard) = tokio::sync::watch::channel(Activity::Unknown);
     let notify = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
@@ -340,6 +376,7 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
                 if older.iter().any(|it| it.connection == u64::from(reader.id()))
         )
     });
+
     tokio::select! {
         named = tokio::time::timeout(Duration::from_secs(60), named) => {
             ensure!(named.is_ok(), "{told:?}")
@@ -348,6 +385,7 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
             panic!("{outcome:?}")
         }
     }
+
     Ok(())
 }
 
@@ -356,9 +394,11 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
+
     let mut owner = bench.own(1).await?;
     let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
+
     let mut run = DdlRun::new(None);
     let mut conn = bench.server.connect().await?;
     let interrupts = async {
@@ -369,12 +409,15 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
             1,
         )
         .await?;
+
         let waiting =
             "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
         let id: Option<u64> = conn.query_first(waiting).await?;
         conn.query_drop(format!("KILL QUERY {}", id.context("an id")?)).await?;
+
         anyhow::Ok(())
     };
+
     let (outcome, interrupted) = tokio::join!(
         owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}),
         interrupts
@@ -382,6 +425,7 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     interrupted?;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1317, .. }), "{outcome:?}");
     assert_eq!(bench.own(2).await?.report.taken.intents, [], "nothing is left to be adopted");
+
     Ok(())
 }
 
@@ -392,10 +436,12 @@ async fn a_step_writes_its_rows_once_whichever_answer_is_lost(
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
+
     for (transaction, fate) in (1..).zip([Loss::Answer, Loss::Statement, Loss::Pass]) {
         proxy.play(";/* dm:", [fate]);
         let step = "INSERT INTO app.t (id) SELECT COUNT(*) FROM app.t; COMMIT";
         let piece = piece_of(transaction, step, "t", DdlEffect::Repeatable);
+
         let finish =
             owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
         let outcome =
@@ -403,9 +449,11 @@ async fn a_step_writes_its_rows_once_whichever_answer_is_lost(
         let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
             panic!("{fate:?}: {outcome:?}")
         };
+
         owner.row.apply(&finish, Some(batch_crc));
         assert_eq!((proxy.n_left(), bench.count().await?), (0, transaction), "{fate:?}");
     }
+
     Ok(())
 }
 
@@ -416,6 +464,7 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
     let mut old = bench.own(1).await?;
     let mut locker = bench.server.connect().await?;
     locker.query_drop("INSERT INTO app.t VALUES (1, 1); BEGIN; UPDATE app.t SET v = 2").await?;
+
     let piece = piece_of(1, "DELETE FROM app.t; COMMIT", "t", DdlEffect::Repeatable);
     let finish = old.row.advance(progress(&old.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(None);
@@ -425,6 +474,7 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
             is_blocked.notify_one();
         }
     };
+
     let (outcome, revoked) =
         tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
             let blocked =
@@ -434,10 +484,13 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
             let is_revoked =
                 next.applier.execute(&next.row.touch(), &[revoke]).await.is_committed();
             locker.query_drop("ROLLBACK").await?;
+
             anyhow::Ok(blocked.map(|()| is_revoked)?)
         });
+
     assert!(revoked? && !outcome.is_committed(), "{outcome:?}");
     assert_eq!(bench.count().await?, 1);
+
     Ok(())
 }
 

@@ -20,6 +20,7 @@ async fn execute(owner: &mut Owner, transaction: u64, sql: &str) -> ApplierOutco
     if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {
         owner.row.apply(&finish, Some(*batch_crc));
     }
+
     outcome
 }
 
@@ -34,6 +35,7 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
         ("DELETE FROM app.t WHERE id = 7", "; COMMIT"),
         ("SELECT 1 FROM app.t", "; COMMIT"),
     ];
+
     for (transaction, (sql, end)) in (1..).zip(statements) {
         let outcome = execute(&mut owner, transaction, &format!("{sql}{ATTACK}{end}")).await;
         ensure!(
@@ -43,6 +45,7 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
         let outcome = execute(&mut owner, transaction, &format!("{sql}{end}")).await;
         ensure!(outcome.is_committed(), "{sql}: {outcome:?}");
     }
+
     let comment = "SELECT table_comment FROM information_schema.tables WHERE table_schema = 'app'";
     assert_eq!(bench.server.text(comment).await?, "é;?");
 
@@ -54,10 +57,12 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
         matches!(answer, CreateAnswer::Refused { number, .. } if number == refusal),
         "{answer:?}"
     );
+
     assert_eq!(
         scratch.try_create(&[create]).await?,
         [CreateAnswer::Created { ignored: Vec::new() }]
     );
+
     let warnings =
         SingleStatement::new("DROP TABLE IF EXISTS app.missing").execute(&mut root).await?;
     ensure!(matches!(warnings[..], [.., (_, 1051, _)]), "{warnings:?}");
@@ -77,11 +82,13 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
         matches!(&outcome, ApplierOutcome::NotCommitted { error } if error.number() == Some(1461)),
         "{outcome:?}"
     );
+
     // One is enough, because no connection has kept its statement.
     root.query_drop("SET GLOBAL max_prepared_stmt_count = 1").await?;
     let outcome = execute(&mut owner, 5, "ALTER TABLE app.t ADD w INT").await;
     ensure!(outcome.is_committed(), "{outcome:?}");
     SingleStatement::new("DO 1").execute(&mut root).await?;
+
     Ok(())
 }
 

@@ -9,16 +9,20 @@ use super::{ddl::piece_of, *};
 async fn lose_a_commit(bench: &Bench, target: FenceTarget) -> Result<()> {
     let mut idle = Owner::take(target.clone()).await?;
     assert!(idle.insert(1).await.is_committed());
+
     let mut busy = Applier::new(Arc::new(target), StreamId::MAIN, 1, &idle.report);
     assert!(busy.execute(&idle.report.taken.rows[1].touch(), &[]).await.is_committed());
+
     bench
         .server
         .execute(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1 \
                     WHERE applier = 1"])
         .await?;
+
     let outcome = idle.insert(2).await;
     assert!(matches!(outcome, ApplierOutcome::CommitLost(_)), "{outcome:?}");
     assert_eq!(bench.count().await?, 1);
+
     Ok(())
 }
 
@@ -34,10 +38,12 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
     lose_a_commit(&bench, bench.target_at(tidb.port(), 1, "cluster-a")).await?;
     let mut owner = Owner::take(bench.target_at(tidb.port(), 2, "cluster-a")).await?;
     assert!(owner.insert(2).await.is_committed());
+
     tidb.answer("COMMIT", &Answer::recorded("duplicate at commit")?, 1);
     let outcome = owner.insert(3).await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1062, .. }), "{outcome:?}");
     assert!(owner.insert(3).await.is_committed());
+
     Ok(())
 }
 
@@ -45,6 +51,7 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
 async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
+
     let mut innocent = bench.server.connect().await?;
     let mut stuck = frozen_transaction(&bench, 1, &[], true).await?;
     innocent
@@ -53,15 +60,18 @@ async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version)
         )
         .await?;
     stuck.query_drop("ROLLBACK; SET tidb_session_alias = 'stuck'").await?;
+
     let is_stuck =
         "SELECT time > 10 FROM information_schema.processlist WHERE session_alias = 'stuck'";
     dm_tests::wait::until("a stuck connection", Duration::from_secs(60), || async {
         Ok((bench.server.number(is_stuck).await? == 1).then_some(()))
     })
     .await?;
+
     bench.own(2).await?;
     innocent.ping().await?;
     stuck.query_drop("DO 1").await.expect_err("its connection is gone");
+
     Ok(())
 }
 
@@ -69,9 +79,11 @@ async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version)
 async fn an_open_transaction_is_not_killed(version: Version) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
+
     let mut frozen =
         frozen_transaction(&bench, 1, &["SET tidb_session_alias = 'frozen'"], true).await?;
     bench.server.execute(&["UPDATE dm_meta.dm_fence_session SET alias = 'frozen'"]).await?;
+
     let target = bench.target(2);
     let mut taking = Box::pin(take_over(&target, OPTIONS));
     tokio::time::timeout(Duration::from_secs(3), &mut taking)
@@ -79,6 +91,7 @@ async fn an_open_transaction_is_not_killed(version: Version) -> Result<()> {
         .expect_err("the takeover waits for the lock");
     frozen.query_drop("ROLLBACK").await?;
     taking.await?;
+
     Ok(())
 }
 
@@ -96,6 +109,7 @@ async fn a_job_of_a_frozen_server_is_waited_for(version: Version) -> Result<()> 
 async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
+
     let mut sender = bench.server.connect().await?;
     sender
         .query_drop(
@@ -107,10 +121,12 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
         .await?;
     sender.query_drop(trace_of_sender).await?;
     let mut next = bench.own(2).await?;
+
     // If the successor executed this text, it would be refused.
     let piece = piece_of(1, "TRUNCATE nonsense nonsense", "t", DdlEffect::Repeatable);
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(next.report.taken.intents.first().cloned());
+
     let waits = tokio::sync::Notify::new();
     let notify = |_| waits.notify_one();
     let (outcome, sent) =
@@ -119,13 +135,16 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
             anyhow::Ok(sender.query_drop("/* dm:late */ TRUNCATE app.t").await?)
         });
     sent?;
+
     let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{outcome:?}") };
+
     next.row.apply(&finish, Some(batch_crc));
     let outcome = next
         .applier
         .execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &notify)
         .await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1064, .. }), "{outcome:?}");
+
     Ok(())
 }
 

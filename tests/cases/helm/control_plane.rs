@@ -26,6 +26,7 @@ pub(crate) async fn start(shell: &Shell) -> Result<[Process; 4]> {
          kubectl config set-context test --cluster=test --user=admin --namespace=dm
          kubectl config use-context test"
     ))?;
+
     let etcd = shell.spawn("etcd", "")?;
     let flags = format!(
         "--etcd-servers=http://127.0.0.1:2379 --advertise-address={HOST} \
@@ -36,17 +37,20 @@ pub(crate) async fn start(shell: &Shell) -> Result<[Process; 4]> {
     );
     let api_server = shell.spawn("kube-apiserver", &flags)?;
     let proxy = shell.spawn("kubectl", "proxy")?;
+
     let is_ready =
         || async { shell.run("curl -fsS --noproxy '*' 127.0.0.1:8001/readyz").map(Some) };
     wait::until("the API server", Duration::from_secs(300), is_ready)
         .await
         .with_context(|| api_server.log_tail(10))?;
     shell.run("kubectl create -f \"$CASE/cluster.yaml\"")?;
+
     let controllers = shell.spawn(
         "kube-controller-manager",
         "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0 \
          --controllers=statefulset,deployment,replicaset,endpointslice,disruption,pvc-protection",
     )?;
+
     Ok([controllers, proxy, api_server, etcd])
 }
 
@@ -59,10 +63,12 @@ pub(crate) fn request(method: &str, path: &str, body: Option<Value>) -> Result<V
     let mut curl = Command::new("curl");
     curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "-X", method]);
     curl.arg(format!("127.0.0.1:8001/{api}/v1/namespaces/dm/{path}"));
+
     if let Some(body) = body {
         let kind = if method == "PATCH" { "merge-patch+json" } else { "json" };
         curl.args(["-H", &format!("Content-Type: application/{kind}"), "-d", &body.to_string()]);
     }
+
     Ok(serde_json::from_str(&output(&mut curl, "")?)?)
 }
 

@@ -23,10 +23,12 @@ async fn a_release_is_restarted_and_scaled_under_writes() -> Result<()> {
     if ran_in_namespaces("helm::lifecycle::a_release_is_restarted_and_scaled_under_writes")? {
         return Ok(());
     }
+
     let shell = &Shell::new()?;
     let _control_plane = control_plane::start(shell).await?;
     let node = &mut Node::new(shell)?;
     install_before_names_resolve(shell, node).await.context("install")?;
+
     let migration = Migration::start(node).await?;
     migration.advances(node).await?;
     restart(shell, node).await.context("restart")?;
@@ -35,6 +37,7 @@ async fn a_release_is_restarted_and_scaled_under_writes() -> Result<()> {
     migration.advances(node).await?;
     lose_a_founder_and_all_workers(shell, node).await.context("replace lost pods")?;
     migration.advances(node).await?;
+
     migration.ends_equal(node).await
 }
 
@@ -44,6 +47,7 @@ async fn a_single_master_runs_without_tls_and_cannot_be_scaled() -> Result<()> {
     {
         return Ok(());
     }
+
     let shell = &Shell::new()?;
     let _control_plane = control_plane::start(shell).await?;
     shell.run(
@@ -52,6 +56,7 @@ async fn a_single_master_runs_without_tls_and_cannot_be_scaled() -> Result<()> {
              image.repository=dm,master.replicas=1,worker.replicas=null,clusterTokenSecret=members",
     )?;
     settle(&mut Node::new(shell)?, 1, 1).await?;
+
     shell.fails(&format!("{UPGRADE} master.replicas=3"), "Forbidden")
 }
 
@@ -69,6 +74,7 @@ async fn install_before_names_resolve(shell: &Shell, node: &mut Node<'_>) -> Res
              --from-literal=token=0123456789abcdef0123456789abcdef
          helm install dm \"$CHART\" -f \"$CASE/values.yaml\"",
     )?;
+
     node.has_dns = false;
     node.run_until(async |node| {
         ensure!(node.pods.len() == 5);
@@ -85,11 +91,14 @@ async fn install_before_names_resolve(shell: &Shell, node: &mut Node<'_>) -> Res
                 ensure!(pod.probe(kind).await == Some(code), "the {kind} of {name} is not {code}");
             }
         }
+
         Ok(())
     })
     .await?;
+
     node.has_dns = true;
     settle(node, 3, 2).await?;
+
     // Both commands connect to workers, whose certificate names no address.
     dmctl(node, &format!("config worker {}", workers(node)[0]), "")?;
     dmctl(node, "access create-token ada --role admin", "").map(drop)
@@ -118,6 +127,7 @@ async fn scale(shell: &Shell, node: &mut Node<'_>) -> Result<()> {
     shell.run(&format!("{UPGRADE} master.replicas=5,worker.replicas=3"))?;
     settle(node, 5, 3).await?;
     ensure!(addresses(node).is_superset(&before), "scaling has restarted a pod");
+
     for n_masters in [4, 3] {
         let last = format!("dm-master-{n_masters}");
         shell.run(&format!("{UPGRADE} master.replicas={n_masters},worker.replicas=1"))?;
@@ -128,6 +138,7 @@ async fn scale(shell: &Shell, node: &mut Node<'_>) -> Result<()> {
         .await?;
         shell.run(&format!("kubectl delete pvc data-{last}"))?;
     }
+
     settle(node, 3, 1).await
 }
 
@@ -145,10 +156,12 @@ async fn lose_a_founder_and_all_workers(shell: &Shell, node: &mut Node<'_>) -> R
         Ok(())
     })
     .await?;
+
     node.has_dns = true;
     for worker in workers(node) {
         node.destroy(&worker)?;
     }
+
     settle(node, 3, 1).await
 }
 
@@ -157,6 +170,7 @@ async fn settle(node: &mut Node<'_>, n_masters: usize, n_workers: usize) -> Resu
     node.run_until(async |node| {
         ensure!(node.pods.len() == n_masters + n_workers);
         ensure!(node.pods.values().all(|pod| pod.is_ready == Some(true) && !pod.is_terminating));
+
         for (path, n_pods) in
             [("apps:statefulsets/dm-master", n_masters), ("apps:deployments/dm-worker", n_workers)]
         {
@@ -170,11 +184,13 @@ async fn settle(node: &mut Node<'_>, n_masters: usize, n_workers: usize) -> Resu
                 "{status}"
             );
         }
+
         let list: Value = serde_json::from_str(&dmctl(node, "list-member --master --worker", "")?)?;
         let masters = &list["members"][0]["master"]["masters"];
         let workers = &list["members"][1]["worker"]["workers"];
         let names = items(masters).iter().chain(items(workers)).map(|member| text(&member["name"]));
         ensure!(names.eq(node.pods.keys()), "the members differ from the pods: {list}");
+
         Ok(())
     })
     .await
@@ -210,6 +226,7 @@ impl Migration {
         source
             .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.events (id BIGINT UNSIGNED)"])
             .await?;
+
         let mut connection = source.connect().await?;
         let writer = Writer::spawn(|control| async move {
             let mut pace = tokio::time::interval(Duration::from_millis(50));
@@ -219,15 +236,18 @@ impl Migration {
             }
             Ok(())
         });
+
         let [from, to] = [source.port(), target.port()].map(|port| {
             format!("{{host: {HOST}, port: {port}, user: dm, password-file: /etc/dm/passwords/db}}")
         });
+
         // The relay log needs a writable working directory.
         dmctl(
             node,
             "operate-source create /dev/stdin",
             &(config_text::source("db", &from, true) + "enable-relay: true\n"),
         )?;
+
         let instances = "mysql-instances: [{source-id: db, block-allow-list: shop}]\n\
                          block-allow-list: {shop: {do-dbs: [shop]}}\n";
         dmctl(
@@ -235,6 +255,7 @@ impl Migration {
             "start-task /dev/stdin",
             &(config_text::task_head("shop", "all", &to) + instances),
         )?;
+
         Ok(Self { source, target, writer })
     }
 

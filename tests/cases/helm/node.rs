@@ -49,7 +49,9 @@ impl<'a> Node<'a> {
             for pod in items(&get("pods")?["items"]) {
                 self.reconcile(pod).await?;
             }
+
             let Err(error) = check(self).await else { return Ok(()) };
+
             if start.elapsed() > LIMIT {
                 let logs = self
                     .pods
@@ -57,6 +59,7 @@ impl<'a> Node<'a> {
                     .map(|(name, pod)| format!("--- {name}\n{}", pod.process.log_tail(10)));
                 bail!("{error:#}\n{}", logs.collect::<Vec<_>>().join("\n"));
             }
+
             tokio::time::sleep(POLL).await;
         }
     }
@@ -70,6 +73,7 @@ impl<'a> Node<'a> {
     async fn reconcile(&mut self, object: &Value) -> Result<()> {
         let name = text(&object["metadata"]["name"]);
         let Some(pod) = self.pods.get_mut(name) else { return self.schedule(object) };
+
         if !pod.process.is_running() {
             let code = pod.process.wait_exit(LIMIT)?;
             ensure!(
@@ -79,10 +83,12 @@ impl<'a> Node<'a> {
             );
             return self.destroy(name);
         }
+
         if object["metadata"]["deletionTimestamp"].is_string() && !pod.is_terminating {
             pod.is_terminating = true;
             pod.process.signal(Signal::SIGTERM)?;
         }
+
         let is_ready = pod.probe("readinessProbe").await == Some(200);
         if pod.is_ready.replace(is_ready) != Some(is_ready) {
             let conditions =
@@ -91,6 +97,7 @@ impl<'a> Node<'a> {
                 json!({"status": {"phase": "Running", "podIP": pod.ip, "conditions": conditions}});
             request("PATCH", &format!("pods/{name}/status"), Some(status))?;
         }
+
         Ok(())
     }
 
@@ -104,12 +111,14 @@ impl<'a> Node<'a> {
                 get(&format!("persistentvolumeclaims/{claim}"))
                     .is_ok_and(|it| it["metadata"]["deletionTimestamp"].is_null())
             });
+
         if has_claims {
             let binding = json!({"metadata": {"name": name}, "target": {"name": "node"}});
             request("POST", &format!("pods/{name}/binding"), Some(binding))?;
             self.last_number += 1;
             self.pods.insert(name.to_owned(), Pod::start(self.shell, object, self.last_number)?);
         }
+
         Ok(())
     }
 
@@ -132,10 +141,12 @@ impl<'a> Node<'a> {
                 }
             }
         }
+
         let path = self.shell.folder().join("hosts");
         if fs::read_to_string(&path)? != hosts {
             fs::write(path, hosts)?;
         }
+
         Ok(())
     }
 }

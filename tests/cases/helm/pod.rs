@@ -36,6 +36,7 @@ impl Pod {
         let folder = shell.folder().join(&namespace);
         let container = pod["spec"]["containers"][0].clone();
         ensure!(container["securityContext"]["readOnlyRootFilesystem"] == true);
+
         shell.run(&format!(
             "mkdir {namespace}
              ip netns add {namespace}
@@ -55,6 +56,7 @@ impl Pod {
             args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({name})"), &value));
             entry.push(format!("{name}={value}"));
         }
+
         entry.extend(
             format!("nsenter --net=/run/netns/{namespace} unshare --mount sh")
                 .split(' ')
@@ -66,10 +68,12 @@ impl Pod {
             pod["spec"]["securityContext"]["runAsUser"].to_string(),
             text(&container["workingDir"]).to_owned(),
         ]);
+
         let program = binary(text(&container["command"][0]))?.display().to_string();
         let line = [entry.clone(), vec![program], args].concat();
         let process =
             Process::start(&folder, text(&pod["metadata"]["name"]), "/usr/bin/env", &line, &[])?;
+
         Ok(Self { ip, process, is_ready: None, is_terminating: false, namespace, container, entry })
     }
 
@@ -89,6 +93,7 @@ impl Pod {
         let addr = format!("{}:{}", self.ip, port["containerPort"]);
         let limit = Duration::from_secs(probe["timeoutSeconds"].as_u64()?);
         let answer = http::get_within(limit, &addr, text(&probe["httpGet"]["path"])).await.ok()?;
+
         answer.head.split(' ').nth(1)?.parse().ok()
     }
 
@@ -129,6 +134,7 @@ fn write_mounts(folder: &Path, spec: &Value) -> Result<()> {
             None => folder.join(text(&volume["name"])),
         };
         fs::create_dir_all(&source)?;
+
         if let Some(secret) = volume["secret"]["secretName"].as_str() {
             for (key, value) in
                 get(&format!("secrets/{secret}"))?["data"].as_object().context("read a secret")?
@@ -136,9 +142,11 @@ fn write_mounts(folder: &Path, spec: &Value) -> Result<()> {
                 fs::write(source.join(key), decode(value)?)?;
             }
         }
+
         let mode = if mount["readOnly"] == true { "ro" } else { "rw" };
         lines += &format!("{mode} {} {}\n", text(&mount["mountPath"]), source.display());
     }
+
     Ok(fs::write(folder.join("mounts"), lines)?)
 }
 

@@ -33,6 +33,7 @@ impl Shell {
             ("CASE", CASE.to_owned()),
             ("CHART", format!("{CASE}/../../../deploy/helm/dm")),
         ];
+
         Ok(Self {
             folder: tempfile::tempdir()?,
             env: env.map(|(name, value)| (name.to_owned(), value)).to_vec(),
@@ -78,6 +79,7 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<String> {
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().context("open standard input")?.write_all(input.as_bytes())?;
+
     let output = child.wait_with_output()?;
     let stdout = String::from_utf8(output.stdout)?;
     let stderr = String::from_utf8(output.stderr)?;
@@ -86,6 +88,7 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<String> {
         "{:?} failed: {stdout}{stderr}",
         command.get_args().collect::<Vec<_>>()
     );
+
     Ok(stdout)
 }
 
@@ -95,6 +98,7 @@ pub(crate) fn ran_in_namespaces(test: &str) -> Result<bool> {
     if env::var_os("DM_IN_NAMESPACES").is_some() {
         return Ok(false);
     }
+
     // Nothing can be downloaded inside.
     Shell::new()?.run("sh \"$CASE/../../servers/get.sh\" mariadb-10.11")?;
     let mut command = Command::new("unshare");
@@ -102,5 +106,6 @@ pub(crate) fn ran_in_namespaces(test: &str) -> Result<bool> {
     command.arg(env::current_exe()?).args(["--exact", test]).env("DM_IN_NAMESPACES", "1");
     let report = output(&mut command, "")?;
     ensure!(report.contains(" 1 passed"), "{report}");
+
     Ok(true)
 }

@@ -13,6 +13,7 @@ async fn a_follower_serves_the_api_over_tls_until_the_leader_is_lost() -> Result
     let signed = authority.sign("dm", &["127.0.0.1"])?;
     let [ca, cert, key] =
         [authority.ca(), signed.cert, signed.key].map(|path| path.display().to_string());
+
     let tls_args =
         vec![format!("--ssl-ca={ca}"), format!("--ssl-cert={cert}"), format!("--ssl-key={key}")];
     let mut api = Api::start_with(Options { n_workers: 0, tls_args, ..Options::default() }).await?;
@@ -21,6 +22,7 @@ async fn a_follower_serves_the_api_over_tls_until_the_leader_is_lost() -> Result
         api.curl("GET tasks", &["--cacert", &ca]).await.is_err(),
         "a client needs a certificate"
     );
+
     api.curl_flags = ["--cacert", &ca, "--cert", &cert, "--key", &key].map(str::to_owned).into();
 
     let masters = wait::until("master2 to lead", SOON, || async {
@@ -44,6 +46,7 @@ async fn a_follower_serves_the_api_over_tls_until_the_leader_is_lost() -> Result
         info["cluster_id"].as_u64() > Some(u32::MAX.into()) && info["topology"] == topology,
         "{info}"
     );
+
     api.curl_flags.push("--http1.1".into());
     assert_eq!(api.get("cluster/info").await?, info);
 
@@ -53,6 +56,7 @@ async fn a_follower_serves_the_api_over_tls_until_the_leader_is_lost() -> Result
     api.fails(38003, "GET tasks", NO_BODY).await?;
     assert_eq!(api.get("dm.json").await?["openapi"], "3.0.3");
     assert!(api.curl("GET docs", &[]).await?.1.contains("/apis/v1alpha1/commands/StartCutover"));
+
     Ok(())
 }
 
@@ -64,6 +68,7 @@ async fn the_api_can_be_switched_off() -> Result<()> {
     api.cluster.start_master("master1")?;
     api.cluster.wait_leader(SOON).await?;
     assert_eq!(api.curl("GET tasks", &[]).await?.0, 404);
+
     Ok(())
 }
 
@@ -76,6 +81,7 @@ async fn roles_and_the_audit_log_apply() -> Result<()> {
     let admin = token(dmctl.ok(&["access", "create-token", "ada", "--role", "admin"]).await?)?;
     let file = api.cluster.folder().join("token");
     std::fs::write(&file, admin)?;
+
     let dmctl = dmctl.with_flags(vec![format!("--token-file={}", file.display())]);
     api.expect(401, "GET tasks", NO_BODY).await?;
 
@@ -90,6 +96,7 @@ async fn roles_and_the_audit_log_apply() -> Result<()> {
             "******"
         );
     }
+
     let log = api
         .expect(200, "POST /apis/v1alpha1/commands/ListAudit", &json!({"task": "second"}))
         .await?;
@@ -98,5 +105,6 @@ async fn roles_and_the_audit_log_apply() -> Result<()> {
         .and_then(|all| all.iter().find(|it| it["caller"] == "operator"))
         .context("record")?;
     assert!(record["command"] == "create-task second" && record["interface"] == "http", "{log}");
+
     Ok(())
 }

@@ -74,10 +74,12 @@ impl Api {
             method,
             &url,
         ]);
+
         let output = curl.args(&self.curl_flags).args(flags).output().await.context("run curl")?;
         ensure!(output.status.success(), "{request}: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8(output.stdout)?;
         let (body, status) = text.rsplit_once('\n').context("find the status")?;
+
         Ok((status.parse()?, body.to_owned()))
     }
 
@@ -138,6 +140,7 @@ impl Databases {
             "INSERT INTO shop.items VALUES (1), (2)",
         ];
         source.execute(&statements).await?;
+
         Ok(Self { source, target })
     }
 

@@ -21,10 +21,12 @@ async fn dms_paths_answer_as_its_gateway_does() -> Result<()> {
             ["stage"],
         "Paused"
     );
+
     let toml = call(&api, "GET subtasks/shop", NO_BODY).await?["cfgs"][0].take();
     for line in ["is-sharding = false", "password = \"******\"", "[[route-rules]]"] {
         assert!(toml.as_str().is_some_and(|it| it.contains(line)), "{toml}");
     }
+
     for (request, body, result) in [
         ("GET tasks/shop", NO_BODY, false),
         ("GET tasks/shop?type=1", NO_BODY, true),
@@ -37,10 +39,12 @@ async fn dms_paths_answer_as_its_gateway_does() -> Result<()> {
     ] {
         assert_eq!(call(&api, request, body).await?["result"], result, "{request}");
     }
+
     assert_eq!(
         api.expect(400, "PUT /apis/v1alpha1/tasks/shop", &json!({"op": 99})).await?["code"],
         3
     );
+
     Ok(())
 }
 
@@ -52,9 +56,11 @@ async fn our_commands_validate_and_cut_over() -> Result<()> {
         true
     );
     assert!(call(&api, "POST commands/ListConfigs", NO_BODY).await?["tasks"]["shop"].is_string());
+
     let start = "POST /apis/v1alpha1/commands/StartCutover";
     api.expect(400, start, &json!({"task": "shop", "options": {"rehearsal": true}})).await?;
     api.expect(400, &format!("{start}?rehearse=true"), &json!({"task": "shop"})).await?;
+
     // No caller can make a master run a command.
     let switch = json!({"task": "shop", "commands": [{"name": "switch", "text": "false"}]});
     let refused = call(&api, "POST commands/StartCutover", &switch).await?;
@@ -68,11 +74,13 @@ async fn our_commands_validate_and_cut_over() -> Result<()> {
         call(&api, "POST commands/StartCutover", &json!({"task": "shop", "options": options}))
             .await?;
     assert_eq!(started["result"], true, "{started}");
+
     dm_tests::wait::until("the end of the cutover", std::time::Duration::from_secs(90), || async {
         let answer = call(&api, "POST commands/FollowCutover", &json!({"task": "shop"})).await?;
         anyhow::ensure!(answer["cutover"]["stage"] == "Done", "{answer}");
         Ok(Some(()))
     })
     .await?;
+
     Ok(())
 }

@@ -38,12 +38,14 @@ fn the_originals_data_directory_is_refused_and_unchanged() -> Result<()> {
     fs::write(data.join("member/wal/0000000000000000-0000000000000000.wal"), "")?;
     let mut master = Process::start(folder.path(), "m", "dm-master", &master_args()?.1, &[])?;
     assert_eq!(master.wait_exit(SOON)?, Some(1));
+
     let said = master.log_tail(5);
     assert!(
         ["61890", "config export", "config import"].iter().all(|it| said.contains(it)),
         "{said}"
     );
     assert_eq!(fs::read_dir(data)?.count(), 1);
+
     Ok(())
 }
 
@@ -57,18 +59,21 @@ async fn tiup_gets_only_the_originals_fields_and_words() -> Result<()> {
         .as_str()
         .context("find the id")?
         .parse()?;
+
     let addr = api.cluster.master_addr("master1")?;
     let peer = api.cluster.peer_addr("master1")?;
     let master = json!({
         "name": "master1", "memberID": id.to_string(), "alive": true,
         "peerURLs": [format!("http://{peer}")], "clientURLs": [api.url],
     });
+
     let worker = json!({
         "name": "worker1",
         "addr": api.cluster.worker_addr("worker1")?,
         "stage": "free",
         "source": "",
     });
+
     let alarms = list["members"][1]["master"]["msg"].as_str();
     let members = json!([
         {"leader": {"msg": "", "name": "master1", "addr": addr}},
@@ -76,6 +81,7 @@ async fn tiup_gets_only_the_originals_fields_and_words() -> Result<()> {
         {"worker": {"msg": "", "workers": [worker]}},
     ]);
     assert_eq!(list, json!({"result": true, "msg": "", "members": members}));
+
     let ours = api.expect(200, "POST /apis/v1alpha1/commands/ListMember", NO_BODY).await?;
     assert!(ours["members"][0]["leader"]["term"].is_string(), "{ours}");
 
@@ -84,6 +90,7 @@ async fn tiup_gets_only_the_originals_fields_and_words() -> Result<()> {
         let (_, body) = api.curl(&format!("DELETE /apis/v1alpha1/members/{member}"), &[]).await?;
         assert_eq!(body.contains("not exists"), is_unknown, "{body}");
     }
+
     Ok(())
 }
 
@@ -92,6 +99,7 @@ async fn the_operators_host_names_are_of_no_use_to_a_web_page() -> Result<()> {
     let options =
         Options { n_masters: 1, n_workers: 0, master_env: pod_env(), ..Options::default() };
     let api = Api::start_with(options).await?;
+
     for (host, encoding, status) in [
         ("basic-dm-master.dm", "gzip", 200),
         ("master1.basic-dm-master-peer.dm", "gzip", 200),
@@ -109,6 +117,7 @@ async fn the_operators_host_names_are_of_no_use_to_a_web_page() -> Result<()> {
             "{headers:?}"
         );
     }
+
     Ok(())
 }
 
@@ -122,6 +131,7 @@ async fn a_pod_has_member_wal_only_while_it_has_a_cluster() -> Result<()> {
     };
     assert_eq!(start(&["--join=http://127.0.0.1:1".into()])?.wait_exit(SOON)?, Some(1));
     assert!(!mark.exists());
+
     for _ in 0..2 {
         let mut master = start(&[])?;
         wait::until("the master", SOON, || async {
@@ -131,9 +141,11 @@ async fn a_pod_has_member_wal_only_while_it_has_a_cluster() -> Result<()> {
         assert!(mark.is_dir());
         master.terminate(SOON)?;
     }
+
     fs::remove_dir_all(folder.path().join("data/raft"))?;
     assert_eq!(start(&[])?.wait_exit(SOON)?, Some(1));
     assert!(!mark.exists());
+
     Ok(())
 }
 
@@ -149,8 +161,10 @@ async fn the_restart_of_a_pod_ends_its_eviction() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
+
     api.cluster.process("master1")?.terminate(SOON)?;
     api.cluster.start_master("master1")?;
+
     wait::until("the end of the eviction", SOON, || async {
         api.cluster.dmctl().json(&["transfer-leader", "master2"]).await?;
         api.cluster.dmctl().ok(&["transfer-leader", "master1"]).await.map(|_| Some(()))

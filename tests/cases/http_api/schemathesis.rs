@@ -10,6 +10,7 @@ use super::fixture::Api;
 
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
                       response_schema_conformance";
+
 /// Random names would only ever get errors.
 const REAL_NAMES: &str = r#"[parameters]
 task-name = "shop"
@@ -27,6 +28,7 @@ async fn no_response_contradicts_the_document() -> Result<()> {
     let phases = env::var("DM_PHASES").unwrap_or_else(|_| "coverage,fuzzing".to_owned());
     let (api, databases) = Api::with_task().await?;
     api.expect(201, "POST tasks/templates", &databases.task_object("shop")).await?;
+
     // A new access rule would lock the remaining requests out.
     for (config, filter) in
         [(REAL_NAMES, "--include-method=GET"), ("", "--exclude-path-regex=ChangeAccess")]
@@ -42,6 +44,7 @@ async fn no_response_contradicts_the_document() -> Result<()> {
             "--phases",
             &phases,
         ]);
+
         run.args([
             "--max-examples",
             &n_examples,
@@ -53,6 +56,8 @@ async fn no_response_contradicts_the_document() -> Result<()> {
             "Schemathesis found failures"
         );
     }
+
     assert_eq!(api.cluster.log_lines_with("panicked"), [""; 0]);
+
     Ok(())
 }

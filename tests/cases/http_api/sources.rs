@@ -15,6 +15,7 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
         "user": "dm",
         "password": "dm",
     });
+
     api.expect(201, "POST sources", &json!({"source": given, "worker_name": "worker2"})).await?;
     api.fails(46007, "POST sources", &json!({"source": given})).await?;
     let mut source = api.get("sources/s1").await?;
@@ -41,9 +42,11 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
     api.expect(200, "POST sources/s1/relay/enable", &json!({})).await?;
     assert_eq!(api.get("sources?enable_relay=True").await?["total"], 1);
     assert_eq!(api.get("sources/s1/status").await?["data"][0]["relay_status"]["stage"], "Running");
+
     api.fails(61224, "POST sources/s1/relay/purge", &json!({"relay_binlog_name": "b.1"})).await?;
     api.expect(200, "POST sources/s1/relay/disable", &json!({})).await?;
     assert_eq!(api.get("sources?enable_relay=True").await?["total"], 0);
+
     api.expect(204, "DELETE sources/s1", NO_BODY).await.map(drop)
 }
 
@@ -55,9 +58,11 @@ async fn the_relay_starts_for_a_source_file_in_json() -> Result<()> {
         api.cluster.folder().join("s1.json"),
         json!({"source-id": "s1", "from": from}).to_string(),
     )?;
+
     api.cluster.dmctl().ok(&["operate-source", "create", "s1.json"]).await?;
     api.cluster.dmctl().ok(&["start-relay", "-s", "s1"]).await?;
     assert_eq!(api.get("sources/s1/status").await?["data"][0]["relay_status"]["stage"], "Running");
+
     Ok(())
 }
 

@@ -62,9 +62,11 @@ async fn checkpoints_are_kept_or_removed_as_requested() -> Result<()> {
         api.post("tasks/shop/start").await?;
         databases.arrived(expected).await?;
     }
+
     api.post("tasks/shop/stop").await?;
     databases.target.execute(&["DELETE FROM store.items"]).await?;
     api.expect(200, "POST tasks/shop/start", &remove_meta).await?;
+
     databases.arrived("1,2,3,4").await
 }
 
@@ -90,12 +92,15 @@ async fn an_incremental_task_restarts_at_a_time_in_safe_mode() -> Result<()> {
         .target
         .execute(&["CREATE DATABASE store", "CREATE TABLE store.items (id INT PRIMARY KEY)"])
         .await?;
+
     let mut task = databases.task_object("shop");
     api.expect(201, "POST tasks", &json!({"task": task})).await?;
+
     // Anything may change before the first start.
     task["task_mode"] = json!("incremental");
     task["table_migrate_rule"][0]["source"]["table"] = json!("items");
     api.expect(200, "PUT tasks/shop", &json!({"task": task})).await?;
+
     let now =
         || databases.source.text("SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%s+00:00')");
     let before = now().await?;
@@ -109,12 +114,14 @@ async fn an_incremental_task_restarts_at_a_time_in_safe_mode() -> Result<()> {
     databases.arrived("3,4").await?;
     api.post("tasks/shop/stop").await?;
     databases.target.execute(&["DELETE FROM store.items WHERE id = 4"]).await?;
+
     api.expect(
         200,
         "POST tasks/shop/start",
         &json!({"start_time": time, "safe_mode_time_duration": "10m"}),
     )
     .await?;
+
     databases.arrived("3,4").await
 }
 
@@ -128,11 +135,13 @@ async fn list_filters_apply_to_all_subtasks_of_a_shard_merge() -> Result<()> {
     ];
     databases.source.execute(&shard).await?;
     api.expect(201, "POST sources", &json!({"source": databases.source_object("s2")})).await?;
+
     let mut task = databases.task_object("shop");
     let second = json!({
         "source": {"source_name": "s2", "schema": "shop2", "table": ""},
         "target": {"schema": "store"},
     });
+
     task["table_migrate_rule"] = json!([task["table_migrate_rule"][0], second]);
     task["source_config"]["source_conf"] = json!([{"source_name": "s1"}, {"source_name": "s2"}]);
     task["shard_mode"] = json!("pessimistic");
@@ -152,9 +161,11 @@ async fn list_filters_apply_to_all_subtasks_of_a_shard_merge() -> Result<()> {
     ] {
         assert_eq!(api.get(path).await?["total"], total, "{path}");
     }
+
     api.post("tasks/shop/start").await?;
     databases.arrived("1,2,7").await?;
     databases.source.execute(&["ALTER TABLE shop.items ADD c INT"]).await?;
+
     api.status(|status| {
         status["sync_status"]["unresolved_groups"][0]["target"] == "`store`.`items`"
     })
@@ -167,12 +178,14 @@ async fn tables_are_listed_and_their_definitions_replaced() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
     databases.source.execute(&["INSERT INTO shop.items VALUES (3)"]).await?;
     databases.arrived("1,2,3").await?;
+
     let target = json!({
         "source_schema": "shop",
         "source_table": "items",
         "target_schema": "store",
         "target_table": "items",
     });
+
     assert_eq!(
         api.get("tasks/shop/sources/s1/migrate_targets?table_pattern=%5Eit").await?["data"],
         json!([target])
@@ -185,6 +198,7 @@ async fn tables_are_listed_and_their_definitions_replaced() -> Result<()> {
     api.fails(60569, &format!("PUT {path}"), &definition).await?;
     api.post("tasks/shop/stop").await?;
     api.fails(49001, &format!("PUT {path}"), NO_BODY).await?;
+
     for (body, has_column) in [(definition, true), (json!({"schema_source": "upstream"}), false)] {
         api.expect(200, &format!("PUT {path}"), &body).await?;
         assert_eq!(
@@ -192,6 +206,7 @@ async fn tables_are_listed_and_their_definitions_replaced() -> Result<()> {
             has_column
         );
     }
+
     api.expect(204, &format!("DELETE {path}"), NO_BODY).await.map(drop)
 }
 
@@ -227,10 +242,12 @@ async fn an_update_cannot_drop_settings_of_a_task_file() -> Result<()> {
         .as_str()
         .context("file")?
         .replace("threads: 4", "where: id > 1");
+
     api.expect(200, "POST /apis/v1alpha1/tasks", &json!({"task": file})).await?;
     databases.arrived("2").await?;
     api.post("tasks/shop/stop").await?;
     assert_eq!(api.get("tasks/shop").await?["omitted_settings"], json!(["dump.condition"]));
+
     api.fails(61001, "PUT tasks/shop", &body).await
 }
 
@@ -238,10 +255,12 @@ async fn an_update_cannot_drop_settings_of_a_task_file() -> Result<()> {
 async fn a_definition_is_deleted_just_after_the_copy() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
     api.post("tasks/shop/stop").await?;
+
     for table in ["items", "notes"] {
         api.expect(204, &format!("DELETE tasks/shop/sources/s1/schemas/shop/{table}"), NO_BODY)
             .await?;
     }
+
     assert_eq!(api.get("tasks/shop/sources/s1/schemas/shop").await?, json!([]));
     for (sql, expected) in [
         (
@@ -255,6 +274,8 @@ async fn a_definition_is_deleted_just_after_the_copy() -> Result<()> {
         databases.arrived(expected).await?;
         api.post("tasks/shop/stop").await?;
     }
+
     assert_eq!(databases.target.number("SELECT COUNT(*) FROM store.notes").await?, 1);
+
     Ok(())
 }

@@ -39,6 +39,7 @@ async fn the_converter_answers_200_as_documented_and_keeps_odd_names() -> Result
     let api = Api::start(1, 0).await?;
     let mut task = task_object("<b>🦀", 4000);
     task["table_migrate_rule"][0]["target"]["schema"] = json!("\"#: é".repeat(51));
+
     let file =
         api.expect(200, "POST tasks/converters", &json!({"task": task})).await?["task_config_file"]
             .take();
@@ -46,6 +47,7 @@ async fn the_converter_answers_200_as_documented_and_keeps_odd_names() -> Result
     for field in ["name", "target_config", "table_migrate_rule"] {
         assert_eq!(back["task"][field], task[field]);
     }
+
     api.fails(49001, "POST tasks/converters", NO_BODY).await?;
     let responses =
         &api.get("dm.json").await?["paths"]["/api/v1/tasks/converters"]["post"]["responses"];
@@ -53,5 +55,6 @@ async fn the_converter_answers_200_as_documented_and_keeps_odd_names() -> Result
 
     api.expect(201, "POST tasks/templates", &task).await?;
     assert_eq!(api.get("tasks/templates/%3Cb%3E%F0%9F%A6%80").await?["name"], task["name"]);
+
     Ok(())
 }

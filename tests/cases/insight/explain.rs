@@ -26,19 +26,23 @@ async fn expect(
         explanation = migration.wait_cause(cause) => explanation?,
     };
     println!("{cause} after {:.1?}", start.elapsed());
+
     let worker = migration.cluster.worker_addr("worker1")?;
     let dmctl = migration.cluster.dmctl();
     let title = explanation["title"].as_str().unwrap_or_default();
+
     wait::until("the same cause everywhere", LIMIT, || async {
         let metrics = http::get_within(LIMIT, &worker, "/metrics").await?.body;
         ensure!(metrics.contains(&format!(
             "dm_worker_bottleneck{{task=\"shop\",source_id=\"s1\",cause=\"{cause}\"}} 1"
         )));
+
         for command in ["query-status", "explain"] {
             let text = dmctl.run(&[command, "shop", "--output", "table"]).await?.stdout;
             ensure!(text.contains(title) && text.contains(detail), "{text}");
             println!("{text}");
         }
+
         Ok(Some(()))
     })
     .await
@@ -51,6 +55,7 @@ async fn a_slow_commit() -> Result<()> {
         "SET GLOBAL binlog_commit_wait_count = 1000, GLOBAL binlog_commit_wait_usec = 700000";
     migration.target.execute_as_root(&[delay]).await?;
     expect(&migration, migration.repeat(3_000, INSERT), "target-commit", "A COMMIT takes").await?;
+
     migration.target.execute_as_root(&["SET GLOBAL binlog_commit_wait_count = 0"]).await?;
     migration.wait_cause("none").await.map(drop)
 }
@@ -62,6 +67,7 @@ async fn a_blocking_ddl() -> Result<()> {
     reader.query_drop("BEGIN; SELECT * FROM shop.orders").await?;
     let statements = ["ALTER TABLE shop.orders ADD c INT", INSERT];
     expect(&migration, migration.source.execute(&statements), "ddl", "`orders`").await?;
+
     reader.query_drop("COMMIT").await?;
     migration.wait_cause("none").await.map(drop)
 }
@@ -89,6 +95,7 @@ async fn a_busy_worker() -> Result<()> {
         "expression-filter: {{e: {{schema: shop, table: orders, insert-value-expr: 'n NOT IN \
          ({values})'}}}}"
     );
+
     let migration = Migration::running("expression-filters: [e]", &filter).await?;
     let workload =
         migration.repeat(1_000, "INSERT INTO shop.orders (n) SELECT 0 FROM shop.seq_1_to_1000");
@@ -102,6 +109,7 @@ async fn a_slow_source() -> Result<()> {
     let workload =
         migration.repeat(1_000, "INSERT INTO shop.orders (note) VALUES (REPEAT('x', 10000))");
     expect(&migration, workload, "source", "has more binlog").await?;
+
     migration.source_link.set_delay_ms(0);
     migration.wait_cause("none").await.map(drop)
 }

@@ -41,6 +41,7 @@ impl Migration {
         source
             .execute(&["CREATE DATABASE shop", create, "INSERT INTO shop.orders VALUES (1, 0, '')"])
             .await?;
+
         let source_link = SlowLink::start(source.port()).await?;
         let target_link = SlowLink::start(target.port()).await?;
         let cluster = Cluster::start(folder.path(), options).await?;
@@ -65,9 +66,11 @@ impl Migration {
             "{head}mysql-instances: [{{source-id: s1, block-allow-list: b, {instance}}}]\n\
              block-allow-list: {{b: {{do-dbs: [shop]}}}}\n{sections}\n"
         );
+
         std::fs::write(self.folder.path().join("source.yaml"), source)?;
         std::fs::write(self.folder.path().join("task.yaml"), task)?;
         self.dmctl(&["operate-source", "create", "source.yaml"]).await?;
+
         self.dmctl(&["start-task", "task.yaml"]).await.map(drop)
     }
 

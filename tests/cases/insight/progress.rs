@@ -16,17 +16,20 @@ async fn with_tables(n_tables: u32) -> Result<Migration> {
             )])
             .await?;
     }
+
     Ok(migration)
 }
 
 #[tokio::test]
 async fn every_table_of_a_copy_is_listed() -> Result<()> {
     let migration = with_tables(25).await?;
+
     // The gate is a trigger in the meta schema, which a first run creates.
     migration.start_task("", "").await?;
     migration.wait_cause("none").await?;
     migration.dmctl(&["stop-task", "shop"]).await?;
     migration.target.execute(&["DROP DATABASE shop"]).await?;
+
     let gate = Gate::close_to_table(&migration.target, "shop", "orders").await?;
     migration.dmctl(&["start-task", "--remove-meta", "task.yaml"]).await?;
     wait::until("all tables", LIMIT, || async {
@@ -38,16 +41,20 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
             .await?
             .into_inner()
             .tables;
+
         // Other small tables may share the blocked transaction.
         let is_blocked =
             tables.iter().any(|it| it.table == "`shop`.`orders`" && it.state != "done");
         ensure!(tables.len() == 26 && is_blocked, "{tables:?}");
+
         Ok(Some(()))
     })
     .await?;
+
     migration.wait_cause("target-stalled").await?;
     gate.open().await?;
     migration.wait_cause("none").await?;
+
     Ok(())
 }
 
@@ -58,12 +65,14 @@ async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
                     table-pattern: 't*', target-schema: shop, target-table: t}}";
     migration.start_task("route-rules: [r]", sections).await?;
     migration.wait_cause("none").await?;
+
     let ddls = [
         "ALTER TABLE shop.t1 ADD a INT, ADD b INT",
         "ALTER TABLE shop.t2 ADD a INT, ADD b INT",
         "ALTER TABLE shop.t1 RENAME COLUMN x TO y",
     ];
     migration.source.execute(&ddls).await?;
+
     let grid = wait::until("the grid", LIMIT, || async {
         let request = pb::GetShardGridRequest { task: "shop".into() };
         let grid = migration
@@ -75,6 +84,7 @@ async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
             .grids
             .pop()
             .unwrap_or_default();
+
         let states = Vec::from_iter(
             grid.rows
                 .iter()
@@ -84,11 +94,14 @@ async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
             states == [["passed", "waiting"], ["passed", "awaited"], ["awaited", "awaited"]],
             "{grid:?}"
         );
+
         Ok(Some(grid))
     })
     .await?;
+
     ensure!(grid.columns[1].statements[0].contains("RENAME"), "{grid:?}");
     ensure!(grid.rows.iter().all(|row| row.cells[1].since_ms > 0), "{grid:?}");
     ensure!(migration.wait_cause("shard-lock").await?["command"] == "dmctl shard-ddl-lock shop");
+
     Ok(())
 }

@@ -55,6 +55,7 @@ impl Receiver {
                 PrivateKeyDer::from_pem_file(signed.key)?,
             )?;
         let tls = TlsAcceptor::from(Arc::new(config));
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let log = watch::Sender::new(Log { status: 200, requests: Vec::new() });
@@ -64,6 +65,7 @@ impl Receiver {
                 tokio::spawn(serve(stream, tls.clone(), shared.clone()));
             }
         });
+
         Ok(Self {
             port,
             ssl_ca: format!("ssl-ca = '{}'", authority.ca().display()),
@@ -102,24 +104,29 @@ async fn serve(mut stream: TcpStream, tls: TlsAcceptor, log: watch::Sender<Log>)
     let mut first = [0];
     let mut head = String::new();
     stream.peek(&mut first).await?;
+
     if first == *b"C" {
         head = read_head(&mut stream).await?;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
     }
+
     let mut stream = tls.accept(stream).await?;
     head += &read_head(&mut stream).await?;
+
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length: "))
         .context("find the length")?;
     let mut body = vec![0; length.parse()?];
     stream.read_exact(&mut body).await?;
+
     let body = serde_json::from_slice(&body)?;
     let status = log.borrow().status;
     log.send_modify(|log| log.requests.push(Received { head, body, status }));
     stream
         .write_all(format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").as_bytes())
         .await?;
+
     Ok(stream.flush().await?)
 }
 

@@ -24,6 +24,7 @@ impl SlowLink {
                 tokio::spawn(relay(client, server_port, delay_rx.clone()));
             }
         });
+
         Ok(Self { port, delay })
     }
 
@@ -41,6 +42,7 @@ async fn relay(
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
     let responses = async {
@@ -52,8 +54,10 @@ async fn relay(
             }
             to_client.write_all(&buffer[..n_bytes]).await?;
         }
+
         anyhow::Ok(())
     };
+
     tokio::select! {
         _ = tokio::io::copy(&mut from_client, &mut to_server) => Ok(()),
         ended = responses => ended,

@@ -21,6 +21,7 @@ async fn start(options: Options, settings: &str) -> Result<Migration> {
     .await?;
     migration.start_task("", "").await?;
     migration.wait_cause("none").await?;
+
     Ok(migration)
 }
 
@@ -40,6 +41,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     let mut migration = start(Options::default(), &settings).await?;
     let ready = receiver.wait_for("in-sync", 200).await?;
     ensure!(ready.head.starts_with(&format!("POST /{SECRET}?a=1 ")), "{ready:?}");
+
     migration.repeat(100, "INSERT INTO shop.orders (n) VALUES (1)").await?;
     migration
         .source
@@ -47,6 +49,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
             "ALTER TABLE shop.orders ADD c INT COMMENT 'private', TABLESPACE innodb_file_per_table",
         ])
         .await?;
+
     let before = wait::until("a rate and a DDL", LIMIT, || async {
         let timeline = migration.timeline("master1").await?;
         let has_rate = timeline.series[0]
@@ -56,6 +59,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
         Ok((has_rate && timeline.events.iter().any(|it| it.kind == "ddl")).then_some(timeline))
     })
     .await?;
+
     migration.target.execute(&["UPDATE shop.orders SET n = 7 WHERE id = 1"]).await?;
     migration.dmctl(&["validation", "start", "shop"]).await?;
     receiver.wait_for("differences", 200).await?;
@@ -65,11 +69,13 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     migration.target.execute(&["ALTER TABLE shop.orders ADD UNIQUE u (c)"]).await?;
     migration.source.execute(&["INSERT INTO shop.orders (c) VALUES (987654), (987654)"]).await?;
     migration.wait_cause("error").await?;
+
     let refused = receiver.wait_for("stopped", 503).await?;
     let leader = migration.cluster.wait_leader(LIMIT).await?;
     let worker = migration.dmctl(&["explain"]).await?["subtasks"][0]["worker"].take();
     migration.cluster.process(&leader)?.kill()?;
     migration.cluster.process(worker.as_str().context("find the worker")?)?.kill()?;
+
     receiver.answer_with(200);
     ensure!(receiver.wait_for("stopped", 200).await?.body == refused.body);
     ensure!(
@@ -77,6 +83,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
         "{refused:?}"
     );
     migration.wait_cause("error").await?;
+
     migration.target.execute(&["ALTER TABLE shop.orders DROP INDEX u"]).await?;
     migration.dmctl(&["resume-task", "shop"]).await?;
     receiver.wait_for("resumed", 200).await?;
@@ -88,18 +95,22 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
         after.series[0].samples.starts_with(&before.series[0].samples)
             && after.events.starts_with(&before.events)
     );
+
     for kind in ["ddl", "translation", "error", "failover"] {
         ensure!(after.events.iter().filter(|it| it.kind == kind).count() == 1, "{kind}");
     }
+
     ensure!(
         after.events.iter().all(|it| !it.text.contains("private") && !it.text.contains("987654"))
     );
 
     migration.dmctl(&["stop-task", "shop"]).await?;
     receiver.wait_for("removed", 200).await?;
+
     let events = receiver.events(200);
     ensure!(events == ["in-sync", "differences", "stopped", "resumed", "removed"], "{events:?}");
     ensure!(migration.cluster.log_lines_with(SECRET).is_empty());
+
     Ok(())
 }
 
@@ -113,15 +124,18 @@ async fn a_pager_behind_a_proxy_gets_its_own_format() -> Result<()> {
          events = ['paused', 'resumed']\ntemplate = '{template}'\n{}",
         receiver.port, receiver.ssl_ca
     );
+
     let migration = start(
         Options { master_args: vec!["--log-level=debug".into()], ..small_cluster() },
         &settings,
     )
     .await?;
+
     // A request that can never succeed must not hold up the next one.
     receiver.answer_with(400);
     migration.dmctl(&["pause-task", "shop"]).await?;
     receiver.wait_for("trigger", 400).await?;
+
     receiver.answer_with(202);
     migration.dmctl(&["resume-task", "shop"]).await?;
     let head = receiver.wait_for("resolve", 202).await?.head;
@@ -131,6 +145,7 @@ async fn a_pager_behind_a_proxy_gets_its_own_format() -> Result<()> {
         "{head}"
     );
     ensure!(receiver.events(202) == ["resolve"]);
+
     ensure_secret_is_kept(&migration).await
 }
 
@@ -146,6 +161,7 @@ async fn an_untrusted_certificate_gets_nothing() -> Result<()> {
     })
     .await?;
     ensure!(receiver.events(200).is_empty());
+
     ensure_secret_is_kept(&migration).await
 }
 
@@ -168,5 +184,6 @@ async fn bad_settings_are_refused_without_being_quoted() -> Result<()> {
             "{output:?}"
         );
     }
+
     Ok(())
 }

@@ -19,12 +19,14 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 use crate::large_tables::start;
 
 const ALWAYS: &str = "loader: {defer-indexes: always}";
+
 const TWO_TABLES: [&str; 4] = [
     "CREATE TABLE a (id INT PRIMARY KEY, v INT, w INT, KEY v (v), KEY w (w))",
     "CREATE TABLE b LIKE a",
     "INSERT INTO a VALUES (1, 1, 1), (2, 1, NULL)",
     "INSERT INTO b VALUES (3, 3, 3)",
 ];
+
 const ALTER: &str =
     "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
 
@@ -42,6 +44,7 @@ async fn n_alters(server: &Server) -> Result<usize> {
     let has = |event: &Row, column, text| {
         event.get::<String, _>(column).is_some_and(|it| it.contains(text))
     };
+
     Ok(events
         .iter()
         .filter(|it| has(it, "Event_type", "Query") && has(it, "Info", "ALTER TABLE `app`"))
@@ -70,6 +73,7 @@ async fn halfway() -> Result<(Pair, Run, Gate)> {
     until_load(&run, "the indexes of `a`", |load| load.indexes.finished_tables == 1).await?;
     ensure!(definition(&pair.target, "a").await?.contains("KEY `v`"));
     ensure!(!definition(&pair.target, "b").await?.contains("KEY `v`"));
+
     Ok((pair, run, gate))
 }
 
@@ -109,13 +113,16 @@ async fn definitions_end_equal(version: Version, hidden: &str) -> Result<()> {
         "INSERT INTO child (id, p, x) VALUES (1, 1, 'one'), (2, 2, 'two')",
         "INSERT INTO parts VALUES (1), (1), (2)",
     ];
+
     let pair = start(version, version, ALWAYS, &tables).await?;
     let n_before = n_alters(&pair.target).await?;
     let run = pair.begin().await?;
     assert_eq!(n_alters(&pair.target).await? - n_before, 6);
+
     pair.on_source(&["DELETE FROM app.parent WHERE id = 1"]).await?;
     run.command(TableName::new("app", "parts"), TableAction::Copy).await?;
     run.until("the table copy", |view| view.detached.is_empty()).await?;
+
     ends_equal(&pair, run, &["parent", "child", "parts"]).await
 }
 
@@ -157,6 +164,7 @@ async fn small_existing_and_shared_tables_are_not_altered() -> Result<()> {
         pair.same(&["app"]).await?;
         assert_eq!(n_alters(&pair.target).await?, 0, "{task}");
     }
+
     Ok(())
 }
 
@@ -184,17 +192,20 @@ async fn a_merged_table_is_indexed_after_its_last_shard() -> Result<()> {
         "shard-mode: optimistic\nroutes: {r: {schema-pattern: app, table-pattern: '*', \
          target-schema: app, target-table: a}}"
             .to_owned();
+
     let gate = Gate::close_to_table(&pair.target, "t", "b").await?;
     let run = pair.spawn().await?;
     until_load(&run, "the first shard", |load| load.finished_tables == 1).await?;
     pair.on_source(&["ALTER TABLE app.a DROP KEY v"]).await?;
     assert_eq!(n_alters(&pair.target).await?, 1);
+
     gate.open().await?;
     pair.settle(&run).await?;
     pair.on_source(&["ALTER TABLE app.b DROP KEY v"]).await?;
     pair.settle(&run).await?;
     assert_eq!(definition(&pair.source, "a").await?, definition(&pair.target, "a").await?);
     assert_eq!(pair.number_on_target("SELECT COUNT(*) FROM app.a").await?, 3);
+
     run.drain().await
 }
 
@@ -203,9 +214,11 @@ async fn a_successor_waits_for_the_running_build_and_then_replicates_ddl() -> Re
     let (pair, first, reader) = blocked().await?;
     let executor = pair.number_on_target(ALTER).await?;
     pair.on_source(&["ALTER TABLE app.b RENAME INDEX v TO x, DROP w"]).await?;
+
     let run = pair.spawn().await?;
     until_blocked(&run).await?;
     assert_eq!(pair.number_on_target(ALTER).await?, executor);
+
     first.drain().await?;
     reader.disconnect().await?;
     ends_equal(&pair, run, &["a", "b"]).await
@@ -216,13 +229,16 @@ async fn a_failed_build_is_resumed_or_given_up() -> Result<()> {
     let (pair, run, reader) = blocked().await?;
     pair.on_target(&[&format!("KILL QUERY {}", pair.number_on_target(ALTER).await?)]).await?;
     assert_eq!(run.failure().await?.report.code, 61130);
+
     let run = pair.spawn().await?;
     until_blocked(&run).await?;
     run.drain().await?;
     pair.on_target(&["DELETE FROM dm_meta.dm_deferred_index"]).await?;
+
     let run = pair.begin().await?;
     assert_eq!(pair.number_on_target(ALTER).await?, 0);
     reader.disconnect().await?;
+
     ends_equal(&pair, run, &["a"]).await
 }
 
@@ -241,9 +257,11 @@ async fn another_task_builds_the_indexes_of_an_abandoned_copy() -> Result<()> {
     let (pair, run, gate) = halfway().await?;
     run.abort().await;
     gate.open().await?;
+
     for table in tables::ALL {
         pair.on_target(&[&format!("DELETE FROM dm_meta.{table}")]).await?;
     }
+
     let task = pair.task_yaml().replacen("name: t", "name: other", 1).replace("always", "never");
     ends_equal(&pair, Subtask::new(task, pair.source_yaml()).run(1)?, &["a", "b"]).await
 }

@@ -13,12 +13,14 @@ async fn connections_share_a_table_and_an_interrupted_copy_duplicates_no_row() -
     let pair =
         crate::large_tables::start(MariaDb, MariaDb, "mydumper: {rows: 9000}", &tables).await?;
     let gate = Gate::close_to_checkpoints(&pair.target, "t").await?;
+
     let run = pair.spawn().await?;
     let writers = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE row_count > 0";
     wait::until("rows from several connections", LIMIT, || async {
         Ok((pair.number_on_target(writers).await? > 1).then_some(()))
     })
     .await?;
+
     run.abort().await;
     gate.open().await?;
     pair.on_source(&["UPDATE app.bag SET a = 7000 - a, b = b + 1 WHERE a < 5"]).await?;
@@ -26,5 +28,6 @@ async fn connections_share_a_table_and_an_interrupted_copy_duplicates_no_row() -
     let run = pair.begin().await?;
     pair.on_source(&["DELETE FROM app.bag WHERE a = 50 LIMIT 1"]).await?;
     pair.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }

@@ -28,8 +28,10 @@ async fn errors_name_the_file_and_nothing_is_written() -> Result<()> {
         fixture.shell(&format!("{intact}; {damage}")).await?;
         fixture.fails(code, text).await.context(damage)?;
     }
+
     ensure!(dm_tests::contents::tables(&fixture.pair.target, "shop").await?.is_empty());
     fixture.shell(&intact).await?;
     fixture.load().await?;
+
     fixture.pair.same(&["shop"]).await
 }

@@ -38,15 +38,18 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     let cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() })
             .await?;
+
     let load = fixture.pair.task_yaml();
     let sync = load.replace("mode: load", "mode: load&sync").replace("name: t\n", "name: u\n");
     expect(&cluster, &["operate-source", "create"], "source-id: one\nflavor: mariadb\n", OK)
         .await?;
     expect(&cluster, &["check-task"], &sync, "61320").await?;
     expect(&cluster, &["check-task"], &load, "the dump was not checked: error 61310").await?;
+
     fixture.mysqldump(&["--master-data=2", "shop"]).await?;
     fixture.shell("cp shop.sql intact; truncate -s 2000 shop.sql").await?;
     expect(&cluster, &["start-task"], &load, "at offset 2000: the file is truncated").await?;
+
     fixture.shell("mv intact shop.sql").await?;
     expect(&cluster, &["start-task"], &load, "round FLOAT values").await?;
     until_status(&cluster, "t", "\"Finished\"").await?;
@@ -56,11 +59,13 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     let by_position =
         config_text::source("one", &config_text::database(fixture.pair.source.port()), false);
     expect(&cluster, &["operate-source", "update"], &by_position, OK).await?;
+
     fixture
         .pair
         .on_source(&["CREATE TABLE shop.newer (id INT PRIMARY KEY)", "FLUSH BINARY LOGS"])
         .await?;
     expect(&cluster, &["check-task"], &sync, "not in the dump: `shop`.`newer`").await?;
+
     fixture.pair.source.purge_binlogs_to(&fixture.pair.source_end().await?.position.file).await?;
     expect(&cluster, &["check-task"], &sync, "cannot start at the dump's position").await.map(drop)
 }
@@ -80,9 +85,11 @@ async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
         worker_env: keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         ..Options::default()
     };
+
     let mut cluster = Cluster::start(folder.path(), options).await?;
     expect(&cluster, &["operate-source", "create"], "source-id: one\nflavor: mariadb\n", OK)
         .await?;
+
     fixture.mysqldump(&["shop"]).await?;
     let mut dump = std::fs::read(fixture.dir.path().join("shop.sql"))?;
     dump.truncate(2000);
@@ -93,6 +100,7 @@ async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
 
     let worker = cluster.worker_names().remove(0);
     cluster.process(&worker)?.kill()?;
+
     expect(&cluster, &["check-task"], &load, "the dump was not checked: error 60322")
         .await
         .map(drop)
@@ -102,17 +110,20 @@ async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
 async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
     const FILLED: &str =
         "already have rows: `shop`.`no key.x`, `shop`.`numbers`, `shop`.`strings`, `shop`.`times`";
+
     let fixture = Fixture::mariadb("dump").await?;
     let folder = tempfile::tempdir()?;
     let cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() })
             .await?;
+
     let task = |name: &str, mode: &str| {
         fixture
             .pair
             .task_yaml()
             .replace("name: t\ntask-mode: dump", &format!("name: {name}\ntask-mode: {mode}"))
     };
+
     let without_flavor = format!(
         "{{source-id: one, enable-gtid: true, from: {}}}",
         config_text::database(fixture.pair.source.port())
@@ -121,6 +132,7 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
     ensure!(
         cluster.dmctl().run(&["config", "source", "one"]).await?.stdout.contains("flavor: mariadb")
     );
+
     fixture.load().await?;
     ensure!(
         !expect(&cluster, &["start-task"], &task("t", "load"), OK).await?.contains("have rows")
@@ -133,12 +145,14 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
         expect(&cluster, &["check-task"], &task("u", mode), &format!("target tables {FILLED}"))
             .await?;
     }
+
     for resumes in [task("t", "all"), task("u", "incremental")] {
         ensure!(
             !expect(&cluster, &["check-task"], &resumes, OK).await?.contains("have rows"),
             "{resumes}"
         );
     }
+
     expect(&cluster, &["check-task"], &task("t", "load"), "checkpoint of an earlier load").await?;
 
     let large = "USE other; CREATE TABLE t (b LONGBLOB); INSERT INTO t VALUES ('";
@@ -147,12 +161,14 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
             "rm -- *; (echo \"{large}\"; head -c 9M /dev/zero; echo \"');\") | gzip > a.sql.gz"
         ))
         .await?;
+
     let output = expect(&cluster, &["check-task"], &task("u", "load"), OK).await?;
     for text in
         ["read only a part", &format!("may fill {FILLED}"), "default collation applies to `other`"]
     {
         ensure!(output.contains(text), "{text}: {output}");
     }
+
     expect(&cluster, &["start-task", "--remove-meta"], &task("t", "all"), FILLED).await.map(drop)
 }
 
@@ -163,11 +179,14 @@ async fn the_relay_log_has_the_position_and_table_copy_adds_a_missing_table() ->
     let cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() })
             .await?;
+
     fixture.pair.gtid = false;
     let pair = &fixture.pair;
     expect(&cluster, &["operate-source", "create"], &pair.source_yaml(), OK).await?;
+
     cluster.dmctl().ok(&["start-relay", "-s", "one"]).await?;
     until_status(&cluster, "-sone", "\"relayCatchUpMaster\": true").await?;
+
     fixture
         .mysqldump(&[
             "--master-data=2",
@@ -176,12 +195,14 @@ async fn the_relay_log_has_the_position_and_table_copy_adds_a_missing_table() ->
             "shop",
         ])
         .await?;
+
     pair.on_source(&[
         "DELETE FROM shop.times LIMIT 1",
         "DELETE FROM shop.numbers LIMIT 1",
         "FLUSH BINARY LOGS",
     ])
     .await?;
+
     let file = pair.source_end().await?.position.file;
     until_status(&cluster, "-sone", &format!("\"relayBinlog\": \"({file}")).await?;
     pair.source.purge_binlogs_to(&file).await?;
@@ -192,5 +213,6 @@ async fn the_relay_log_has_the_position_and_table_copy_adds_a_missing_table() ->
     until_status(&cluster, "t", "Run `table copy` for it").await?;
     cluster.dmctl().ok(&["table", "copy", "t", "shop.times"]).await?;
     cluster.dmctl().ok(&["table", "copy", "t", "shop.strings"]).await?;
+
     wait::until("equal tables", LIMIT, || async { pair.same(&["shop"]).await.map(Some) }).await
 }

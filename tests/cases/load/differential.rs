@@ -16,6 +16,7 @@ const MYSQLDUMP: [&str; 8] = [
     "--default-character-set=utf8mb4 --skip-add-locks --skip-disable-keys --skip-dump-date",
     "--default-character-set=latin1",
 ];
+
 const MYDUMPER: [&str; 3] = [
     "--build-empty-files",
     "--build-empty-files --compress --rows 30 --triggers --events --routines",
@@ -35,6 +36,7 @@ impl Comparison {
         let mut fixture = Fixture::start(version, version, "load").await?;
         let statements = generated::database(fixture.pair.source.kind(), seed);
         fixture.pair.on_source(&Vec::from_iter(statements.iter().map(String::as_str))).await?;
+
         // `--compact` writes UTC without saying so.
         fixture.pair.sections = "timezone: '+00:00'".to_owned();
         Ok(Self {
@@ -57,14 +59,17 @@ impl Comparison {
         fixture
             .shell("find . -name '*.gz' -exec gunzip {} +; rm -f shop-schema-create.sql")
             .await?;
+
         let entries = std::fs::read_dir(&fixture.dir)?.map(|entry| Ok(entry?.path()));
         let mut files = entries.collect::<Result<Vec<_>>>()?;
         files.retain(|file| file.extension().is_some_and(|it| it == "sql"));
         files.sort_by_key(|file| !file.to_string_lossy().ends_with("-schema.sql"));
         reference.execute(&["DROP DATABASE IF EXISTS shop", "CREATE DATABASE shop"]).await?;
+
         for file in files {
             mysqldump::restore(reference, &file, &["shop"]).await?;
         }
+
         ensure!(reference.number("SELECT COUNT(*) FROM shop.t1").await? == 100);
         contents::same((reference, "shop"), (&fixture.pair.target, "shop")).await
     }
@@ -77,6 +82,7 @@ impl Comparison {
 
 async fn mysqldump_and_own_dump(version: Version) -> Result<()> {
     let mut comparison = Comparison::start(version).await?;
+
     // The reference would accept the source's GTID set only once.
     let gtids =
         (comparison.reference.kind() == ServerKind::MySql).then_some("--set-gtid-purged=OFF");
@@ -85,10 +91,12 @@ async fn mysqldump_and_own_dump(version: Version) -> Result<()> {
         comparison.fixture.mysqldump(&args).await.context(options)?;
         comparison.check(options).await?;
     }
+
     comparison.fixture.pair.mode = "dump";
     comparison.fixture.load().await?;
     comparison.fixture.pair.mode = "load";
     comparison.check("task-mode: dump").await?;
+
     comparison.finish()
 }
 

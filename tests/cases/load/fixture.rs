@@ -56,6 +56,7 @@ impl Fixture {
             .output()
             .await?;
         ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+
         Ok(())
     }
 

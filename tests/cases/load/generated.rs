@@ -19,6 +19,7 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut columns = columns(kind);
     columns.shuffle(&mut rng);
+
     let mut statements = Vec::from(
         [
             "SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00'",
@@ -29,6 +30,7 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
         ]
         .map(String::from),
     );
+
     for (table_idx, columns) in columns.chunks(COLUMNS_PER_TABLE).enumerate() {
         let key = ["", ", PRIMARY KEY (id)", ", PRIMARY KEY (n)"][table_idx % 3];
         let list = Vec::from_iter(
@@ -38,6 +40,7 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
             "CREATE TABLE shop.t{table_idx} (n INT, id BINARY(16), {}{key})",
             list.join(", ")
         ));
+
         let rows = Vec::from_iter((0..N_ROWS).map(|n| {
             let value = |(_, value): &(String, Value)| {
                 if rng.random_ratio(1, 10) { "NULL".into() } else { value(&mut rng) }
@@ -47,6 +50,7 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
         }));
         statements.push(format!("INSERT INTO shop.t{table_idx} VALUES {}", rows.join(", ")));
     }
+
     statements
 }
 
@@ -58,12 +62,14 @@ fn columns(kind: ServerKind) -> Vec<(String, Value)> {
     add("TINYINT|SMALLINT|MEDIUMINT|INT|BIGINT", |rng| {
         (rng.random::<i64>() >> rng.random_range(0..64_u32)).to_string()
     });
+
     add("INT(8) ZEROFILL|BIGINT UNSIGNED|BIT|BIT(13)|BIT(64)", |rng| {
         (rng.random::<u64>() >> rng.random_range(0..64_u32)).to_string()
     });
     add("DECIMAL(65,30)|DECIMAL(12)|DOUBLE(20,4)", |rng| {
         format!("{}.{}", rng.random::<i32>(), rng.random::<u128>())
     });
+
     add("FLOAT", |rng| format!("{}e{}", rng.random::<i32>(), rng.random_range(-45..28)));
     add("DOUBLE", |rng| format!("{}e{}", rng.random::<i64>(), rng.random_range(-320..288)));
     add("DATE|DATETIME|DATETIME(6)|TIMESTAMP|TIMESTAMP(3)", |rng| match rng.random_ratio(1, 10) {
@@ -72,6 +78,7 @@ fn columns(kind: ServerKind) -> Vec<(String, Value)> {
             format!("FROM_UNIXTIME({}.{})", rng.random_range(1..i32::MAX), rng.random::<u16>())
         }
     });
+
     add("TIME|TIME(6)", |rng| {
         format!("SEC_TO_TIME({}.{})", rng.random_range(-3_000_000..3_000_000), rng.random::<u16>())
     });
@@ -79,11 +86,13 @@ fn columns(kind: ServerKind) -> Vec<(String, Value)> {
     add("BINARY(9)|VARBINARY(40)|TINYBLOB|BLOB|MEDIUMBLOB|LONGBLOB", |rng| {
         hex(&Vec::from_iter((0..rng.random_range(0..40)).map(|_| byte(rng))))
     });
+
     add("CHAR(20)|TINYTEXT|TEXT|MEDIUMTEXT|LONGTEXT", text);
     CHARSETS.iter().for_each(|charset| add(&format!("VARCHAR(40) CHARSET {charset}"), text));
     add(r"ENUM('2', '1', 'é', 'it''s', 'a\\b', 'a\nb', '%_')|SET('4', 'é', '\\''x')", |rng| {
         rng.random_range(1..8).to_string()
     });
+
     // MySQL 5.7 prints U+001F unescaped in JSON, and cannot read that back.
     add("JSON", |rng| {
         format!(
@@ -92,13 +101,16 @@ fn columns(kind: ServerKind) -> Vec<(String, Value)> {
             rng.random::<i64>()
         )
     });
+
     add("POINT|GEOMETRY", |rng| {
         format!("POINT({:e}, {:e})", rng.random::<f64>(), rng.random::<f64>())
     });
+
     if kind == ServerKind::MariaDb {
         add("UUID|INET6", |rng| hex(&rng.random::<[u8; 16]>()));
         add("INET4", |rng| hex(&rng.random::<[u8; 4]>()));
     }
+
     columns
 }
 

@@ -9,6 +9,7 @@ use crate::load::fixture::{Fixture, loader};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() -> Result<()> {
     let mut fixture = Fixture::mariadb("load").await?;
+
     // Two segments.
     let bag = "CREATE TABLE shop.bag (n INT, t TEXT) SELECT seq DIV 2 n, REPEAT('x', 4000) t \
                FROM shop.seq_1_to_5000";
@@ -16,6 +17,7 @@ async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() ->
     fixture.mysqldump(&["shop"]).await?;
     fixture.shell("zstd -q --rm shop.sql").await?;
     fixture.pair.sections = "throttle: {copy-rows-per-second: 50}".to_owned();
+
     let mut n_rows = 0;
     for _kill in 0..2 {
         let run = fixture.pair.spawn().await?;
@@ -28,8 +30,10 @@ async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() ->
                 .filter(|n| *n > n_rows))
         })
         .await?;
+
         run.abort().await;
     }
+
     ensure!(n_rows < 5000);
 
     fixture.pair.sections.clear();
@@ -39,7 +43,9 @@ async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() ->
     fixture.fails(61305, "\"shop.sql.zst\" at offset").await?;
     fixture.pair.instance = loader(fixture.dir.path().join("moved"));
     fixture.load().await?;
+
     let checksum = "SELECT SUM(CRC32(CONCAT(n, t))) FROM shop.bag";
     ensure!(fixture.pair.target.text(checksum).await? == fixture.pair.source.text(checksum).await?);
+
     Ok(())
 }

@@ -18,6 +18,7 @@ async fn change_source(fixture: &Fixture) -> Result<()> {
         "ALTER DATABASE shop CHARACTER SET utf8mb4",
         "RENAME TABLE times TO moments",
     ];
+
     fixture.pair.on_source(&changes).await
 }
 
@@ -34,6 +35,7 @@ async fn mariadb_dump_with_sequences_and_stored_programs() -> Result<()> {
          INSERT INTO nothing VALUES (1);\nEND",
         "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DELETE FROM own",
     ];
+
     fixture.pair.on_source(&objects).await?;
     fixture
         .mysqldump(&["--master-data=2", "--gtid", "--routines", "--events", "--all-databases"])
@@ -42,6 +44,7 @@ async fn mariadb_dump_with_sequences_and_stored_programs() -> Result<()> {
     change_source(&fixture).await?;
     fixture.load_and_sync().await?;
     ensure!(fixture.pair.number_on_target("SELECT NEXTVAL(shop.tickets)").await? > 7);
+
     fixture.shell("rm shop.sql.zst").await?;
     fixture.pair.on_source(&["DELETE FROM shop.numbers"]).await?;
     fixture.load_and_sync().await.context("restart without the files")
@@ -52,6 +55,7 @@ async fn mysqldump_of_mysql() -> Result<()> {
     let fixture = Fixture::start(Version::MYSQL_8_4, Version::MYSQL_8_4, "load&sync").await?;
     fixture.mysqldump(&["--source-data=2", "--all-databases"]).await?;
     change_source(&fixture).await?;
+
     fixture.load_and_sync().await?;
     fixture.reset().await?;
     fixture
@@ -72,6 +76,7 @@ async fn mydumper_compressed() -> Result<()> {
 async fn options_of_mariadb_dump() -> Result<()> {
     let mut fixture = Fixture::mariadb("load").await?;
     fixture.pair.instance = loader(fixture.dir.path().join("shop.sql"));
+
     for options in [
         "--hex-blob --complete-insert --skip-extended-insert --replace",
         "--default-character-set=binary --insert-ignore --no-autocommit --skip-comments \
@@ -82,18 +87,21 @@ async fn options_of_mariadb_dump() -> Result<()> {
         fixture.pair.same(&["shop"]).await.context(options)?;
         fixture.reset().await?;
     }
+
     Ok(())
 }
 
 async fn load_recorded(target: Version) -> Result<Fixture> {
     let mut fixture = Fixture::start(Version::MARIADB_10_11, target, "load").await?;
     fixture.pair.sections = "timezone: '+08:00'".to_owned();
+
     for dump in std::fs::read_dir(RECORDED)? {
         fixture.pair.instance = loader(dump?.path());
         fixture.load().await.context(fixture.pair.instance.clone())?;
         fixture.pair.same(&["shop"]).await.context(fixture.pair.instance.clone())?;
         fixture.reset().await?;
     }
+
     Ok(fixture)
 }
 
@@ -118,11 +126,13 @@ async fn own_dump_on_s3() -> Result<()> {
     fixture.pair.on_source(&["UPDATE shop.numbers SET f = 1.2345678"]).await?;
     fixture.pair.instance = loader(s3.url("shop")) + ", mydumper: {extra-args: --compress zstd}";
     fixture.load().await?;
+
     change_source(&fixture).await?;
     fixture.pair.mode = "load&sync";
     fixture.pair.instance =
         loader(s3.url("shop").replace("secret-access-key=", "secret-access-key=wrong"));
     ensure!(!format!("{:?}", fixture.fails(61261, "s3://").await?).contains("wrong"));
+
     fixture.pair.instance = loader(s3.url("shop"));
     fixture.load_and_sync().await
 }
@@ -134,6 +144,7 @@ async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Resu
         "CREATE TABLE shop.t_1 (id INT PRIMARY KEY) SELECT 1 id",
         "CREATE TABLE shop.t_2 SELECT * FROM shop.t_1",
     ];
+
     fixture.pair.on_source(&shards).await?;
     fixture
         .pair
@@ -142,6 +153,7 @@ async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Resu
     fixture.mydumper("").await?;
     fixture.shell("echo damaged > shop.strings.sql").await?;
     fixture.pair.instance += ", route-rules: [r], block-allow-list: b";
+
     fixture.pair.sections = "block-allow-list: {b: {do-tables: [{db-name: shop, \
                              tbl-name: 't_*'}]}}\n\
                              routes: {r: {schema-pattern: shop, table-pattern: 't_*', \
@@ -153,12 +165,14 @@ async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Resu
         .pair
         .on_target(&["ALTER TABLE m.t DROP PRIMARY KEY, ADD PRIMARY KEY (shard, id)"])
         .await?;
+
     fixture.load().await?;
     ensure!(
         fixture.pair.target.text("SELECT GROUP_CONCAT(shard, ':', id) FROM m.t").await?
             == "1:1,2:1"
     );
     ensure!(dm_tests::contents::tables(&fixture.pair.target, "shop").await?.is_empty());
+
     Ok(())
 }
 
@@ -173,6 +187,7 @@ async fn views_are_renamed_and_dropped_after_a_dump_without_create_database() ->
     ];
     fixture.pair.on_source(&before).await?;
     fixture.mysqldump(&["--master-data=2", "shop"]).await?;
+
     let after = [
         "USE shop",
         "RENAME TABLE ids TO tmp, times TO moments, tmp TO old",
@@ -182,10 +197,12 @@ async fn views_are_renamed_and_dropped_after_a_dump_without_create_database() ->
         "RENAME TABLE s TO tickets",
         "DELETE FROM moments LIMIT 1",
     ];
+
     fixture.pair.on_source(&after).await?;
     fixture.load_and_sync().await?;
     let collation =
         "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'shop'";
     ensure!(fixture.pair.target.text(collation).await? == "cp1251_bin");
+
     Ok(())
 }

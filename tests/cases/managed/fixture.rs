@@ -57,11 +57,13 @@ impl Shop {
             config_text::task_head("shop", "all", &to) + "mysql-instances: [{source-id: s1}]\n";
         fs::write(folder.path().join("task.yaml"), task)?;
         fs::write(folder.path().join("source.yaml"), config_text::source("s1", &from, by_gtid))?;
+
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters: 1, n_workers: 1, ..Options::default() },
         )
         .await?;
+
         Ok(Self { cluster, _folder: folder })
     }
 
@@ -85,6 +87,7 @@ impl Shop {
             !["SET GLOBAL", "SET PERSIST", "option file"].iter().any(|it| text.contains(it)),
             "{line}: {text}"
         );
+
         Ok(())
     }
 }

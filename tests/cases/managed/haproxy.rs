@@ -37,6 +37,7 @@ impl HaProxy {
              server db1 127.0.0.1:{primary} check on-marked-down shutdown-sessions\n{backup}"
         );
         fs::write(folder.path().join("haproxy.cfg"), config)?;
+
         Ok(Self { port, process: spawn(&folder, port).await?, folder })
     }
 
@@ -56,6 +57,7 @@ impl HaProxy {
         .await?;
         let sql =
             format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", idle.id());
+
         wait::until("the idle timeout", LIMIT, || async {
             Ok((server.number(&sql).await? == 0).then_some(()))
         })
@@ -68,9 +70,11 @@ async fn spawn(folder: &TempDir, port: u16) -> Result<Process> {
     let program = dm_tests::tool::find("haproxy")?;
     let process = Process::start(folder.path(), "haproxy", &program, &arguments, &[])
         .context("start HAProxy")?;
+
     wait::until("HAProxy", LIMIT, || async {
         Ok(TcpStream::connect(("127.0.0.1", port)).await.ok())
     })
     .await?;
+
     Ok(process)
 }

@@ -25,6 +25,7 @@ pub(crate) async fn imitate(provider: Provider, server_port: u16) -> Result<u16>
         // The server's own `--version` option does that.
         Provider::CloudSql => return Ok(server_port),
     };
+
     let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(async move {
@@ -32,6 +33,7 @@ pub(crate) async fn imitate(provider: Provider, server_port: u16) -> Result<u16>
             tokio::spawn(relay(client, server_port, variable));
         }
     });
+
     Ok(port)
 }
 
@@ -39,6 +41,7 @@ async fn relay(mut client: TcpStream, server_port: u16, variable: [&str; 2]) -> 
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (mut from_client, to_client) = client.split();
     let (from_server, mut to_server) = server.split();
     tokio::select! {
@@ -57,6 +60,7 @@ async fn replace_basedir(
         let header = server.read_u32_le().await?;
         let mut body = vec![0; usize::try_from(header & 0x00ff_ffff)?];
         server.read_exact(&mut body).await?;
+
         if body.starts_with(BASEDIR_ROW) {
             body.clear();
             for text in variable {
@@ -64,6 +68,7 @@ async fn replace_basedir(
                 body.extend(text.as_bytes());
             }
         }
+
         let header = (header & 0xff00_0000) | u32::try_from(body.len())?;
         client.write_all(&[&header.to_le_bytes(), body.as_slice()].concat()).await?;
     }

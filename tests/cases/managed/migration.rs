@@ -18,6 +18,7 @@ use crate::managed::{
 
 const ORDER: &str =
     "BEGIN; INSERT INTO shop.orders (n) VALUES (1); INSERT INTO shop.log VALUES (1); COMMIT";
+
 /// What Amazon RDS and Alibaba Cloud RDS log, even in a read-only server.
 const HEARTBEATS: &str = "SET binlog_format = STATEMENT; \
                           INSERT INTO mysql.rds_heartbeat2(id, value) values (1, 1) \
@@ -27,6 +28,7 @@ const HEARTBEATS: &str = "SET binlog_format = STATEMENT; \
                           (id BIGINT, type CHAR(1) PRIMARY KEY); \
                           INSERT INTO mysql.ha_health_check VALUES (1, 'm') \
                           ON DUPLICATE KEY UPDATE id = id + 1";
+
 const PACE: Duration = Duration::from_millis(200);
 
 async fn repeat(server: &Server, sql: &'static str) -> Result<Writer> {
@@ -45,9 +47,11 @@ async fn repeat(server: &Server, sql: &'static str) -> Result<Writer> {
 /// Writes an order, and waits until the target has as many as the source has now.
 async fn replicates(shop: &Shop, source: &Server, target: &Server) -> Result<()> {
     const COUNT: &str = "SELECT COUNT(*) FROM shop.orders";
+
     source.execute(&[ORDER]).await?;
     let n_orders = source.number(COUNT).await?;
     let has_them = || async { Ok((target.number(COUNT).await? >= n_orders).then_some(())) };
+
     wait::until_every(PACE, "the orders", LIMIT, has_them)
         .await
         .with_context(|| shop.cluster.log_tails())
@@ -58,6 +62,7 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
     let mut source = Server::start(kind, ServerOptions::default().with_gtid(by_gtid)).await?;
     let standby = if by_gtid { Some(replica::start(&source).await?) } else { None };
     tokio::try_join!(prepare_source(&source), prepare_target(&target))?;
+
     let mut from = HaProxy::start(source.port(), standby.as_ref().map(Server::port), "24h").await?;
     let mut to = HaProxy::start(target.port(), None, "24h").await?;
     let mut shop =
@@ -69,21 +74,25 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
     let heartbeats = repeat(&source, HEARTBEATS).await?;
     let started = shop.ok("start-task task.yaml").await?;
     ensure!(!started.contains("keeps binlogs") && !started.contains("LOCK TABLES"), "{started}");
+
     replicates(&shop, &source, &target).await?;
     source.execute(&["ALTER TABLE shop.orders ADD note TEXT", "FLUSH BINARY LOGS"]).await?;
     replicates(&shop, &source, &target).await?;
+
     tokio::try_join!(from.restart(), to.restart())?;
     replicates(&shop, &source, &target).await?;
     shop.cluster.process("worker1")?.kill()?;
     shop.cluster.start_worker("worker1")?;
     replicates(&shop, &source, &target).await?;
     tokio::try_join!(orders.stop(), heartbeats.stop())?;
+
     if let Some(standby) = standby {
         replica::caught_up(&source, &standby).await?;
         replica::promote(&standby).await?;
         source.kill();
         source = standby;
     }
+
     replicates(&shop, &source, &target).await?;
     cut_over(&shop, &source).await?;
     ensure!(
@@ -92,6 +101,7 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
             .await?
             == 0
     );
+
     contents::same((&source, "shop"), (&target, "shop")).await
 }
 
@@ -103,6 +113,7 @@ async fn follow_precheck(shop: &Shop, source: &Server) -> Result<()> {
     } else {
         source.execute_as_root(&["GRANT SLAVE MONITOR ON *.* TO mover"]).await?;
     }
+
     shop.advises("check-task task.yaml --output table", &fixes).await?;
     source.execute_as_root(&fixes).await
 }
@@ -110,6 +121,7 @@ async fn follow_precheck(shop: &Shop, source: &Server) -> Result<()> {
 async fn cut_over(shop: &Shop, source: &Server) -> Result<()> {
     let heartbeats = repeat(source, HEARTBEATS).await?;
     shop.advises("cutover shop --block server", &["61380", "Amazon RDS"]).await?;
+
     // What a parameter group does.
     source.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
     let output = shop
@@ -118,6 +130,7 @@ async fn cut_over(shop: &Shop, source: &Server) -> Result<()> {
         .run(&["cutover", "shop", "--block", "external", "--no-reverse"])
         .await?;
     ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
+
     heartbeats.stop().await.map(drop)
 }
 
@@ -148,15 +161,18 @@ async fn mysql_migrates_with_enhanced_security_on_its_own_tidb() -> Result<()> {
             folder.path().display()
         ),
     )?;
+
     let target = Server::start(
         Version::TIDB,
         ServerOptions::default().with(format!("--config={}", config.display())),
     )
     .await?;
     ensure!(target.text("SELECT @@tidb_enable_enhanced_security").await? == "ON");
+
     target
         .execute_as_root(&["SET GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_0900_ai_ci'"])
         .await?;
+
     migrate(ServerKind::MySql, target, true).await
 }
 
@@ -167,6 +183,7 @@ async fn with_short_timeouts() -> Result<(Shop, [(Server, HaProxy); 2])> {
         start_target(ServerKind::MariaDb)
     )?;
     tokio::try_join!(prepare_source(&source), prepare_target(&target))?;
+
     let from = HaProxy::start(source.port(), None, "12s").await?;
     let to = HaProxy::start(target.port(), None, "12s").await?;
     let shop = Shop::start(from.port, to.port, true).await?;
@@ -179,12 +196,14 @@ async fn with_short_timeouts() -> Result<(Shop, [(Server, HaProxy); 2])> {
 async fn a_throttled_copy_outlasts_the_idle_timeout() -> Result<()> {
     let (shop, [(source, _from), (target, _to)]) = with_short_timeouts().await?;
     source.execute(&["INSERT INTO shop.orders (n) SELECT seq FROM shop.seq_1_to_20000"]).await?;
+
     let task = shop.cluster.folder().join("task.yaml");
     std::fs::write(
         &task,
         std::fs::read_to_string(&task)? + "throttle: {copy-rows-per-second: 1000}",
     )?;
     shop.ok("start-task task.yaml").await?;
+
     // The first order may be part of the copy.
     replicates(&shop, &source, &target).await?;
     converges(&shop, &source, &target).await

@@ -16,6 +16,7 @@ async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) ->
             .with("--version=10.11.9-MariaDB-google")
             .with("--binlog-expire-logs-seconds=3600");
     }
+
     let start = |options| Server::start(ServerKind::MariaDb, options);
     let (source, target) =
         tokio::try_join!(start(options.clone()), start(options.with("--skip-log-bin")))?;
@@ -23,6 +24,7 @@ async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) ->
     target
         .execute_as_root(&["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"])
         .await?;
+
     let from = imitate(provider, source.port()).await?;
     let to = imitate(provider, target.port()).await?;
     let name = provider.to_string();
@@ -34,6 +36,7 @@ async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) ->
     let shop = Shop::start(from, to, true).await?;
     shop.ok(CREATE_SOURCE).await?;
     shop.advises("check-task task.yaml", &[&name, row_image, retention]).await?;
+
     let migrate =
         format!("migrate mysql://mover:dm@127.0.0.1:{from}/shop mysql://mover:dm@127.0.0.1:{to}");
     shop.advises(&migrate, &[&name, row_image]).await

@@ -66,6 +66,7 @@ impl Masters {
         let peers: BTreeMap<MasterName, Vec<String>> =
             (1..=n).map(|at| (name(at), vec![format!("http://{}", free_addr())])).collect();
         let mut running = BTreeMap::new();
+
         for (at, (name, urls)) in (1..).zip(&peers) {
             let api = free_addr();
             let peer = urls[0].trim_start_matches("http://").to_owned();
@@ -90,8 +91,10 @@ impl Masters {
                 knows_version: level(at),
                 config_text: String::new(),
             };
+
             running.insert(name.to_string(), Running::start(options).await);
         }
+
         Self { running, _folder: folder }
     }
 
@@ -139,6 +142,7 @@ impl Masters {
                 releases.push(release);
             }
         }
+
         releases
     }
 
@@ -172,6 +176,7 @@ impl Masters {
             if answer.sources.iter().all(is_running) {
                 return answer;
             }
+
             sleep(LOOK).await;
         }
     }
@@ -210,8 +215,10 @@ impl Masters {
             Channel::from_shared(format!("http://{addr}")).unwrap().connect().await.unwrap();
         let mut grpc = Grpc::new(channel);
         grpc.ready().await.unwrap();
+
         let codec: ProstCodec<pb::EncryptRequest, pb::EncryptResponse> = ProstCodec::default();
         let path = PathAndQuery::try_from(path.to_owned()).unwrap();
+
         // every kind of method accepts one message and a stream of answers
         let request = Request::new(tokio_stream::once(pb::EncryptRequest::default()));
         match grpc.streaming(request, path, codec).await {

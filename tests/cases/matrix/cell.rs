@@ -244,6 +244,7 @@ impl fmt::Display for Cell {
         let target = self.target.as_str();
         let point = self.row.point;
         let action = self.action.as_str();
+
         write!(
             f,
             "{point} {action} in {:?}, {source} to {target} by {by} (seed {})",
@@ -260,6 +261,7 @@ impl Cell {
         let main = Trap { point: self.row.point, action: self.action, nth };
         let some = if rng.random_bool(0.5) { Action::Kill } else { Action::Stop };
         let before = |point, action, nth| vec![Trap { point, action, nth }];
+
         match self.row.scenario {
             Scenario::Sync
             | Scenario::Copy
@@ -290,6 +292,7 @@ pub(crate) fn cells(seed: u64, all: bool) -> Vec<Cell> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut others = StdRng::seed_from_u64(!seed);
     let mut cells = Vec::new();
+
     for row in ROWS {
         let mask: u8 = rng.random_range(0..16);
         let mut drawn = vec![
@@ -300,6 +303,7 @@ pub(crate) fn cells(seed: u64, all: bool) -> Vec<Cell> {
             let left = (0..16).filter(|other| *other != mask && *other != !mask & 15);
             drawn.extend(left.map(|mask| (mask, others.random_range(0..1_000_000))));
         }
+
         for (mask, seed) in drawn {
             let kind =
                 |bit: u8| if mask & bit == 0 { ServerKind::MariaDb } else { ServerKind::MySql };
@@ -314,5 +318,6 @@ pub(crate) fn cells(seed: u64, all: bool) -> Vec<Cell> {
             });
         }
     }
+
     cells
 }

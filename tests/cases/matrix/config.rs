@@ -40,6 +40,7 @@ pub(crate) fn task(task: &Task<'_>) -> String {
         )
     });
     let target = config_text::database(*target_port);
+
     format!(
         "name: {schema}\ntask-mode: {mode}\nmeta-schema: {meta}\nignore-checking-items: [\"all\"]\n\
          target-database: {target}\n\
@@ -63,6 +64,7 @@ pub(crate) async fn begin(
     let dmctl = stream.cluster.dmctl();
     let source = stream.file(&format!("{source_id}.yaml"), &texts.source)?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
+
     let task = stream.file(&format!("{schema}.yaml"), &texts.task)?;
     tokio::spawn(async move {
         for _ in 0..5 {
@@ -75,5 +77,6 @@ pub(crate) async fn begin(
             }
         }
     });
+
     Ok(())
 }

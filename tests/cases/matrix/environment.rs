@@ -35,6 +35,7 @@ impl Servers {
             server(ServerKind::MariaDb, 3),
             server(ServerKind::MySql, 4)
         )?;
+
         Ok(Arc::new(Self { sources: [a, b], targets: [c, d] }))
     }
 
@@ -81,10 +82,12 @@ impl Stream {
 pub(crate) async fn end_of_log(server: &Server) -> Result<(String, u64, String)> {
     let mut conn = server.connect().await?;
     let found = facts(&mut conn).await?;
+
     // while others commit, MySQL may show a position that is ahead of its GTID set
     conn.query_drop("FLUSH TABLES WITH READ LOCK").await?;
     let end = schema::binlog_status(&mut conn, &found).await;
     conn.query_drop("UNLOCK TABLES").await?;
+
     let end = end?.context("the server's position")?;
     conn.disconnect().await?;
     let gtid = end.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -146,6 +149,7 @@ pub(crate) async fn settle(source: &Server, target: &Server, schema: &str) -> Re
     let waited = wait::until("equal rows", SETTLE_LIMIT, || {
         let last = last.clone();
         let wanted = wanted.clone();
+
         async move {
             match column(target, &last).await {
                 Ok(found) if found == wanted => {}
@@ -157,12 +161,14 @@ pub(crate) async fn settle(source: &Server, target: &Server, schema: &str) -> Re
         }
     })
     .await;
+
     if let Err(error) = waited {
         if let Ok(Some(found)) = difference_of(source, target, schema).await {
             difference = found;
         }
         bail!("not equal: {error:#}: {difference}");
     }
+
     Ok(())
 }
 
@@ -181,6 +187,7 @@ pub(crate) async fn difference_of(
     if there != here {
         return Ok(Some(format!("tables {there:?}, in the target {here:?}")));
     }
+
     let indexes = format!(
         "SELECT CONCAT_WS(' ', table_name, LOWER(index_name), seq_in_index, column_name) \
          FROM information_schema.statistics WHERE table_schema = '{schema}'"
@@ -190,6 +197,7 @@ pub(crate) async fn difference_of(
     if wanted != found {
         return Ok(Some(format!("indexes {wanted:?}, in the target {found:?}")));
     }
+
     for table in &there {
         let at = |server: &Server| TableAt::new(server.root_opts(), schema, table);
         // if the columns differ, this counts as a difference and not as an error
@@ -199,6 +207,7 @@ pub(crate) async fn difference_of(
             Err(error) => return Ok(Some(format!("{error:#}"))),
         }
     }
+
     Ok(None)
 }
 
@@ -212,17 +221,20 @@ pub(crate) async fn check_progress_rows(target: &Server, meta: &str) -> Result<(
              FROM {meta}.dm_applier_progress ORDER BY applier"
         ))
         .await?;
+
     let n_open: Option<u64> = conn
         .query_first(format!(
             "SELECT COUNT(*) FROM {meta}.dm_ddl_intent WHERE state IN ('open', 'sent')"
         ))
         .await?;
+
     conn.disconnect().await?;
     let n_deferred =
         target.number(&format!("SELECT COUNT(*) FROM {meta}.dm_deferred_index")).await?;
     ensure!(n_deferred == 0, "the indexes of {n_deferred} tables are still deferred");
     ensure!(!rows.is_empty(), "no progress rows");
     ensure!(n_open == Some(0), "{n_open:?} DDLs are left open");
+
     let mut epochs = std::collections::BTreeSet::new();
     for row in &rows {
         let get = |at: usize| row.get::<u64, usize>(at).context("a number in a progress row");
@@ -232,6 +244,8 @@ pub(crate) async fn check_progress_rows(target: &Server, meta: &str) -> Result<(
         let done = row.get::<Vec<u8>, usize>(4).context("a committed-above set")?;
         CommittedAbove::decode(&done, low_watermark).context("read a committed-above set")?;
     }
+
     ensure!(epochs.len() == 1, "progress rows of several epochs: {epochs:?}");
+
     Ok(())
 }

@@ -69,6 +69,7 @@ impl<'a> Trial<'a> {
         let target = stream.servers.target(kind);
         let schema = "app".to_owned();
         let proxy = LossyProxy::start(target.port()).await?;
+
         // the tables exist before the task, so if it begins too early, the target refuses nothing
         for server in [source, target] {
             environment::execute(server, &format!("CREATE DATABASE {schema}")).await?;
@@ -84,6 +85,7 @@ impl<'a> Trial<'a> {
             )
             .await?;
         }
+
         let since = (Since::now(source).await?, Since::now(target).await?);
         let from = environment::end_of_log(source).await?;
         let meta = format!("meta_{schema}");
@@ -100,12 +102,14 @@ impl<'a> Trial<'a> {
                 chunk_rows: 1000,
             }),
         };
+
         let mut trial =
             Self { stream, source, target, schema, meta, texts, proxy, lives: Vec::new(), since };
         trial.start()?;
         config::begin(stream, &trial.schema, &source_id, &trial.texts).await?;
         trial.write("UPDATE k SET v = 5 WHERE id = 3").await?;
         trial.wait_value(3, 5).await?;
+
         Ok(trial)
     }
 
@@ -154,6 +158,7 @@ impl<'a> Trial<'a> {
             .await?;
         self.write("UPDATE k SET v = 1 WHERE id = 1").await?;
         self.is_blocked().await?;
+
         Ok(holder)
     }
 
@@ -180,13 +185,16 @@ impl<'a> Trial<'a> {
             Ok((environment::newest_epoch(self.target, &self.meta).await? > epoch).then_some(()))
         })
         .await?;
+
         holder.query_drop("ROLLBACK").await?;
         self.wait_value(1, 1).await?;
         self.write("UPDATE k SET v = 2 WHERE id = 1").await?;
         self.wait_value(1, 2).await?;
+
         let sleeper = &mut self.lives[0];
         sleeper.process.signal(Signal::SIGCONT)?;
         sleeper.has_ended_its_work().await?;
+
         // the owner finishes its present work before it ends
         sleeper.process.terminate(Duration::from_secs(20))?;
         self.write("UPDATE k SET v = 3 WHERE id = 1").await
@@ -197,6 +205,7 @@ impl<'a> Trial<'a> {
         let mut holder = self.block().await?;
         self.write("INSERT INTO bag VALUES (1), (2)").await?;
         self.wait("SELECT COUNT(*) FROM bag", 2).await?;
+
         self.last()?.process.kill()?;
         holder.query_drop("ROLLBACK").await?;
         self.start()?;
@@ -216,10 +225,12 @@ impl<'a> Trial<'a> {
         self.write("UPDATE k SET v = 99 WHERE id = 3").await?;
         self.wait_value(3, 99).await?;
         self.last()?.process.terminate(SOON)?;
+
         let difference = environment::difference_of(self.source, self.target, &self.schema).await?;
         let verdict = self.prove().await?;
         let logs: String = self.lives.iter().map(Life::log_tail).collect();
         ensure!(verdict.is_proven() && difference.is_none(), "{difference:?} {verdict}\n{logs}");
+
         environment::execute(self.target, &format!("USE {}; {violation}", self.schema)).await?;
         ensure!(!self.prove().await?.is_proven(), "the proof does not detect `{violation}`");
         Ok(())

@@ -44,11 +44,13 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
     ] {
         conn.query_drop(&sql).await.context(sql)?;
     }
+
     if scenario.copies() || scenario.has_short_rounds() {
         let n_rows = if scenario.has_short_rounds() { N_ROWS_IN_ROUNDS } else { 30_000 };
         let digit = "(SELECT 0 d UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 \
                      UNION ALL SELECT 4 UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 \
                      UNION ALL SELECT 8 UNION ALL SELECT 9)";
+
         conn.query_drop("CREATE TABLE big (id INT PRIMARY KEY, v INT)").await?;
         conn.query_drop(format!(
             "INSERT INTO big SELECT a.d + 10 * b.d + 100 * c.d + 1000 * e.d + 10000 * f.d, b.d \
@@ -63,12 +65,14 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
         conn.query_drop("INSERT INTO bag VALUES (1, 1), (1, 1), (2, 1)").await?;
         conn.query_drop("INSERT INTO d (v) VALUES (1), (2)").await?;
     }
+
     if scenario == Scenario::Indexes {
         conn.query_drop(
             "ALTER TABLE big ADD KEY v (v), ADD KEY w (v, id); ALTER TABLE k ADD KEY v (v)",
         )
         .await?;
     }
+
     if scenario == Scenario::Keyless {
         // The table is copied first. Its index spares the application a scan for each change.
         conn.query_drop(
@@ -77,7 +81,9 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
         .await?;
         conn.query_drop("DROP TABLE big; ANALYZE TABLE bag").await?;
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -91,6 +97,7 @@ pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()>
         ))
         .await?;
     }
+
     Ok(conn.disconnect().await?)
 }
 
@@ -98,6 +105,7 @@ pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()>
 pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Result<()> {
     /// Above the unique values of the clients.
     const FIRST_VALUE: u32 = 1_000_000;
+
     let mut conn = in_schema(opts.clone(), schema).await?;
     let mut rng = StdRng::seed_from_u64(seed);
     for ddl_idx in 0..N_BACKLOG_DDLS {
@@ -111,6 +119,7 @@ pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Resul
         }
         ddl(&mut conn, ddl_idx).await?;
     }
+
     Ok(conn.disconnect().await?)
 }
 
@@ -133,9 +142,11 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
                 control.count_change();
                 sleep(if control.is_stopped() { PACE } else { PACE * (1 + n / 10) }).await;
             }
+
             conn.disconnect().await.context("a writer ends")
         });
     }
+
     let opts = opts.clone();
     let schema = schema.to_owned();
     clients.add(|control| async move {
@@ -151,8 +162,10 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
             }
             sleep(if is_notified { DDL_PACE } else { DDL_PACE * (1 + n / 4) }).await;
         }
+
         conn.disconnect().await.context("the writer of DDLs ends")
     });
+
     clients
 }
 
@@ -171,6 +184,7 @@ pub(crate) fn move_rows(clients: &mut Writer, opts: &Opts, schema: &str, seed: u
             conn.query_drop(format!("INSERT INTO big VALUES ({from}, {n})")).await?;
             sleep(DDL_PACE * (1 + n / 100)).await;
         }
+
         conn.disconnect().await.context("the mover of rows ends")
     });
 }
@@ -195,6 +209,7 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::
     if n_statements > 1 {
         conn.query_drop("BEGIN").await?;
     }
+
     for _ in 0..n_statements {
         let k = rng.random_range(0..40);
         let a = rng.random_range(0..5);
@@ -220,11 +235,14 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::
             10 => format!("INSERT INTO log (n) VALUES ({n}), ({n})"),
             _ => format!("INSERT INTO log (n) VALUES ({n})"),
         };
+
         conn.query_drop(sql).await?;
     }
+
     if n_statements > 1 {
         conn.query_drop("COMMIT").await?;
     }
+
     Ok(())
 }
 
@@ -241,11 +259,14 @@ async fn ddl(conn: &mut Conn, n: u32) -> Result<()> {
         6 => format!("CREATE INDEX j{round} ON f{round} (v)"),
         _ => format!("DROP TABLE f{round}"),
     };
+
     conn.query_drop(&sql).await.context(sql)?;
     conn.query_drop(format!("INSERT INTO d (v) VALUES ({n}), ({n})")).await?;
     conn.query_drop(format!("INSERT INTO gone (v) VALUES ({n})")).await?;
+
     if matches!(n % 8, 4..=6) {
         conn.query_drop(format!("INSERT INTO f{round} (id) VALUES ({n})")).await?;
     }
+
     Ok(())
 }

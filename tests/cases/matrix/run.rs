@@ -42,6 +42,7 @@ pub(crate) async fn run(stream: &Stream, cell: &Cell) -> Done {
         (Ok(()), tidied) => tidied.context("tidy up"),
         (Err(error), _) => Err(run.explain(error)),
     };
+
     Done { hits: run.hits, took: begun.elapsed(), result }
 }
 
@@ -86,48 +87,58 @@ impl<'a> Run<'a> {
         let since = (Since::now(self.source).await?, Since::now(self.target).await?);
         let from = environment::end_of_log(self.source).await?;
         load::create(&opts, &self.schema, scenario).await.context("make the schema")?;
+
         if self.cell.row.point.starts_with("small-chunks") {
             load::create_small_tables(&opts, &self.schema).await.context("create small tables")?;
         }
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
+
         if has_backlog {
             load::write_backlog(&opts, &self.schema, self.cell.seed)
                 .await
                 .context("write the backlog")?;
         }
+
         let backlog = environment::n_appended(self.source, &self.schema).await?;
         let mut load = load::start(&opts, &self.schema, self.cell.seed, has_backlog);
         if scenario.has_short_rounds() {
             load::move_rows(&mut load, &opts, &self.schema, self.cell.seed);
         }
+
         let armed = self.cell.lives();
         self.begin_life(armed[0].clone())?;
         self.begin_task(&from).await?;
         self.provoke(&load).await?;
+
         let last_epoch = self.die_in_turn(&armed, backlog).await?;
         self.wait_owner(last_epoch).await?;
         for life in &mut self.lives {
             life.wake()?;
         }
+
         if !has_backlog {
             // `snapshot.rs` tests tables that change their definition during the copy
             self.wait_sync().await?;
         }
+
         load.stop().await.context("the application")?;
         environment::settle(self.source, self.target, &self.schema).await?;
         self.end_former().await?;
+
         if let Some(difference) =
             environment::difference_of(self.source, self.target, &self.schema).await?
         {
             bail!("equal at first, then not: {difference}");
         }
+
         environment::check_progress_rows(self.target, &self.meta).await?;
         let source = (self.texts.source.as_str(), since.0);
         let verdict = binlog_text::prove(&self.texts.task, [source], since.1, Tail::Settled)
             .await
             .context("prove")?;
+
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
         ensure!(
             verdict.n_later_rounds > 1 || !scenario.has_short_rounds(),
@@ -137,6 +148,7 @@ impl<'a> Run<'a> {
             verdict.n_table_copies == u64::from(scenario == Scenario::TableCopy),
             "table copies: {verdict:?}"
         );
+
         Ok(())
     }
 
@@ -166,6 +178,7 @@ impl<'a> Run<'a> {
             epoch = environment::newest_epoch(self.target, &self.meta).await?;
             self.begin_life(armed.get(idx + 1).cloned().unwrap_or_default())?;
         }
+
         Ok(epoch)
     }
 
@@ -177,11 +190,13 @@ impl<'a> Run<'a> {
             "matrix: {}: the owner had applied {applied:?} rows, of a backlog of {backlog:?}",
             self.cell
         );
+
         let is_behind = applied.iter().zip(&backlog).any(|(applied, written)| applied < written);
         ensure!(
             is_behind || !self.cell.row.interrupts_backlog(),
             "the fail point hit an owner without a backlog"
         );
+
         Ok(())
     }
 
@@ -233,6 +248,7 @@ impl<'a> Run<'a> {
             | Scenario::TakeoverIntent
             | Scenario::Blocked => {}
         }
+
         Ok(())
     }
 
@@ -247,6 +263,7 @@ impl<'a> Run<'a> {
             Ok(n_rows.filter(|n| *n > 5))
         })
         .await?;
+
         Ok(())
     }
 
@@ -259,6 +276,7 @@ impl<'a> Run<'a> {
              AND NOT EXISTS (SELECT 1 FROM {meta}.dm_deferred_index) \
              AND NOT EXISTS (SELECT 1 FROM {meta}.dm_table_stream WHERE NOT (stream <=> 0))"
         );
+
         wait::until("the end of the copy", SOON, || async {
             Ok((self.target.number(&sql).await? > 0).then_some(()))
         })
@@ -295,14 +313,17 @@ impl<'a> Run<'a> {
                 },
             }),
         };
+
         if self.cell.row.scenario == Scenario::Load {
             // Cells share their sources, where two global read locks under writes can wait for each
             // other.
             static DUMPING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
             let _alone = DUMPING.lock().await;
             let file = self.stream.cluster.folder().join(format!("{}.sql", self.schema));
             mysqldump::run(self.source, &file, &["--master-data=2", "--databases", &self.schema])
                 .await?;
+
             let loader = format!("dir: '{}', pool-size", file.display());
             self.texts.task = self
                 .texts
@@ -310,14 +331,17 @@ impl<'a> Run<'a> {
                 .replace("mode: all", "mode: load&sync")
                 .replace("pool-size", &loader);
         }
+
         if self.cell.row.point == "page" {
             self.texts.task += "throttle: {copy-rows-per-second: 10000}\n";
         }
+
         if self.cell.row.scenario.has_short_rounds() {
             self.texts.task =
                 self.texts.task.replace("threads: 2", "max-view-age: 300ms, threads: 2");
             self.texts.task += "throttle: {copy-rows-per-second: 1000}\n";
         }
+
         config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
     }
 
@@ -329,29 +353,35 @@ impl<'a> Run<'a> {
             if idx == last {
                 continue;
             }
+
             if life.was_frozen && life.process.is_running() {
                 life.wake()?;
                 life.has_ended_its_work().await?;
             }
             life.process.kill()?;
         }
+
         Ok(())
     }
 
     async fn tidy(&mut self) -> Result<()> {
         let stopped = self.dmctl.ok(&["stop-task", &self.schema]).await;
         let removed = self.dmctl.ok(&["operate-source", "stop", &self.source_id]).await;
+
         for life in &mut self.lives {
             life.process.kill()?;
         }
+
         for server in [self.source, self.target] {
             environment::execute(server, &format!("DROP DATABASE IF EXISTS {}", self.schema))
                 .await?;
         }
+
         environment::execute(self.target, &format!("DROP DATABASE IF EXISTS {}", self.meta))
             .await?;
         stopped.context("stop the task")?;
         removed.context("remove the source")?;
+
         Ok(())
     }
 

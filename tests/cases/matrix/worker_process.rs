@@ -54,6 +54,7 @@ impl Life {
             format!("--join={}", cluster.master_addrs().join(",")),
             format!("--keepalive-ttl={ttl_s}"),
         ];
+
         let marks = cluster.folder().join(format!("{name}.marks"));
         let armed: Vec<String> = traps.iter().map(ToString::to_string).collect();
         let env = [
@@ -61,6 +62,7 @@ impl Life {
             ("DM_FAIL_POINT_LOG".to_owned(), marks.display().to_string()),
         ];
         let process = Process::start(cluster.folder(), name, "dm-faulty", &args, &env)?;
+
         Ok(Self { process, traps, marks, n_hit: 0, is_frozen: false, was_frozen: false })
     }
 
@@ -69,6 +71,7 @@ impl Life {
         let trap = self.traps.get(self.n_hit).context("another trap")?.clone();
         let line = trap.to_string();
         let marks = &self.marks;
+
         let n_hit = self.n_hit;
         let what = format!("{line} to strike");
         let waited = wait::until(&what, HIT_LIMIT, || async {
@@ -78,6 +81,7 @@ impl Life {
         if let Err(error) = waited.await {
             bail!("never hit: {error:#}");
         }
+
         self.n_hit += 1;
         match trap.action {
             Action::Kill => {
@@ -91,6 +95,7 @@ impl Life {
                 self.was_frozen = true;
             }
         }
+
         Ok(trap.action)
     }
 

@@ -29,6 +29,7 @@ async fn stalls_at(
         "--resume-command=true",
     ];
     let arguments: Vec<String> = line.split(' ').chain(commands).map(str::to_owned).collect();
+
     let env = [("XDG_STATE_HOME".to_owned(), shop.folder().display().to_string())];
     let wrapper: Vec<String> = wrapper.iter().map(|word| (*word).to_owned()).collect();
     let name = format!("cutover-{}", rand::random::<u32>());
@@ -44,10 +45,12 @@ async fn stalls_at(
         };
         wait::until(step, LIMIT, look).await
     };
+
     until(&|_| held.exists()).await?;
     obstruct().await?;
     fs::remove_file(&held)?;
     until(&|output| output.contains(step)).await?;
+
     Ok(dmctl)
 }
 
@@ -82,6 +85,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
         "{}",
         cutover.log_tail(usize::MAX)
     );
+
     locker.disconnect().await?;
     run.exits(0, "The cutover was cancelled")?;
     let run = shop.migrate(LINE)?.prints("In sync").await?;
@@ -90,16 +94,19 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let (mut cutover, locker) = stalls_in_the_outage(&shop, &[]).await?;
     run.stop(Signal::SIGKILL).await?;
     ensure!(is_blocked(&shop).await?);
+
     locker.disconnect().await?;
     let run = shop
         .migrate(LINE)?
         .prints("was lost before the commit point. The source is writable")
         .await?;
+
     ensure!(
         cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?,
         "{}",
         cutover.log_tail(usize::MAX)
     );
+
     shop.replicates().await?;
 
     // After it: dropping the former source's trigger waits for a reader.
@@ -108,17 +115,20 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let mut cutover = stalls_at(&shop, &[], "Start the reverse task", read).await?;
     run.stop(Signal::SIGKILL).await?;
     reader.query_drop("ROLLBACK").await?;
+
     let run = shop
         .migrate(LINE)?
         .prints("The cutover is complete")
         .await?
         .prints("rollback shop")
         .await?;
+
     ensure!(
         cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?,
         "{}",
         cutover.log_tail(usize::MAX)
     );
+
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     shop.same("log").await?;
     let run = run.prints("the former source has the target's changes").await?;
@@ -128,6 +138,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let run = run.prints("Finished").await?;
     let status = shop.dmctl().run(&["query-status", "shop", "--output=table"]).await?;
     ensure!(status.stdout.contains("cutover status shop"), "{status:?}");
+
     let report = shop
         .dmctl()
         .run(&["cutover", "status", "shop", "--script-dir=later", "--output=table"])
@@ -140,6 +151,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     );
     ensure!(fs::read_to_string(shop.folder().join("later/shop-objects.sql"))?.contains("noted"));
     ensure!(shop.folder().join("later/shop-validation.html").exists());
+
     run.stop(Signal::SIGINT).await?;
     shop.refuses(&format!("{LINE} --take-over"), "has been cut over").map(drop)
 }
@@ -151,14 +163,17 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
                    FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
     shop.source.execute(&[trigger]).await?;
     shop.add_application().await?;
+
     let cutover = ["cutover", "shop", "--block=accounts", "--no-reverse", "--yes"];
     let locked = "SELECT COUNT(*) FROM mysql.global_priv WHERE user = 'shop_app' \
                   AND priv LIKE '%account_locked\":true%'";
     let run = shop.migrate(LINE)?.prints("In sync").await?;
+
     shop.dmctl().ok(&cutover).await?;
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     shop.dmctl().ok(&["rollback", "shop", "--method=compare", "--block=accounts"]).await?;
     ensure!(shop.target.number(locked).await? == 1);
+
     let triggers = "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'shop'";
     ensure!(shop.source.number(triggers).await? == 1, "the trigger has not returned");
 
@@ -169,9 +184,11 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
         .find_map(|line| line.trim().strip_prefix("dmctl migrate "))
         .context("no command")?;
     ensure!(!printed.contains("dm:dm"), "{printed}");
+
     run.stop(Signal::SIGINT).await?;
     shop.target.execute(&["DROP TABLE shop.users, shop.log"]).await?;
     let passwords = [("DM_SOURCE_PASSWORD", "dm"), ("DM_TARGET_PASSWORD", "dm")];
+
     // No word has a space, so the shell would only remove the quotes.
     let line = format!("migrate {}", printed.replace('\'', ""));
     Run(shop.dmctl_under(&[], &line, &passwords)?)
@@ -184,11 +201,13 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
     // write.
     let run = shop.migrate(LINE)?.prints("In sync").await?;
     ensure!(!run.output().contains("Rollback"), "{}", run.output());
+
     let status = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
     ensure!(
         status.stdout.contains("started again") && !status.stdout.contains("60970"),
         "{status:?}"
     );
+
     shop.replicates().await?;
 
     // The second cutover lifts the rollback's block.
@@ -196,8 +215,10 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
     shop.same("users").await?;
     shop.same("log").await?;
     ensure!(shop.target.number(locked).await? == 0);
+
     shop.target.execute(&["INSERT INTO shop.users VALUES (4, 'Barbara')"]).await?;
     ensure!(shop.target.number("SELECT COUNT(*) FROM shop.log WHERE n IN (3, 4)").await? == 2);
     run.stop(Signal::SIGINT).await?;
+
     shop.refuses(&format!("{LINE} --start-over"), "stays blocked until a rollback").map(drop)
 }

@@ -40,6 +40,7 @@ impl Shop {
             Server::start(source, options.clone()),
             Server::start(target, options)
         )?;
+
         let schema = [
             "CREATE DATABASE shop",
             "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(20))",
@@ -48,6 +49,7 @@ impl Shop {
             "INSERT INTO shop.log VALUES (1), (1)",
         ];
         source.execute(&schema).await?;
+
         Ok(Self { source, target, port: two_free_ports()?, folder: tempfile::tempdir()? })
     }
 
@@ -97,6 +99,7 @@ impl Shop {
         let env = [&[("XDG_STATE_HOME", home.as_str()), ("DM_MASTER_ADDR", "")][..], env].concat();
         let env: Vec<_> =
             env.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+
         Process::start_under(
             self.folder(),
             &format!("dmctl-{}", rand::random::<u32>()),
@@ -147,6 +150,7 @@ impl Run {
             Ok(Some(()))
         };
         wait::until(text, LIMIT, look).await?;
+
         Ok(self)
     }
 
@@ -157,6 +161,7 @@ impl Run {
             found == Some(code) && output.contains(text),
             "expected {code} and `{text}`, got {found:?}:\n{output}"
         );
+
         Ok(output)
     }
 
@@ -172,15 +177,18 @@ impl Run {
     pub(crate) async fn stop(mut self, signal: Signal) -> Result<()> {
         let children = self.children()?;
         ensure!(children.len() == 2, "{children:?}");
+
         self.0.signal(signal)?;
         ensure!(
             self.0.wait_exit(LIMIT)? == (signal != Signal::SIGKILL).then_some(0),
             "{}",
             self.output()
         );
+
         let gone = || async {
             Ok(children.iter().all(|pid| proc_file(*pid, "cmdline").is_empty()).then_some(()))
         };
+
         wait::until("the children to exit", LIMIT, gone).await
     }
 }

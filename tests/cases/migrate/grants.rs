@@ -16,6 +16,7 @@ pub(crate) async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
             .execute_as_root(&text.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>())
             .await?;
     }
+
     Ok(())
 }
 
@@ -34,6 +35,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
         ];
         server.execute_as_root(&setup).await?;
     }
+
     shop.source
         .execute_as_root(&[
             "CREATE TABLE shop.history SELECT 1 AS n",
@@ -54,6 +56,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
         output.contains("binlog_format is MIXED") && output.contains("binlog_row_image is MINIMAL"),
         "{output}"
     );
+
     let is_too_wide = |line: &str| {
         line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"))
     };
@@ -68,6 +71,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
     );
     shop.refuses(line, "another dmctl migrate is running")?;
     shop.replicates().await?;
+
     Ok((shop, run))
 }
 
@@ -77,9 +81,11 @@ async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
         if verb == "cutover" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
     let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
     log_in(from).await?.query_drop("SELECT name FROM shop.users WHERE id = 1").await?;
+
     let report = shop.dmctl().ok(&[verb, "shop", "--accounts", "app"]).await?;
     let text = report.to_string();
     ensure!(!text.contains("GRANT") && text.contains("from the performance_schema"), "{text}");
+
     // `performance_schema` also has this test's own statements, such as DDL.
     let mut items = report["cutover"]["checklist"]["items"].as_array().into_iter().flatten();
     ensure!(
@@ -88,6 +94,7 @@ async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
         "{text}"
     );
     ensure!(log_in(from).await.is_err(), "{text}");
+
     log_in(to).await?.query_drop(format!("INSERT INTO shop.users VALUES ({id}, 'Edsger')")).await?;
     ensure!(to.number(&format!("SELECT COUNT(*) FROM shop.log WHERE n = {id}")).await? == 1);
     ensure!(to.number("SELECT MAX(n) FROM shop.names").await? == u64::from(2 * id));
@@ -96,6 +103,7 @@ async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
             .await?
             == 1
     );
+
     shop.same("log").await
 }
 
@@ -224,11 +232,13 @@ async fn the_statements_include_a_rollback_from_tidb() -> Result<()> {
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["CREATE USER mover"]).await?;
     }
+
     let output = shop.refuses(
         "mysql://mover@SRC/shop mysql://mover@DST",
         "no database that 'mover'@'%' can see",
     )?;
     let (source, target) = output.split_once("Run this on the target").unwrap_or_default();
     ensure!(source.contains("INSERT") && target.contains("CREATE USER"), "{output}");
+
     run_printed(&shop, &output).await
 }

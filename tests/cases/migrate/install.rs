@@ -41,6 +41,7 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
         .current_dir(folder.path())
         .kill_on_drop(true)
         .output();
+
     let output = timeout(LIMIT, run).await??;
     let commit =
         option_env!("DM_GIT_COMMIT").filter(|commit| !commit.is_empty()).unwrap_or("unknown");
@@ -48,5 +49,6 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
         .matches(&format!("Git Commit Hash: {commit}\n"))
         .count();
     ensure!(output.status.success() && n_versions == 4, "{output:?}");
+
     Ok(())
 }

@@ -82,10 +82,12 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
     shop.refuses(LINE, "exists with other arguments")?;
     shop.refuses("SRC/shop DST --take-over", "the target has no table `shop`.`log`")?;
     shop.refuses("SRC/shop DST --start-over", "already have rows")?;
+
     for sql in ["TRUNCATE shop.users", "DROP DATABASE shop"] {
         shop.target.execute(&[sql]).await?;
         shop.refuses("SRC/shop DST --tables users", "--start-over")?;
     }
+
     shop.migrate("SRC/shop DST --start-over")?
         .prints("In sync")
         .await?
@@ -96,5 +98,6 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
     shop.target.execute(&["DROP DATABASE shop", "DROP DATABASE dm_meta"]).await?;
     let _run = shop.migrate(LINE)?.prints("Copied").await?;
     shop.same("users").await?;
+
     shop.replicates().await
 }

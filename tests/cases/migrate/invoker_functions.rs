@@ -18,6 +18,7 @@ const ATTACK: [&str; 3] = [
      END IF; RETURN '!'; END",
     "CREATE SQL SECURITY INVOKER VIEW shop.bait AS SELECT 'a%' LIKE 'a!%' ESCAPE shop.f() AS n",
 ];
+
 const ACCOUNTS: [&str; 4] = [
     "CREATE USER mover, app",
     "GRANT ALL ON shop.* TO app",
@@ -41,6 +42,7 @@ async fn attacked_shop() -> Result<Shop> {
         shop.target.execute_as_root(&ACCOUNTS)
     )?;
     run_as("app", &shop.source, &ATTACK).await?;
+
     Ok(shop)
 }
 
@@ -54,23 +56,28 @@ async fn the_printed_grants_move_the_function_and_its_view_without_running_it() 
     let line = "mysql://mover@SRC/shop mysql://mover@DST";
     let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
     ensure!(!output.contains("EXECUTE"), "{output}");
+
     run_printed(&shop, &output).await?;
     let _run = shop.migrate(line)?.prints("In sync").await?;
     shop.dmctl().ok(&["cutover", "shop", "--accounts", "app"]).await?;
 
     let mut app = Conn::new(shop.target.opts_as("app", "")).await?;
+
     // With the stub's NULL as the escape character, the result would be 0.
     ensure!(app.query_first::<u8, _>("SELECT n FROM shop.bait").await? == Some(1));
+
     run_as(
         "mover",
         &shop.target,
         &["SELECT * FROM information_schema.tables WHERE table_schema = 'shop'"],
     )
     .await?;
+
     let kept = "SELECT COUNT(*) FROM mysql.procs_priv WHERE user = 'mover' \
                 AND FIND_IN_SET('Execute', proc_priv)";
     ensure!(shop.target.number(kept).await? == 0);
     ensure!(n_stolen(&shop.source).await? == 0 && n_stolen(&shop.target).await? == 0);
+
     Ok(())
 }
 
@@ -109,11 +116,13 @@ async fn every_way_to_alter_the_function_is_found_or_reported_as_unknown() -> Re
         "GRANT EXECUTE ON shop.* TO blind",
     ];
     server.execute_as_root(&setup).await?;
+
     let root = server.config_as("root", "");
     let blind = server.config_as("blind", "");
     let error =
         Inspector::connect(&blind).await.err().context("an account that cannot read the grants")?;
     ensure!(error.code().number == 61371, "{error}");
+
     for (privilege, holder) in [
         ("ALTER ROUTINE ON *.*", "app"),
         ("CREATE ROUTINE ON `sh%`.*", "app"),
@@ -126,9 +135,11 @@ async fn every_way_to_alter_the_function_is_found_or_reported_as_unknown() -> Re
         ensure!(error.code().number == 61370 && error.to_string().starts_with(holder), "{error}");
         server.execute_as_root(&[&format!("REVOKE {privilege} FROM {holder}")]).await?;
     }
+
     // Now only administrators can alter `shop.f` and the functions of `sys`.
     server.execute_as_root(&["GRANT ALL ON other.* TO app"]).await?;
     Inspector::connect(&root).await?;
+
     Ok(())
 }
 
@@ -143,6 +154,7 @@ async fn an_execute_that_show_grants_omits_is_found() -> Result<()> {
         "GRANT SELECT ON mysql.* TO mover@'127.0.0.1'",
     ];
     server.execute_as_root(&setup).await?;
+
     let mover = server.config_as("mover", "");
     for (level, holder) in
         [("shop.*", "mover@'%'"), ("FUNCTION shop.f", "mover@'%'"), ("shop.*", "''@'%'")]
@@ -156,6 +168,8 @@ async fn an_execute_that_show_grants_omits_is_found() -> Result<()> {
         ensure!(error.code().number == 61370, "{error}");
         server.execute_as_root(&[&format!("REVOKE EXECUTE ON {level} FROM {holder}")]).await?;
     }
+
     Inspector::connect(&mover).await?;
+
     Ok(())
 }

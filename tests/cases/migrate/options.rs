@@ -23,6 +23,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
     ];
     shop.source.execute(&objects).await?;
     shop.add_application().await?;
+
     let run = shop
         .migrate("SRC/shop DST")?
         .prints("In sync")
@@ -46,16 +47,20 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
         "{}",
         run.output()
     );
+
     shop.source
         .execute(&["INSERT INTO shop.orders VALUES (3, 2)", "DELETE FROM shop.users WHERE id = 1"])
         .await?;
+
     for table in ["users", "orders", "log"] {
         shop.same(table).await?;
     }
+
     let cutover =
         shop.dmctl().run(&["cutover", "shop", "--no-reverse", accept, "--output=table"]).await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
     ensure!(shop.target.number("SELECT COUNT(*) FROM shop.user_names").await? == 1);
+
     // A restart after the cutover must not replicate over what the application writes to the
     // target.
     run.prints("The cutover is complete")
@@ -64,6 +69,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
         .await?
         .stop(Signal::SIGTERM)
         .await?;
+
     let _run = shop
         .migrate("SRC/shop DST")?
         .prints("The cutover is complete")
@@ -71,6 +77,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>, accept: &str) -> Resul
         .prints("Finished")
         .await?;
     ensure!(shop.dmctl().json(&["query-status", "shop"]).await?["result"] == false);
+
     Ok(())
 }
 
@@ -97,15 +104,18 @@ async fn four_shards_become_one_table() -> Result<()> {
         }
         anyhow::Ok(())
     };
+
     on_shards(
         "CREATE DATABASE s_#; CREATE TABLE s_#.t_# (id INT PRIMARY KEY); \
          INSERT INTO s_#.t_# VALUES (#)",
     )
     .await?;
+
     let url = second.root_dsn();
     let rest = "DST --merge s_*.t_*=merged.t";
     let run = shop.migrate(&format!("SRC {url} {rest}"))?.prints("In sync").await?;
     on_shards("ALTER TABLE s_#.t_# ADD n INT; INSERT INTO s_#.t_# VALUES (1#, #)").await?;
+
     let merged = || async {
         let rows = shop
             .target
@@ -114,9 +124,11 @@ async fn four_shards_become_one_table() -> Result<()> {
         Ok((rows == "0,1,2,3,10:0,11:1,12:2,13:3").then_some(()))
     };
     wait::until("the rows of all shards", LIMIT, merged).await?;
+
     let others =
         "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name RLIKE '^s_|shop'";
     ensure!(shop.target.number(others).await? == 0);
+
     drop(run);
     shop.refuses(&format!("{url} SRC {rest} --take-over"), "belongs to other sources").map(drop)
 }
@@ -131,12 +143,15 @@ async fn copy_only_copies_the_selected_tables_and_exits() -> Result<()> {
             "CREATE TABLE old.users (id INT PRIMARY KEY, name CHAR(1))",
         ])
         .await?;
+
     let line = "SRC/shop DST/old --tables user* --exclude users_old --copy-only";
     shop.refuses(line, "the copy has failed")?;
+
     shop.target.execute(&["ALTER TABLE old.users MODIFY name VARCHAR(20)"]).await?;
     for _ in 0..2 {
         ensure!(shop.migrate(line)?.exits(0, "Copied")?.contains("1 of 3 tables"));
     }
+
     ensure!(contents::tables(&shop.target, "old").await? == ["users"]);
     contents::same_rows((&shop.source, "shop"), (&shop.target, "old"), "users").await
 }
@@ -146,17 +161,20 @@ async fn printed_files_run_in_a_cluster() -> Result<()> {
     let shop = Shop::start().await?;
     let urls = "mysql://root@SRC/shop mysql://root@DST";
     shop.migrate(&format!("{urls} --print-config=files"))?.exits(0, "config import -p files")?;
+
     let cluster =
         Cluster::start(shop.folder(), Options { n_masters: 1, n_workers: 1, ..Options::default() })
             .await?;
     let import = cluster.dmctl().run(&["config", "import", "-p", "files"]).await?;
     ensure!(import.code == Some(0), "{import:?}");
+
     shop.replicates().await?;
     let run = shop
         .migrate(&format!("{urls} --master-addr {}", cluster.master_addrs()[0]))?
         .prints("In sync")
         .await?;
     cluster.dmctl().ok(&["stop-task", "shop"]).await?;
+
     run.exits(0, "Stopped").map(drop)
 }
 
@@ -169,10 +187,12 @@ async fn each_ssl_mode_verifies_what_it_promises() -> Result<()> {
     let options = ServerOptions::default()
         .with(format!("--ssl-cert={}", signed.cert.display()))
         .with(format!("--ssl-key={}", signed.key.display()));
+
     let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, options).await?;
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["CREATE USER tls REQUIRE SSL", "GRANT ALL ON *.* TO tls"]).await?;
     }
+
     let ca = authority.ca().display().to_string();
     let line =
         |mode: &str| format!("mysql://tls@SRC/shop?ssl-mode={mode} mysql://tls@DST?ssl-ca={ca}");
@@ -180,6 +200,7 @@ async fn each_ssl_mode_verifies_what_it_promises() -> Result<()> {
     shop.refuses(&line("VERIFY_IDENTITY"), "certificate")?;
     shop.refuses(&line(&format!("VERIFY_IDENTITY&ssl-ca={ca}")), "certificate")?;
     shop.refuses(&line(&format!("VERIFY_CA&ssl-ca={}", stranger.ca().display())), "certificate")?;
+
     let _run = shop.migrate(&line("REQUIRED"))?.prints("In sync").await?;
     shop.replicates().await
 }
@@ -190,6 +211,7 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
     let grant = "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX, \
                  REFERENCES, TRIGGER, PROCESS ON *.* TO writer";
     shop.target.execute_as_root(&["CREATE USER writer", grant]).await?;
+
     let _run = shop.migrate("SRC/shop mysql://writer@DST")?.prints("In sync").await?;
     let cutover = shop
         .dmctl()
@@ -202,8 +224,10 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
             "--output=table",
         ])
         .await?;
+
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
     let report = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
     ensure!(report.stdout.contains("REPLICATION CLIENT"), "{}", report.stdout);
+
     Ok(())
 }

@@ -31,6 +31,7 @@ async fn passwords_stay_secret_and_may_change() -> Result<()> {
         let env = [(variable, password)];
         let run = shop.migrate_with(line, &env)?.prints("In sync").await?;
         shop.replicates().await?;
+
         let mut texts = vec![
             run.output(),
             shop.migrate_with(&format!("{line} --print-config"), &env)?
@@ -45,11 +46,14 @@ async fn passwords_stay_secret_and_may_change() -> Result<()> {
                 .into_iter()
                 .flat_map(|pid| ["cmdline", "environ"].map(|it| proc_file(pid, it))),
         );
+
         let leak = texts.iter().position(|text| text.is_empty() || text.contains("s3cret"));
         ensure!(leak.is_none(), "text {leak:?} is empty or has the password");
         run.stop(Signal::SIGINT).await?;
     }
+
     ensure!(fs::metadata(state)?.permissions().mode() & 0o777 == 0o700);
+
     Ok(())
 }
 
@@ -57,6 +61,7 @@ async fn passwords_stay_secret_and_may_change() -> Result<()> {
 async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
     let shop = Shop::start().await?;
     set_password(&shop, "s3cret").await?;
+
     let gate = Gate::close_to_table(&shop.target, "shop", "log").await?;
     let arguments = shop.arguments("mysql://app@SRC/shop DST --state-dir state");
     let command = format!("tty >tty; exec '{}' {arguments}", binary("dmctl")?.display());
@@ -71,6 +76,7 @@ async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
         .kill_on_drop(true)
         .spawn()?;
     let mut keyboard = terminal.stdin.take().context("standard input")?;
+
     let shows = async |text: &str| {
         wait::until(text, LIMIT, || async {
             Ok(fs::read_to_string(&screen)?.contains(text).then_some(()))
@@ -78,20 +84,24 @@ async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
         .await
     };
     shows("Password for app@").await?;
+
     let tty = fs::read_to_string(shop.folder().join("tty"))?;
     let is_silent = || async {
         let settings = Command::new("stty").args(["-aF", tty.trim()]).output().await?.stdout;
         Ok(String::from_utf8(settings)?.contains("-echo ").then_some(()))
     };
     wait::until("the echo to be off", LIMIT, is_silent).await?;
+
     keyboard.write_all(b"s3cret\n").await?;
     for text in ["░", "rows/s", "1 of 2 tables"] {
         shows(text).await?;
     }
+
     gate.open().await?;
     shows("lag 0 s").await?;
     keyboard.write_all(b"\x03").await?;
     ensure!(timeout(LIMIT, terminal.wait()).await??.success());
     ensure!(!fs::read_to_string(&screen)?.contains("s3cret"));
+
     shows("Interrupted").await
 }

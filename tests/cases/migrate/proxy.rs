@@ -63,9 +63,11 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
     let account =
         ["CREATE USER web IDENTIFIED BY 'secret'", "GRANT SELECT, INSERT ON shop.* TO web"];
     tokio::try_join!(shop.source.execute_as_root(&account), shop.target.execute_as_root(&account))?;
+
     let port = free_port()?;
     let addr = format!("127.0.0.1:{}", free_port()?);
     shop.refuses(&format!("SRC/shop DST --proxy-addr 0.0.0.0:{port}"), "on its own host")?;
+
     let line = format!("SRC/shop DST --proxy-addr {addr}");
     let run = shop.migrate(&line)?.prints("The target lacks mysql_native_password").await?;
     let args = printed_command(&run, "--master-fingerprint", port)?;
@@ -73,12 +75,14 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
     for name in ["proxy-token", "proxy-passwords"] {
         fs::copy(shop.folder().join("dm/migrate/shop").join(name), host.path().join(name))?;
     }
+
     let proxy = Process::start(host.path(), "proxy", "dm-proxy", &args, &[])?;
     let is_forwarding = || async {
         let listed = shop.dmctl().json(&["list-member", "--proxy"]).await?;
         Ok(listed.to_string().contains("forwarding").then_some(()))
     };
     wait::until("the proxy", LIMIT, is_forwarding).await.with_context(|| proxy.log_tail(20))?;
+
     let dry_run = || async {
         anyhow::Ok(shop.dmctl().json(&["cutover", "shop", "--dry-run"]).await?.to_string())
     };
@@ -91,10 +95,12 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
         ChannelLimits { connect: LIMIT, keepalive: LIMIT },
         Some(Tls::pinned_client(fingerprint)),
     );
+
     let admin = Bearer::new(
         fs::read_to_string(shop.folder().join(format!("dm/tokens/{}", shop.port)))?.trim(),
     );
     let mut master = MasterClient::with_interceptor(dialer.connect(&addr).await?, admin);
+
     let refusal = master
         .list_member(ListMemberRequest::default())
         .await
@@ -111,11 +117,13 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
             .await?;
     fs::write(host.path().join("proxy-passwords"), "web:secret")?;
     run.stop(Signal::SIGINT).await?;
+
     let run = shop.migrate(&line)?.prints("The target lacks mysql_native_password").await?;
     wait::until("the proxy", LIMIT, is_forwarding).await.with_context(|| proxy.log_tail(20))?;
     conn.ping().await?;
     let report = dry_run().await?;
     ensure!(report.contains("1 of 1 sessions can move"), "{report}");
+
     run.stop(Signal::SIGINT).await
 }
 
@@ -124,10 +132,12 @@ async fn no_proxy_forwards_to_a_replica() -> Result<()> {
     let shop = Shop::start().await?;
     let replica = replica::start(&shop.source).await?;
     replica::caught_up(&shop.source, &replica).await?;
+
     let run = shop.migrate(&format!("mysql://dm:dm@127.0.0.1:{}/shop DST", replica.port()))?;
     let run = run.prints("Do not use dm-proxy").await?;
     let grant = ["access", "create-token", "web", "--role=proxy", "--task=shop"];
     let token = shop.dmctl().json(&grant).await?["token"].as_str().context("no token")?.to_owned();
+
     let args = [
         format!("--master-addr=127.0.0.1:{}", shop.port),
         "--task=shop".to_owned(),
@@ -140,8 +150,10 @@ async fn no_proxy_forwards_to_a_replica() -> Result<()> {
         &args,
         &[("DM_PROXY_TOKEN".to_owned(), token)],
     )?;
+
     let code = proxy.wait_exit(LIMIT)?;
     let log = proxy.log_tail(20);
     ensure!(code == Some(1) && log.contains("is a replica"), "{log}");
+
     run.stop(Signal::SIGINT).await
 }

@@ -14,6 +14,7 @@ async fn start(kind: ServerKind) -> Result<(Shop, Server, String)> {
     let shop = Shop::start_with(kind, ServerKind::MariaDb, ServerOptions::default()).await?;
     let replica = replica::start(&shop.source).await?;
     replica::caught_up(&shop.source, &replica).await?;
+
     // The tables of a real replica have other InnoDB ids than those of its primary.
     replica.execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE shop.users FORCE"]).await?;
     let line = format!("SRC/shop DST --read-replica 127.0.0.1:{}", replica.port());
@@ -40,16 +41,19 @@ async fn shows(shop: &Shop, command: &[&str], text: &str) -> Result<()> {
 
 async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<()> {
     let (shop, replica, line) = start(kind).await?;
+
     // Large enough for a scan of its own.
     let mut statements =
         vec!["CREATE TABLE shop.big (id INT AUTO_INCREMENT PRIMARY KEY) SELECT NULL AS id"];
     statements.extend(["INSERT INTO shop.big SELECT NULL FROM shop.big"; 12]);
     shop.source.execute(&statements).await?;
+
     for server in [&shop.source, &replica] {
         server
             .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"])
             .await?;
     }
+
     let validated = "Validated    3 of 3 tables, no differences";
     let _run = shop.migrate(&format!("{line},validate"))?.prints(validated).await?;
     let of_primary = reads(&shop.source).await?;
@@ -59,6 +63,7 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
         ["CONSISTENT SNAPSHOT", "`big`"].iter().all(|it| of_replica.concat().contains(it)),
         "{of_replica:#?}"
     );
+
     shop.same("big").await?;
     let report = shop.dmctl().json(&["validation", "report", "shop"]).await?;
     ensure!(
@@ -74,6 +79,7 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
     shop.target.execute(&["UPDATE shop.users SET name = 'damaged' WHERE id = 2"]).await?;
     shows(&shop, &["validation", "report", "shop", "--output=table"], "Row differences: 1 open")
         .await?;
+
     let repair = shop.dmctl().run(&["validation", "repair", "shop", "--all"]).await?;
     ensure!(repair.code == Some(0), "{}{}", repair.stdout, repair.stderr);
     shop.same("users").await?;
@@ -85,11 +91,13 @@ async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<(
     replica.execute(&["STOP REPLICA"]).await?;
     shop.replicates().await?;
     shows(&shop, &["validation", "status", "shop"], "its replication is stopped").await?;
+
     let cutover = shop
         .dmctl()
         .run(&["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"])
         .await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
+
     Ok(())
 }
 
@@ -110,9 +118,11 @@ async fn a_lagging_replica_is_awaited_under_writes(kind: ServerKind) -> Result<(
     let is_done = Cell::new(false);
     obstacle.query_drop("LOCK TABLES shop.users READ").await?;
     shop.source.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
+
     let run = shop.migrate(&line)?.prints("the read replica lags").await?;
     shows(&shop, &["query-status", "shop"], "which is catching up").await?;
     shop.source.execute(&["INSERT INTO shop.log VALUES (3)", "FLUSH LOCAL BINARY LOGS"]).await?;
+
     let write = async || {
         let mut conn = shop.source.root().await?;
         while !is_done.get() {
@@ -120,6 +130,7 @@ async fn a_lagging_replica_is_awaited_under_writes(kind: ServerKind) -> Result<(
         }
         anyhow::Ok(())
     };
+
     let copy = async {
         obstacle.query_drop("UNLOCK TABLES").await?;
         run.prints("Copied").await.inspect(|_| is_done.set(true))
@@ -127,6 +138,7 @@ async fn a_lagging_replica_is_awaited_under_writes(kind: ServerKind) -> Result<(
     let (_run, ..) = tokio::try_join!(copy, write(), write(), write())?;
     shop.replicates().await?;
     shop.same("users").await?;
+
     // DM has added no transaction to the replica.
     replica::caught_up(&shop.source, &replica).await
 }
@@ -153,9 +165,11 @@ async fn start_task(shop: &Shop, name: &str, keys: &str) -> Result<()> {
          block-allow-list: {{b: {{do-dbs: [shop], do-tables: [{{db-name: shop, \
          tbl-name: big}}]}}}}\n"
     );
+
     std::fs::write(&file, task)?;
     let started = shop.dmctl().json(&["start-task", &file.to_string_lossy()]).await?;
     ensure!(started["result"] == true, "{started}");
+
     Ok(())
 }
 
@@ -171,13 +185,16 @@ async fn rounds_and_dumps_read_the_replica(kind: ServerKind) -> Result<()> {
     };
     let rows = insert(&mut (0..40_000).step_by(2));
     shop.source.execute(&["CREATE TABLE shop.big (id INT PRIMARY KEY)", &rows]).await?;
+
     let _run = shop.migrate(&format!("{line} --tables users"))?.prints("In sync").await?;
     replica.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"]).await?;
     start_task(&shop, "rounds", "task-mode: all\nthrottle: {copy-rows-per-second: 4000}").await?;
+
     let mut conn = shop.source.root().await?;
     for first in (1..4_000).step_by(2) {
         conn.query_drop(insert(&mut (first..40_000).step_by(4_000)) + "; DO SLEEP(0.005)").await?;
     }
+
     shop.same("big").await?;
     let sql = "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log \
                WHERE argument LIKE 'START%SNAPSHOT'";
@@ -186,12 +203,15 @@ async fn rounds_and_dumps_read_the_replica(kind: ServerKind) -> Result<()> {
 
     replica.execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE shop.big FORCE"]).await?;
     shop.source.execute(&["FLUSH LOCAL BINARY LOGS"; 5]).await?;
+
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await?;
     let newest: String = files.last().and_then(|row| row.get(0)).context("list the binlogs")?;
     start_task(&shop, "dump", "task-mode: dump").await?;
+
     let read = || async { Ok(Some(std::fs::read_to_string(shop.folder().join("dump/metadata"))?)) };
     let metadata = wait::until("the dump", LIMIT, read).await?;
     ensure!(metadata.contains(&newest), "{metadata}");
+
     Ok(())
 }
 
@@ -212,6 +232,7 @@ async fn unsuitable_replicas_are_refused(kind: ServerKind, settings: [[&str; 3];
         &format!("SRC/shop DST --read-replica 127.0.0.1:{}", shop.source.port()),
         "the primary itself",
     )?;
+
     let hide = "SET sql_log_bin = 0; RENAME TABLE shop.log TO shop.hidden";
     let missing = [
         hide,
@@ -230,6 +251,7 @@ async fn unsuitable_replicas_are_refused(kind: ServerKind, settings: [[&str; 3];
     replica.execute_as_root(&[hide]).await?;
     let copy = shop.dmctl().run(&["table", "copy", "shop", "shop.users"]).await?;
     ensure!(copy.code == Some(0), "{}{}", copy.stdout, copy.stderr);
+
     shows(&shop, &["query-status", "shop"], "it lacks `shop`.`log`").await?;
     replica.execute(&["INSERT INTO shop.users VALUES (9, 'errant')"]).await?;
     shows(&shop, &["query-status", "shop"], "it has transactions that the primary lacks").await
@@ -242,6 +264,7 @@ async fn unsuitable_mariadb_replicas_are_refused() -> Result<()> {
         "SET GLOBAL replicate_ignore_db = ''",
         "Replicate_Ignore_DB",
     ];
+
     let delay = [
         "CHANGE MASTER TO MASTER_DELAY = 9",
         "CHANGE MASTER TO MASTER_DELAY = 0",
@@ -257,6 +280,7 @@ async fn unsuitable_mysql_replicas_are_refused() -> Result<()> {
         "CHANGE REPLICATION FILTER REPLICATE_DO_DB = ()",
         "Replicate_Do_DB",
     ];
+
     let order = [
         "SET GLOBAL replica_preserve_commit_order = OFF",
         "SET GLOBAL replica_preserve_commit_order = ON",

@@ -13,9 +13,11 @@ async fn bad_input_writes_nothing() -> Result<()> {
         Server::start(ServerKind::MariaDb, ServerOptions::default().with("--skip-log-bin"));
     let (shop, no_binlog) = tokio::try_join!(Shop::start(), no_binlog)?;
     shop.target.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.log SELECT 1 AS n"]).await?;
+
     let taken = TcpListener::bind("127.0.0.1:0")?;
     let written = || shop.target.text("SELECT @@gtid_binlog_pos");
     let before = written().await?;
+
     for (line, expected) in [
         ("postgres://dm:s3cret@SRC DST", "the source URL does not begin with mysql://"),
         ("SRC/shop", "a source URL and a target URL are required"),
@@ -43,7 +45,9 @@ async fn bad_input_writes_nothing() -> Result<()> {
             "{output}"
         );
     }
+
     ensure!(written().await? == before);
+
     Ok(())
 }
 

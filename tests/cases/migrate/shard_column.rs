@@ -26,6 +26,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         }
         anyhow::Ok(())
     };
+
     let has = async |table: &str, columns: &str, expected: &str| {
         let sql = format!(
             "SELECT IFNULL(GROUP_CONCAT(CONCAT_WS(' ', shard, {columns}) ORDER BY shard, id), '') \
@@ -36,26 +37,32 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
             ensure!(rows == expected, "{rows}");
             Ok(Some(()))
         };
+
         let outcome = wait::until(expected, LIMIT, compare).await;
         ensure!(
             outcome.is_ok(),
             "{outcome:?}\n{}",
             shop.dmctl().json(&["query-status", "m"]).await?
         );
+
         anyhow::Ok(())
     };
+
     on(0..2, TABLES).await?;
     let line = format!("SRC {} DST --merge s_*.*=m.* --merge s_*.log_*=m.log", second.root_dsn());
     on(0..2, "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id").await?;
+
     let refusal = shop.refuses(&line, "`id` of `m`.`tags`")?;
     ensure!(
         refusal.contains("`id` of `m`.`users`")
             && refusal.matches("--shard-column shard` (wizard").count() == 1,
         "{refusal}"
     );
+
     let line = format!("{line} --shard-column shard");
     shop.target.execute(&["CREATE DATABASE m", "CREATE TABLE m.log (id INT PRIMARY KEY)"]).await?;
     shop.refuses(&line, "without the shard column")?;
+
     shop.target.execute(&["DROP DATABASE m"]).await?;
     let run = shop.migrate(&line)?.prints("In sync").await?.prints("no differences").await?;
     ensure!(
@@ -74,6 +81,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         "m-1:s_1.log_2 2,m-2:s_1.log_1 1,m-2:s_1.log_2 1,m-2:s_2.log_1 1,m-2:s_2.log_2 1",
     )
     .await?;
+
     on(
         0..1,
         "RENAME TABLE log_2 TO log_9, log_1 TO log_2, log_9 TO log_3; UPDATE log_3 SET id = 3",
@@ -91,6 +99,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     ] {
         on(0..3, ddl).await?;
     }
+
     on(0..3, "DELETE FROM users WHERE id = 1; UPDATE users SET code = 7").await?;
     has("users", "id, code", "m-1:s_1 2 7,m-2:s_1 2 7,m-2:s_2 2 7").await?;
     has("notes", "id", "m-1:s_1 1,m-2:s_1 1,m-2:s_2 1").await?;
@@ -111,6 +120,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         ensure!(report.code == Some(0), "{}", report.stdout);
         Ok(Some(report.stdout))
     };
+
     let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
     ensure!(
         checklist.contains("unique only together with `shard`") && !checklist.contains("61526"),
@@ -122,17 +132,21 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
     let statement = checklist.find("DELETE FROM").and_then(|at| checklist[at..].split(';').next());
     shop.target.execute(&[statement.with_context(|| checklist.clone())?]).await?;
+
     let refusal = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?.stdout;
     ensure!(
         refusal.contains("tables differ: `m`.`log`") && !refusal.contains("61526"),
         "{refusal}"
     );
+
     shop.dmctl().ok(&["validation", "repair", "m", "--all"]).await?;
     has("log WHERE shard LIKE '%s_2%'", "id", "m-2:s_2.log_1 1").await?;
     wait::until("a ready checklist", LIMIT, ready).await?;
+
     shop.dmctl().ok(&words).await?;
     shop.target.execute(&["INSERT INTO m.users (n) VALUES (5)"]).await?;
     ensure!(shop.target.number("SELECT id FROM m.users WHERE shard = ''").await? > 2);
+
     run.stop(Signal::SIGTERM).await
 }
 

@@ -14,6 +14,7 @@ use crate::migrate::{
 
 /// The tests themselves may run under `nohup`.
 const PLAIN: &[&str] = &["env", "--default-signal=HUP"];
+
 /// Runs a program in a terminal of its own. Killing the wrapper closes that terminal: the kernel
 /// sends SIGHUP, and every later write fails with EIO.
 const TERMINAL: &[&str] = &[
@@ -60,6 +61,7 @@ async fn is_cancelled(shop: &Shop, mut cutover: Process, locker: Conn) -> Result
         code == Some(1) && output.contains("was cancelled") && !is_blocked(shop).await?,
         "{code:?}: {output}"
     );
+
     Ok(locker.disconnect().await?)
 }
 
@@ -119,7 +121,9 @@ async fn an_idle_transaction_is_named_and_a_success_takes_twenty_lines_at_most()
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["GRANT UPDATE ON shop.* TO shop_app"]).await?;
     }
+
     let _run = migrate(&shop, PLAIN).await?.prints("Validated").await?;
+
     // The validator must meet the committed change only when the row is locked again.
     shop.dmctl().ok(&["pause-task", "shop"]).await?;
     let mut idle = Conn::new(shop.source.opts_as("shop_app", "")).await?;
@@ -139,10 +143,12 @@ async fn an_idle_transaction_is_named_and_a_success_takes_twenty_lines_at_most()
             shop.port
         )
     };
+
     let cutover = Run(shop.dmctl_under(PLAIN, &line("cutover"), &[])?);
     let cutover = cutover
         .prints(&format!("open transactions in {source}: connection {id} of shop_app"))
         .await?;
+
     idle.query_drop("ROLLBACK").await?;
     let output = cutover.exits(0, &format!("the primary is now {target}"))?;
     ensure!(
@@ -152,12 +158,14 @@ async fn an_idle_transaction_is_named_and_a_success_takes_twenty_lines_at_most()
 
     let status = shop.dmctl().run(&["query-status", "shop-back", "--output=table"]).await?;
     ensure!(status.stdout.contains("dm-target-of-shop"), "{status:?}");
+
     let output = Run(shop.dmctl_under(PLAIN, &line("rollback"), &[])?)
         .exits(0, &format!("the primary is now {source}"))?;
     ensure!(
         output.contains(&format!("from {target} to {source}")) && is_short(&output),
         "{output}"
     );
+
     Ok(())
 }
 

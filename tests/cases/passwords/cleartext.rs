@@ -19,6 +19,7 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
     let shop = Shop::start(&token).await?;
     let mut gateway = TokenGateway::start(shop.folder.path(), shop.pair.source.port()).await?;
     let verified = TlsConfig { ca_pem: Some(fs::read(&gateway.ca)?), ..TlsConfig::default() };
+
     let named =
         |name: &str| TlsConfig { cert_allowed_cn: vec![name.to_owned()], ..verified.clone() };
     let stranger = Some(fs::read(Authority::create(shop.folder.path(), "stranger")?.ca())?);
@@ -32,6 +33,7 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
         (true, Some(named("gateway")), None),
         (true, Some(verified.clone()), None),
     ];
+
     // After the first successful login the client library takes over, so the second round tests
     // that.
     for (idx, (enable_cleartext_plugin, tls, expected)) in
@@ -43,6 +45,7 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
         for error in [connector.connect().await.err(), connector.replica(LIMIT).await.err()] {
             ensure!(error.as_ref().map(|it| it.code().number) == expected, "case {idx}: {error:?}");
         }
+
         let answers = gateway.answers();
         match expected {
             Some(_) => ensure!(!answers.concat().contains("s3cret"), "case {idx}"),
@@ -52,5 +55,6 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
             ),
         }
     }
+
     Ok(())
 }

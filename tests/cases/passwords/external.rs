@@ -28,6 +28,7 @@ async fn start_cluster(shop: &Shop) -> Result<Cluster> {
         worker_env: env,
         ..Options::default()
     };
+
     Cluster::start(shop.folder.path(), options).await
 }
 
@@ -45,15 +46,18 @@ async fn a_task_survives_a_rotation_in_which_the_file_is_late() -> Result<()> {
     let shop = Shop::start("s3cret").await?;
     let cluster = start_cluster(&shop).await?;
     let dmctl = cluster.dmctl();
+
     let login = |port| {
         format!(
             "{{host: 127.0.0.1, port: {port}, user: app, password-file: {}}}",
             shop.password_file()
         )
     };
+
     let source = shop
         .write("source.yaml", &config_text::source("s1", &login(shop.pair.source.port()), true))?;
     let task = config_text::task_head("shop", "all", &login(shop.pair.target.port()));
+
     dmctl.ok(&["operate-source", "create", &source]).await?;
     start_task(&dmctl, &shop.write("task.yaml", &(task + "mysql-instances: [{source-id: s1}]"))?)
         .await?;
@@ -66,6 +70,7 @@ async fn a_task_survives_a_rotation_in_which_the_file_is_late() -> Result<()> {
     shop.rotate_file("s3cret-2")?;
     shop.replicates().await?;
     dmctl.ok(&["stop-task", "shop"]).await?;
+
     shop.has_no_password_stored()
 }
 
@@ -83,11 +88,14 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
             "user": "app",
             key: value,
         });
+
         post(&cluster, "sources", json!({"source": source})).await
     };
+
     let at = |name: &str| shop.volume.path().join(name).display().to_string();
     std::os::unix::fs::symlink(shop.write("outside", "x")?, at("link"))?;
     std::fs::write(at("wrong"), "x")?;
+
     for (key, value, code) in [
         ("password_env", "OTHER", 61360),
         ("password_env", "DM_ADMIN_TOKEN", 61360),
@@ -100,6 +108,7 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
         let answer = create(key, value).await?;
         ensure!(answer["error_code"] == code, "{value}: {answer}");
     }
+
     let answer = create("password_env", "DM_SHOP").await?;
     ensure!(answer["password_env"] == "DM_SHOP", "{answer}");
 
@@ -114,9 +123,11 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
         "source_config": {"source_conf": [{"source_name": "s1"}]},
         "table_migrate_rule": [{"source": {"source_name": "s1", "schema": "shop", "table": "*"}}],
     });
+
     let answer = post(&cluster, "tasks", json!({"task": task})).await?;
     ensure!(answer["task"]["target_config"]["password_file"] == file, "{answer}");
     ensure!(answer["task"]["omitted_settings"][0].is_null(), "{answer}");
+
     post(&cluster, "tasks/shop/start", json!({})).await?;
     shop.replicates().await?;
     shop.has_no_password_stored()
@@ -130,6 +141,7 @@ async fn migrate_uses_a_rotating_token_and_a_variable() -> Result<()> {
     let file = shop.password_file();
     let mut gateway = TokenGateway::start(folder, shop.pair.source.port()).await?;
     let tls = format!("ssl-mode=VERIFY_IDENTITY&ssl-ca={}", gateway.ca.display());
+
     let port = loop {
         let port = free_port()?;
         if free_port()? == port + 1 {
@@ -145,6 +157,7 @@ async fn migrate_uses_a_rotating_token_and_a_variable() -> Result<()> {
         format!("mysql://dm@127.0.0.1:{}?password-env=DM_TARGET_PASSWORD", shop.pair.target.port()),
         format!("--port={port}"),
     ];
+
     let env = [
         ("XDG_STATE_HOME", &*folder.to_string_lossy()),
         ("DM_MASTER_ADDR", ""),
@@ -158,6 +171,7 @@ async fn migrate_uses_a_rotating_token_and_a_variable() -> Result<()> {
     shop.rotate_accounts(&second).await?;
     shop.replicates().await.map_err(|error| error.context(dmctl.log_tail(30)))?;
     ensure!(gateway.answers().contains(&format!("{second}\0")));
+
     dmctl.signal(Signal::SIGINT)?;
     ensure!(dmctl.wait_exit(LIMIT)? == Some(0));
     shop.has_no_password_stored()

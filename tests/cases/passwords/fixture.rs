@@ -21,10 +21,12 @@ impl Shop {
     pub(crate) async fn start(password: &str) -> Result<Self> {
         let pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
         pair.on_source(&["CREATE DATABASE shop", "CREATE TABLE shop.log AS SELECT 1 AS n"]).await?;
+
         let shop = Self { pair, folder: tempfile::tempdir()?, volume: tempfile::tempdir()? };
         symlink("..data/password", shop.password_file())?;
         shop.rotate_file(password)?;
         shop.rotate_accounts(password).await?;
+
         Ok(shop)
     }
 

@@ -42,6 +42,7 @@ impl TokenGateway {
         let tls = Arc::new(
             ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?,
         );
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let (tx, answers) = unbounded_channel();
@@ -50,6 +51,7 @@ impl TokenGateway {
                 tokio::spawn(greet(client, server_port, Arc::clone(&tls).into(), tx.clone()));
             }
         });
+
         Ok(Self { port, ca: authority.ca(), answers })
     }
 
@@ -69,14 +71,17 @@ async fn greet(
 ) -> Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
+
     let (_, mut greeting) = read(&mut server).await?;
     let version_end = greeting.iter().position(|byte| *byte == 0).context("find the version")?;
     greeting[version_end + 15] |= SSL;
     write(&mut client, 0, &greeting).await?;
+
     let response = read(&mut client).await?;
     if response.1[1] & SSL == 0 {
         return switch(client, server, response, tx).await;
     }
+
     let mut client = tls.accept(client).await?;
     let response = read(&mut client).await?;
     switch(client, server, response, tx).await
@@ -94,6 +99,7 @@ async fn switch(
     write(&mut server, 1, &response).await?;
     write(&mut client, sequence + 3, &read(&mut server).await?.1).await?;
     copy_bidirectional(&mut client, &mut server).await?;
+
     Ok(())
 }
 

@@ -40,6 +40,7 @@ impl Application {
         let mut clients = JoinSet::new();
         let mut ports = Vec::new();
         let stop = CancellationToken::new();
+
         for proxy in proxies {
             for style in [Style::Text, Style::Prepared, Style::Autocommit, Style::Reconnecting] {
                 let opts = proxy.opts_as("app", PASSWORD).db_name(Some("shop"));
@@ -51,6 +52,7 @@ impl Application {
                 ports.push(seen);
             }
         }
+
         Self { clients, ports, stop }
     }
 
@@ -72,6 +74,7 @@ impl Application {
     pub(crate) async fn finish(self, servers: &[&Server]) -> Result<()> {
         const COUNTS: &str = "SELECT CONCAT_WS(' ', COUNT(*), COUNT(DISTINCT client, n), \
                               (SELECT SUM(n) FROM shop.totals)) FROM shop.orders";
+
         self.stop.cancel();
         let n_rounds: u64 =
             timeout(SOON, self.clients.join_all()).await?.into_iter().sum::<Result<_>>()?;
@@ -83,6 +86,7 @@ impl Application {
             };
             wait::until(&format!("{n_rounds} orders"), SOON, has_all).await?;
         }
+
         Ok(())
     }
 }
@@ -97,32 +101,38 @@ async fn write(
 ) -> Result<u64> {
     const STATE: &str =
         "SELECT n, LAST_INSERT_ID(), @@time_zone, @@port FROM totals WHERE client = @client";
+
     let opts = opts.init(vec![format!("SET @client = {client}, time_zone = '+03:00'")]);
     let mut conn = Conn::new(opts.clone()).await?;
     let mut pace = interval(PACE);
     let mut n = 0;
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     conn.query_drop("INSERT INTO totals VALUES (@client, 0)").await?;
+
     while !stop.is_cancelled() {
         n += 1;
         if style == Style::Reconnecting {
             conn.disconnect().await?;
             conn = Conn::new(opts.clone()).await?;
         }
+
         if style != Style::Autocommit {
             conn.query_drop("BEGIN").await?;
         }
         conn.query_drop("UPDATE totals SET n = n + 1 WHERE client = @client").await?;
+
         if style == Style::Prepared {
             conn.exec_drop("INSERT INTO orders (client, n) VALUES (?, ?)", (client, n)).await?;
         } else {
             conn.query_drop(format!("INSERT INTO orders (client, n) VALUES (@client, {n})"))
                 .await?;
         }
+
         let id = conn.last_insert_id();
         if style != Style::Autocommit {
             conn.query_drop("COMMIT").await?;
         }
+
         pace.tick().await;
         let state: (u64, Option<u64>, String, u16) =
             conn.query_first(STATE).await?.context("@client is lost")?;
@@ -132,5 +142,6 @@ async fn write(
         );
         port.send_replace(state.3);
     }
+
     Ok(n)
 }

@@ -29,6 +29,7 @@ fn finds(report: &Value, expected: &[(u64, &str, &str)]) -> Result<()> {
         };
         ensure!(found.iter().any(is_it), "no {code} with `{text}`: {report}");
     }
+
     ensure!(found.len() == expected.len(), "{found:?}");
     Ok(())
 }
@@ -40,22 +41,27 @@ async fn connection_id(conn: &mut Conn) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked() -> Result<()> {
     const WRITE: &str = "INSERT INTO shop.orders (n) VALUES (1)";
+
     let shop = Shop::start().await?;
     let proxy = shop.proxy("a").await?;
     let mut proxied = connect(&proxy).await?;
     let first_id = connection_id(&mut proxied).await?;
+
     for (arguments, from, to) in [
         ("cutover shop --block accounts", &shop.source, &shop.target),
         ("rollback shop --block server", &shop.target, &shop.source),
     ] {
         let direct = || Conn::new(from.opts_as("app", PASSWORD));
+
         // In a rollback, this one cannot log in to the other side before the commit point.
         let mut newcomer = connect(&proxy).await?;
         let mut bypasser = direct().await?;
         bypasser.query_drop(format!("{WRITE}; BEGIN; {WRITE}")).await?;
+
         let report = shop.move_application(arguments).await?;
         let named = format!(": connection {} of app from ", bypasser.id());
         finds(&report, &[(61928, "warning", &named), (61929, "warning", &named)])?;
+
         ensure!(
             findings(&report)
                 .iter()
@@ -67,11 +73,13 @@ async fn a_writer_that_bypasses_the_proxy_with_its_account_is_named_and_blocked(
         ensure!(is_on(&mut proxied, to).await? && is_on(&mut newcomer, to).await?);
         proxied.query_drop(WRITE).await?;
     }
+
     ensure!(shop.source.number("SELECT COUNT(*) FROM shop.orders").await? == 4);
     ensure!(
         connection_id(&mut proxied).await? == first_id,
         "the start of the reverse task has ended the standby"
     );
+
     Ok(())
 }
 
@@ -83,6 +91,7 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
     let crm = "CREATE DATABASE crm; CREATE TABLE crm.leads (id INT); GRANT SELECT ON crm.* TO app";
     shop.source.execute_as_root(&[accounts, crm]).await?;
     shop.target.execute_as_root(&["CREATE USER shut IDENTIFIED BY 'x' ACCOUNT LOCK"]).await?;
+
     let proxy = shop.proxy("a").await?;
     let _strangers = tokio::try_join!(
         Conn::new(proxy.opts_as("lone", "x")),
@@ -90,6 +99,7 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
     )?;
     let mut sessions = Vec::new();
     let mut names = Vec::new();
+
     for sql in [
         "SELECT * FROM crm.leads",
         "CREATE TEMPORARY TABLE cart (id INT)",
@@ -102,12 +112,14 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
         conn.query_drop(sql).await?;
         sessions.push(conn);
     }
+
     let behind = format!("{} used database `crm`", names[0]);
     let always = [
         (61922, "blocks", &*behind),
         (61923, "blocks", "lone from 127.0.0.1:"),
         (61923, "blocks", "is locked"),
     ];
+
     let report = shop.json("cutover shop --dry-run").await?;
     let pins = [
         (61924, "blocks", &*names[1]),
@@ -125,6 +137,7 @@ async fn the_dry_run_names_each_session_that_cannot_move() -> Result<()> {
         (61927, "warning", &names[3]),
         (61921, "blocks", "external"),
     ];
+
     finds(&report, &[always, closed].concat())
 }
 
@@ -137,10 +150,12 @@ async fn a_session_that_would_lose_tls_blocks() -> Result<()> {
     let with_tls = ServerOptions::default()
         .with(format!("--ssl-cert={cert}"))
         .with(format!("--ssl-key={key}"));
+
     let (source, target) = tokio::try_join!(
         Server::start(ServerKind::MariaDb, with_tls),
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
     )?;
+
     let shop = Shop::on(source, target, 1).await?;
     let proxy = shop.proxy("a").await?;
     let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
@@ -148,6 +163,7 @@ async fn a_session_that_would_lose_tls_blocks() -> Result<()> {
     let encrypted = Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(tls)).await?;
     let report = shop.json("cutover shop --dry-run").await?;
     ensure!(report.to_string().contains("1 of 2 sessions can move"), "{report}");
+
     finds(
         &report,
         &[(
@@ -170,6 +186,7 @@ async fn renamed_merged_and_omitted_tables_are_refused() -> Result<()> {
             "GRANT SELECT ON crm.* TO app",
         ])
         .await?;
+
     let task = config_text::task_head("crm", "all", &config_text::database(shop.target.port()))
         + "mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [m, r]}]\n\
            block-allow-list: {b: {do-dbs: [crm], ignore-tables: [{db-name: crm, tbl-name: log}]}}\n\
@@ -178,14 +195,17 @@ async fn renamed_merged_and_omitted_tables_are_refused() -> Result<()> {
            target-schema: archive, target-table: old}}";
     std::fs::write(shop.folder.path().join("crm.yaml"), task)?;
     shop.ok("start-task crm.yaml").await?;
+
     let proxy = Proxy::start(&shop.cluster, "crm", "a", &[]).await?;
     let mut conn = Conn::new(proxy.opts_as("app", PASSWORD)).await?;
     conn.query_drop("SELECT * FROM crm.log, crm.old").await?;
+
     let expected = [
         (61920, "blocks", "merges shards into `crm`.`part`,"),
         (61920, "blocks", "renames `crm`.`old` to `archive`.`old`,"),
         (61922, "blocks", "used table `crm`.`log`, which"),
     ];
     finds(&shop.json("cutover crm --dry-run").await?, &expected)?;
+
     finds(&shop.json("cutover shop --dry-run").await?, &[])
 }

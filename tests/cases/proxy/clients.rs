@@ -70,20 +70,24 @@ async fn notice_nothing(
         "cannot install the clients: {}",
         String::from_utf8_lossy(&got.stderr)
     );
+
     let installed = String::from_utf8(got.stdout)?;
     let folder = tempfile::tempdir()?;
     let has_local_state = (source, target) == (MYSQL, MARIADB);
     let launcher = Launcher { has_local_state, installed: installed.trim(), folder: folder.path() };
+
     let signed = create_certificates(folder.path())?;
     let servers =
         tokio::try_join!(start_server(source, 1, &signed), start_server(target, 2, &signed))?;
     let shop = Shop::on(servers.0, servers.1, 1).await?;
+
     // Only a change of the authentication plugin needs the file.
     let passwords = format!("app:{PASSWORD}\nsecure:{PASSWORD}");
     fs::write(
         shop.folder.path().join("passwords"),
         if source.kind == target.kind { "" } else { &passwords },
     )?;
+
     let cert = signed.cert.to_string_lossy();
     let key = signed.key.to_string_lossy();
     let own =
@@ -109,6 +113,7 @@ async fn notice_nothing(
                 .with_context(|| client.name.clone())?;
         }
     }
+
     proxy.wait_for("/metrics", &format!("dm_proxy_logins_total {N_LOGINS}\n")).await?;
     proxy.wait_for("/metrics", "dm_proxy_closed_sessions_total 0\n").await
 }
@@ -122,6 +127,7 @@ fn create_certificates(folder: &Path) -> Result<Signed> {
     {
         fs::copy(file, folder.join(format!("{name}.pem")))?;
     }
+
     Ok(signed)
 }
 
@@ -138,11 +144,13 @@ async fn start_server(version: Version, id: u32, signed: &Signed) -> Result<Serv
     } else {
         options.with(format!("--ssl-cert={cert}")).with(format!("--ssl-key={key}"))
     };
+
     let server = Server::start(version, options).await?;
     let create = format!("CREATE USER secure IDENTIFIED BY '{PASSWORD}' REQUIRE SSL");
     server
         .execute_as_root(&[&create, "GRANT SELECT, INSERT, UPDATE, DELETE ON shop.* TO secure"])
         .await?;
+
     Ok(server)
 }
 
@@ -160,6 +168,7 @@ impl Launcher<'_> {
         let env = format!("PORT={} ACCOUNT=dm MYSQL_PWD={}", source.port(), Server::DM_PASSWORD);
         let mut prepare = self.start("prepare", &["sysbench", "prepare"], &env)?;
         ensure!(prepare.wait_exit(SOON)? == Some(0), "{}", prepare.log_tail(20));
+
         source.execute(&["INSERT INTO shop.sbtest1 (id) VALUES (0)"]).await?;
         let mut clients = Vec::new();
         for name in NAMES {
@@ -169,16 +178,19 @@ impl Launcher<'_> {
                 let id = clients.len();
                 let account = if tls.is_empty() { "app" } else { "secure" };
                 source.execute(&[&format!("INSERT INTO shop.totals VALUES ({id}, 0)")]).await?;
+
                 let env = format!(
                     "PORT={port} ACCOUNT={account} MYSQL_PWD={PASSWORD} CLIENT={id} \
                      PREPARED={prepared} TLS={tls}"
                 );
                 clients.push(self.start(&format!("{name}{prepared}{tls}"), &[name], &env)?);
             }
+
             // If all start at once, a JVM on a loaded machine exceeds the time limit of its TLS
             // handshake.
             write_to(&mut clients, source).await?;
         }
+
         Ok(clients)
     }
 
@@ -188,6 +200,7 @@ impl Launcher<'_> {
         let env = format!("{env} LOCAL_STATE={}", self.has_local_state);
         let words =
             env.split(' ').chain([installed.as_str(), "bash", &script]).chain(args.iter().copied());
+
         Process::start(
             self.folder,
             name,
@@ -212,6 +225,7 @@ fn rounds(client: &Process) -> Result<Vec<u16>> {
             .1
             .parse()?)
     };
+
     lines.zip(1..).map(port).collect()
 }
 

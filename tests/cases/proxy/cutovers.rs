@@ -13,10 +13,12 @@ async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<
     let mut application = Application::start(proxies);
     let mut idle = connect(proxies[0]).await?;
     application.writes_to(&shop.source).await?;
+
     let there = ("cutover", &shop.source, &shop.target);
     for (verb, from, to) in [there, ("rollback", &shop.target, &shop.source), there] {
         shop.move_application(&format!("{verb} shop {flags}")).await?;
         application.writes_to(to).await?;
+
         let bypass = async {
             Conn::new(from.opts_as("app", PASSWORD))
                 .await?
@@ -25,6 +27,7 @@ async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<
         };
         ensure!(bypass.await.is_err(), "the server that the {verb} has left is writable");
     }
+
     ensure!(is_on(&mut idle, &shop.target).await?);
     application.finish(&[&shop.target, &shop.source]).await
 }
@@ -50,6 +53,7 @@ async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<(
     let shop = Shop::between(ServerKind::MariaDb, ServerKind::MySql, 1).await?;
     let file = shop.folder.path().join("passwords");
     std::fs::write(&file, "")?;
+
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &["--password-file", "passwords"]).await?;
     let mut early = connect(&proxy).await?;
     let report = shop.json("cutover shop --dry-run --accept-items=settings").await?;
@@ -57,9 +61,11 @@ async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<(
         report["result"] == false && report.to_string().contains("--password-file"),
         "{report}"
     );
+
     std::fs::write(&file, format!("app:{PASSWORD}\n"))?;
     there_and_back(&shop, &[&proxy], "--accept-items=settings").await?;
     ensure!(is_on(&mut early, &shop.target).await?);
+
     Ok(())
 }
 
@@ -69,12 +75,14 @@ async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
     let proxy = shop.proxy("a").await?;
     let mut application = Application::start(&[&proxy]);
     application.writes_to(&shop.source).await?;
+
     for (arguments, server) in
         [("rehearse shop", &shop.source), ("shop --block server --no-reverse", &shop.target)]
     {
         shop.cutover(arguments).await?;
         application.writes_to(server).await?;
     }
+
     application.finish(&[&shop.target]).await
 }
 
@@ -99,17 +107,20 @@ async fn print_twenty_lines_at_most(method: &str) -> Result<()> {
             [command, &["shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"]].concat();
         let output = shop.cluster.dmctl().run(&words).await?;
         let text = format!("{}{}", output.stderr, output.stdout);
+
         // A loaded machine has long waits, each of which adds a line.
         let n_lines = text.lines().filter(|line| !line.contains(": waiting for ")).count();
         let is_discard = command.contains(&"discard");
         let now = if is_discard { "" } else { "now " };
         let verdict = format!("the primary is {now}127.0.0.1:{}/shop", primary.port());
         ensure!(output.code == Some(0) && n_lines <= 20 && text.contains(&verdict), "{text}");
+
         // A discard closes the sessions of the proxies.
         if is_discard {
             sessions[0] = connect(&a).await?;
         }
         ensure!(is_on(&mut sessions[0], primary).await?);
     }
+
     Ok(())
 }

@@ -22,6 +22,7 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
     shop.source.execute_as_root(&[accounts]).await?;
     let local = Proxy::start(&shop.cluster, "shop", "local", &["-L", "debug"]).await?;
     ensure!(TcpStream::connect(("127.0.0.2", local.port)).await.is_err());
+
     let args = format!(
         "--master-addr {} --task shop --name open --listen 0.0.0.0:0",
         shop.cluster.master_addrs()[0]
@@ -29,6 +30,7 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
     let args: Vec<_> = args.split(' ').map(str::to_owned).collect();
     let open = Process::start(shop.folder.path(), "open", "dm-proxy", &args, &[])?;
     shop.wait_proxies(&["local forwarding source", "open forwarding source"]).await?;
+
     let mut conn = connect(&local).await?;
     conn.query_drop(format!("SET PASSWORD = PASSWORD('{PASSWORD}')")).await?;
 
@@ -40,6 +42,7 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
         ["masked@127.0.0.0/255.0.0.0", "near@127.0.%", "root@"].iter().all(|it| named.contains(it)),
         "{report}"
     );
+
     ensure!(
         !named.contains("far@") && !named.contains("app@") && !named.contains("mariadb.sys"),
         "{report}"
@@ -48,9 +51,11 @@ async fn restricted_accounts_are_named_and_no_password_is_stored() -> Result<()>
         open.log_tail(usize::MAX).contains("firewall")
             && !local.process.log_tail(usize::MAX).contains("firewall")
     );
+
     let found =
         Command::new("grep").args(["-rl", PASSWORD]).arg(shop.folder.path()).output().await?;
     ensure!(found.status.code() == Some(1), "{found:?}");
+
     Ok(())
 }
 
@@ -59,6 +64,7 @@ async fn masters_and_clients_verify_its_certificates() -> Result<()> {
     let mut shop = Shop::start().await?;
     shop.ok("stop-task shop").await?;
     shop.target.execute_as_root(&["DROP DATABASE dm_meta", "DROP DATABASE shop"]).await?;
+
     let folder = tempfile::tempdir()?;
     let authority = Authority::create(folder.path(), "own")?;
     let Signed { cert, key } = authority.sign("dm", &["127.0.0.1"])?;
@@ -68,10 +74,12 @@ async fn masters_and_clients_verify_its_certificates() -> Result<()> {
     let flags =
         [&tls_args[..], &[("listen-ssl-cert", &cert), ("listen-ssl-key", &key)].map(flag)].concat();
     fs::write(folder.path().join("secret"), "5a".repeat(32))?;
+
     let master_args = vec!["--secret-key-path=secret".to_owned()];
     let options =
         Options { n_masters: 1, n_workers: 1, tls_args, master_args, ..Options::default() };
     shop.cluster = Cluster::start(folder.path(), options).await?;
+
     let encrypted = format!(
         "password: \"{}\"",
         shop.cluster.dmctl().run(&["encrypt", "dm"]).await?.stdout.trim()
@@ -83,13 +91,16 @@ async fn masters_and_clients_verify_its_certificates() -> Result<()> {
         fs::write(folder.path().join(file), text)?;
         shop.ok(&format!("{command} {file}")).await?;
     }
+
     let proxy =
         Proxy::start(&shop.cluster, "shop", "a", &Vec::from_iter(flags.iter().map(String::as_str)))
             .await?;
     let verified = SslOpts::default().with_root_certs(vec![authority.ca().into()]);
     let _session = Conn::new(proxy.opts_as("app", PASSWORD).ssl_opts(verified)).await?;
+
     // That needs the account's hash, which the leader reads with DM's encrypted password.
     let report = shop.json("cutover shop --dry-run").await?.to_string();
     ensure!(report.contains("1 of 1 session"), "{report}");
+
     Ok(())
 }

@@ -54,25 +54,30 @@ impl Shop {
             "CREATE TABLE shop.totals (client INT PRIMARY KEY, n INT)",
         ];
         source.execute(&schema).await?;
+
         for server in [&source, &target] {
             let create = format!("CREATE USER app IDENTIFIED BY '{PASSWORD}'");
             let grant =
                 "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE TEMPORARY TABLES ON shop.* TO app";
             server.execute_as_root(&[&create, grant]).await?;
         }
+
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters, n_workers: 1, ..Options::default() },
         )
         .await?;
+
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
             + "mysql-instances: [{source-id: s, block-allow-list: b}]\n\
                block-allow-list: {b: {do-dbs: [shop]}}";
         let source_file = config_text::source("s", &config_text::database(source.port()), true);
         std::fs::write(folder.path().join("task.yaml"), task)?;
         std::fs::write(folder.path().join("source.yaml"), source_file)?;
+
         let shop = Self { cluster, source, target, folder };
         shop.start_task().await?;
+
         Ok(shop)
     }
 
@@ -80,10 +85,12 @@ impl Shop {
     pub(crate) async fn start_task(&self) -> Result<()> {
         self.ok("operate-source create source.yaml").await?;
         self.ok("start-task task.yaml").await?;
+
         let replicates = || async {
             let status = self.ok("query-status shop").await?;
             Ok((status["sources"][0]["subTaskStatus"][0]["sync"]["synced"] == true).then_some(()))
         };
+
         wait::until("replication", SOON, replicates).await
     }
 
@@ -115,6 +122,7 @@ impl Shop {
         let words: Vec<&str> = line.split_whitespace().collect();
         let words = self.cluster.dmctl().with_finding_ids(&words).await?;
         dmctl.args(words).env("DM_MASTER_ADDR", self.cluster.master_addrs().join(","));
+
         // Under writes, it can take longer than `Dmctl` allows.
         let output = timeout(4 * SOON, dmctl.current_dir(&self.folder).kill_on_drop(true).output())
             .await??;
@@ -129,13 +137,16 @@ impl Shop {
             let line = |it: &Value| {
                 ["name", "state", "side"].map(|key| it[key].as_str().unwrap_or("")).join(" ")
             };
+
             let proxies = answer["members"][0]["proxy"]["proxies"]
                 .as_array()
                 .context("no list of proxies")?;
             let lines: Vec<_> = proxies.iter().map(|it| line(it).trim().to_owned()).collect();
             ensure!(lines == expected, "{lines:?}");
+
             Ok(Some(()))
         };
+
         wait::until(&format!("the proxies {expected:?}"), SOON, listed).await
     }
 }

@@ -34,6 +34,7 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
         "BEGIN; INSERT INTO totals VALUES (-1, 1); DELETE FROM totals WHERE client = -1",
     )
     .await?;
+
     let commit = async {
         let names_it =
             |it: &Value| it["waitingFor"].to_string().contains("dm-proxy b: app from 127.0.0.1");
@@ -41,6 +42,7 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
         application.writes_to(&shop.source).await?;
         Ok(slow.query_drop("COMMIT").await?)
     };
+
     tokio::try_join!(shop.ok("cutover shop --accept-items=proxies --max-downtime 90s"), commit)?;
     ensure!(is_on(&mut slow, &shop.target).await?);
     application.finish(&[&shop.target, &shop.source]).await?;
@@ -50,6 +52,7 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
         .json("rollback shop --accept-items=proxies --max-hold 100ms --max-downtime 1s")
         .await?;
     ensure!(report["cutover"]["cause"] == "timed-out", "{report}");
+
     let report = shop
         .json("rollback shop --accept-items=proxies --max-hold 300ms --max-downtime 90s")
         .await?;
@@ -57,12 +60,14 @@ async fn a_hold_is_repeated_until_a_transaction_has_ended_or_its_session_may_be_
     let finding = &report["cutover"]["findings"][0];
     ensure!(failed["holds"] == 3 && finding["code"] == 61951, "{report}");
     ensure!(finding["msg"].to_string().contains("the temporary table shop.cart"), "{report}");
+
     slow.query_drop("SELECT * FROM cart").await?;
     let report = shop.ok("rollback shop --close-sessions --max-downtime 90s").await?;
     ensure!(
         report["cutover"]["findings"][0]["code"] == 61905 && slow.ping().await.is_err(),
         "{report}"
     );
+
     Ok(())
 }
 
@@ -72,8 +77,10 @@ async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
     let proxy = shop.proxy("a").await?;
     let mut slow = connect(&proxy).await?;
     let kill = format!("KILL QUERY {}", slow.id());
+
     // Some servers answer an interrupted SLEEP() with an error.
     let statement = async { anyhow::Ok(slow.query_drop("DO SLEEP(600)").await.ok()) };
+
     // On a loaded machine, the checklist may run out of so short a time first.
     let gives_up = || async {
         let report = shop.json("cutover shop --max-hold 100ms --timeout 1s").await?;
@@ -85,9 +92,11 @@ async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
             failed["findings"].as_array().is_some_and(|findings| findings.iter().any(is_named)),
             "{report}"
         );
+
         wait::always(failed["holds"].as_u64().unwrap_or(0) == 0, || report.to_string())?;
         Ok(Some(()))
     };
+
     let finish = async {
         wait_status(&shop, |it| {
             it["waitingFor"].to_string().contains("longer than --max-hold: app from")
@@ -97,12 +106,14 @@ async fn no_hold_begins_while_a_long_statement_runs() -> Result<()> {
         ensure!(status["cutover"]["holds"].as_u64().unwrap_or(0) == 0, "{status}");
         shop.source.execute_as_root(&[&kill]).await
     };
+
     let cutovers = async {
         wait::until("a cutover that gives up", SOON, gives_up).await?;
         tokio::try_join!(shop.cutover("shop"), finish)
     };
     tokio::try_join!(statement, cutovers)?;
     ensure!(is_on(&mut slow, &shop.target).await?);
+
     Ok(())
 }
 
@@ -114,6 +125,7 @@ async fn detached_xa_transactions_and_a_statement_on_a_view_move() -> Result<()>
             "CREATE SQL SECURITY INVOKER VIEW shop.sums AS SELECT COUNT(*) n FROM shop.orders",
         ])
         .await?;
+
     let proxy = shop.proxy("a").await?;
     let mut conn = connect(&proxy).await?;
     let count = conn.prep("SELECT n FROM sums").await?;
@@ -121,21 +133,26 @@ async fn detached_xa_transactions_and_a_statement_on_a_view_move() -> Result<()>
         let mut pace = interval(Duration::from_millis(50));
         let mut n_rows = 0_u64;
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while !is_on(&mut conn, &shop.target).await? {
             n_rows += 1;
             let xid = format!("'x{n_rows}'");
             let insert = "INSERT INTO orders (n) VALUES (1)";
             conn.query_drop(format!("XA START {xid}; {insert}; XA END {xid}; XA PREPARE {xid}"))
                 .await?;
+
             // So the hold nearly always begins between the two phases.
             pace.tick().await;
             conn.query_drop(format!("XA COMMIT {xid}")).await?;
         }
+
         Ok(n_rows)
     };
+
     let (_, n_rows) = tokio::try_join!(shop.cutover("shop --no-reverse"), application)?;
     let n_counted: u64 = conn.exec_first(&count, ()).await?.context("no row")?;
     ensure!(n_counted == n_rows, "{n_counted} of {n_rows}");
+
     Ok(())
 }
 
@@ -148,6 +165,7 @@ async fn the_source_is_opened_only_when_every_proxy_has_left_the_target() -> Res
         shop.cutover(&format!("shop {flags}")).await?;
         ensure!(is_on(&mut session, &shop.target).await?);
         frozen.process.signal(Signal::SIGSTOP)?;
+
         let thaw = async {
             wait_status(&shop, |it| {
                 it["waitingFor"].to_string().contains("dm-proxy frozen to leave")
@@ -156,10 +174,12 @@ async fn the_source_is_opened_only_when_every_proxy_has_left_the_target() -> Res
             ensure!(session.ping().await.is_err());
             frozen.process.signal(Signal::SIGCONT)
         };
+
         tokio::try_join!(shop.ok("rollback shop --method discard --yes"), thaw)?;
         for proxy in [&heard, &frozen] {
             ensure!(is_on(&mut connect(proxy).await?, &shop.source).await?);
         }
     }
+
     Ok(())
 }

@@ -20,12 +20,15 @@ async fn it_follows_the_leader_and_outlives_the_task_and_the_masters() -> Result
     let leader = shop.cluster.wait_leader(SOON).await?;
     shop.cluster.process(&leader)?.kill()?;
     shop.wait_proxies(&["a forwarding source"]).await?;
+
     shop.cutover("shop").await?;
     shop.ok("stop-task shop-back").await?;
     shop.ok("cutover forget shop").await?;
+
     for name in shop.cluster.master_names() {
         shop.cluster.process(&name)?.kill()?;
     }
+
     proxy.wait_for("/metrics", "dm_proxy_attached 0").await?;
     proxy.wait_for("/readyz", "ok\n").await?;
     application.writes_to(&shop.target).await?;
@@ -34,6 +37,7 @@ async fn it_follows_the_leader_and_outlives_the_task_and_the_masters() -> Result
     proxy.restart()?;
     proxy.wait_for("/readyz", "ok\n").await?;
     ensure!(is_on(&mut connect(&proxy).await?, &shop.target).await?);
+
     shop.cluster.master_names().iter().try_for_each(|name| shop.cluster.start_master(name))?;
     shop.wait_proxies(&["a forwarding target"]).await
 }
@@ -44,6 +48,7 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
     let mut proxy = shop.proxy("a").await?;
     let mut busy = connect(&proxy).await?;
     let mut idle = connect(&proxy).await?;
+
     busy.query_drop("BEGIN; INSERT INTO totals VALUES (1, 1)").await?;
     proxy.process.signal(Signal::SIGINT)?;
     proxy.wait_for("/readyz", "shutting down").await?;
@@ -51,6 +56,7 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
         Ok(TcpStream::connect(("127.0.0.1", proxy.port)).await.err())
     })
     .await?;
+
     busy.query_drop("COMMIT").await?;
     ensure!(proxy.process.wait_exit(SOON)? == Some(0) && idle.ping().await.is_err());
     ensure!(!proxy.process.log_tail(50).contains("WARN"), "{}", proxy.process.log_tail(50));
@@ -64,6 +70,7 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
         "{}",
         output.stderr
     );
+
     shop.wait_proxies(&[]).await
 }
 
@@ -74,23 +81,28 @@ async fn a_silent_proxy_blocks_the_cutover_until_an_operator_removes_it() -> Res
     let mut application = Application::start(&[&heard]);
     let mut stale = connect(&frozen).await?;
     ensure!(shop.json("offline-member --proxy --name frozen").await?["result"] == false);
+
     frozen.process.signal(Signal::SIGSTOP)?;
     shop.wait_proxies(&["frozen silent", "heard forwarding source"]).await?;
+
     let report = shop.json("cutover shop").await?;
     ensure!(
         report["result"] == false && report.to_string().contains("offline-member --proxy"),
         "{report}"
     );
+
     application.writes_to(&shop.source).await?;
 
     shop.ok("offline-member --proxy --name frozen").await?;
     shop.cutover("shop").await?;
     application.writes_to(&shop.target).await?;
+
     let thaw = async { frozen.process.signal(Signal::SIGCONT) };
     let (written, thawed) =
         tokio::join!(stale.query_drop("INSERT INTO totals VALUES (-1, 1)"), thaw);
     ensure!(thawed.is_ok() && written.is_err(), "a session of the removed proxy has written");
     shop.wait_proxies(&["frozen forwarding target", "heard forwarding target"]).await?;
     ensure!(is_on(&mut connect(&frozen).await?, &shop.target).await?);
+
     application.finish(&[&shop.target, &shop.source]).await
 }

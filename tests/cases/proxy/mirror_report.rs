@@ -40,6 +40,7 @@ async fn look_up(conn: &mut Conn) -> Result<()> {
         }
         conn.query_drop(format!("SELECT pad FROM items WHERE id = {value}")).await?;
     }
+
     // A statement is handed to the mirror before the next command is read.
     Ok(conn.ping().await?)
 }
@@ -51,6 +52,7 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
     let columns = each(|idx| format!("c{idx} INT, KEY k{idx} (c{idx})"));
     let create =
         format!("CREATE TABLE shop.items (id INT PRIMARY KEY, pad VARCHAR(200), {columns})");
+
     let values = each(|_| "seq".to_owned());
     let fill = format!(
         "INSERT INTO shop.items SELECT seq, REPEAT('x', 200), {values} FROM shop.seq_1_to_{N_ROWS}"
@@ -62,6 +64,7 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
         Ok((n_rows == Some(N_ROWS)).then_some(()))
     })
     .await?;
+
     let proxy = shop.proxy("a").await?;
     let mut conn = connect(&proxy).await?;
 
@@ -71,14 +74,17 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
     shop.target
         .execute(&[&format!("ALTER TABLE shop.items {}", each(|idx| format!("DROP KEY k{idx}")))])
         .await?;
+
     let answer = mirrored(&shop, look_up(&mut conn)).await?;
     let digests = Vec::from_iter(items(&answer["mirror"]["digests"]));
     let slower = Vec::from_iter(digests.iter().map(|digest| digest["slower"] == true));
     ensure!(slower.iter().take_while(|is_slower| **is_slower).count() == N_INDEXES, "{answer:#}");
     ensure!(!slower[N_INDEXES..].contains(&true) && answer["result"] == false, "{answer:#}");
+
     let [source_plan, target_plan] =
         ["source", "target"].map(|side| digests[0][side]["plan"].to_string());
     ensure!(source_plan.contains("range") && target_plan.contains("ALL"), "{answer:#}");
+
     Ok(())
 }
 
@@ -134,12 +140,14 @@ async fn a_time_zone_that_only_the_source_knows_is_a_refused_set() -> Result<()>
         "INSERT INTO mysql.time_zone_transition_type VALUES (9001, 0, 3600, 0, 'SLT')",
     ];
     shop.source.execute_as_root(&zone).await?;
+
     let proxy = shop.proxy("a").await?;
     let mut conn = connect(&proxy).await?;
     let traffic = async {
         conn.query_drop("SET time_zone = 'Shop/Local'").await?;
         anyhow::Ok(conn.ping().await?)
     };
+
     let answer = mirrored(&shop, traffic).await?;
     let finding = &answer["mirror"]["findings"][0];
     ensure!(
@@ -150,6 +158,7 @@ async fn a_time_zone_that_only_the_source_knows_is_a_refused_set() -> Result<()>
         finding["statements"][0]["observation"].to_string().contains("Shop/Local"),
         "{answer:#}"
     );
+
     Ok(())
 }
 

@@ -13,6 +13,7 @@ async fn prepared_statements_are_checked_with_their_parameters_and_settings() ->
     let private = Proxy::start(&shop.cluster, "shop", "private", &["--no-workload"]);
     let (a, mut b, private) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"), private)?;
     let mut conns = [connect(&a).await?, connect(&b).await?, connect(&private).await?];
+
     // The driver's own queries are no workload.
     let report = shop.json("check-statements shop").await?;
     let origin = format!("the performance_schema of 127.0.0.1:{}/shop", shop.source.port());
@@ -27,12 +28,14 @@ async fn prepared_statements_are_checked_with_their_parameters_and_settings() ->
         // A statement is recorded before the next command is read.
         conn.ping().await?;
     }
+
     let check = &shop.json("check-statements shop").await?["check"];
     let is_proxied = check["origins"][0]
         .as_str()
         .is_some_and(|origin| origin.starts_with("dm-proxy a, b (last "));
     ensure!(is_proxied && !check.to_string().contains("was restarted"), "{check}");
     ensure!(check["findings"][0]["count"]["calls"] == "2", "{check}");
+
     let finding = &check["findings"][0];
     ensure!(
         finding["effect"] == "different answer" && finding.to_string().contains("= 4711"),
@@ -49,10 +52,12 @@ async fn prepared_statements_are_checked_with_their_parameters_and_settings() ->
     b.restart()?;
     shop.wait_proxies(&["a forwarding source", "b forwarding source", "private forwarding source"])
         .await?;
+
     let report = shop.json("check-statements shop").await?.to_string();
     ensure!(
         report.contains("dm-proxy b was restarted") && !report.contains("dm-proxy a was"),
         "{report}"
     );
+
     Ok(())
 }

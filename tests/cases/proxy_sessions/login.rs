@@ -52,6 +52,7 @@ async fn changes_user(
         change_user(&mut conn, user, "secret").await?;
         assert_eq!(seen(&mut conn).await?.0, *user);
     }
+
     assert_eq!(code(change_user(&mut conn, users[0], "wrong").await), Some(ER_ACCESS_DENIED));
     assert!(conn.ping().await.is_err());
     Ok(())
@@ -64,9 +65,11 @@ async fn server_decides(certificates: &Certificates, server: &Server) -> Result<
         "CREATE USER certified IDENTIFIED BY 'secret' REQUIRE X509",
     ];
     server.execute_as_root(&accounts).await?;
+
     let front = Front::new(server, ServerTls::Required(certificates.client()?))?;
     front.authenticator.set_passwords(of("app", "secret"));
     front.stay(tls("encrypted")).await?;
+
     let (_, identity) = front.stay(plain("app")).await?;
     for opts in [
         plain("encrypted"),
@@ -76,6 +79,7 @@ async fn server_decides(certificates: &Certificates, server: &Server) -> Result<
     ] {
         assert_eq!(code(front.stay(opts).await), Some(ER_ACCESS_DENIED));
     }
+
     assert_eq!(code(front.stay(plain("app").db_name(Some("mysql"))).await), Some(1044));
     Front::new(server, ServerTls::Always(certificates.client()?))?.stay(plain("encrypted")).await?;
     let distrustful = Front::new(server, ServerTls::Required(Certificates::new()?.client()?))?;
@@ -90,11 +94,14 @@ async fn server_decides(certificates: &Certificates, server: &Server) -> Result<
 
     server.execute_as_root(&["ALTER USER app ACCOUNT LOCK"]).await?;
     assert!(front.refusal(&identity, server).await.is_locked());
+
     server.execute_as_root(&["ALTER USER app IDENTIFIED BY 'changed'"]).await?;
     assert!(!front.refusal(&identity, server).await.is_locked());
+
     server.execute_as_root(&["ALTER USER app ACCOUNT UNLOCK"]).await?;
     assert_eq!(code(front.stay(plain("app")).await), Some(ER_ACCESS_DENIED));
     front.moved(plain("root").pass(Some("")), server).await?;
+
     Ok(())
 }
 
@@ -131,6 +138,7 @@ async fn mysql_decides_and_a_password_is_learned_with_any_cache() -> Result<()> 
 
     for (opts, is_tls) in [(plain("sha"), false), (tls("sha"), true)] {
         empty_cache().await?;
+
         // The first proxy finds the cache empty, and fills it for the second.
         for _ in 0..2 {
             let front = Front::new(&server, ServerTls::Preferred(certificates.client()?))?;
@@ -139,16 +147,19 @@ async fn mysql_decides_and_a_password_is_learned_with_any_cache() -> Result<()> 
                 !format!("{identity:?}").contains("115, 101, 99"),
                 "the password's bytes are printed"
             );
+
             empty_cache().await?;
             front.authenticator.connect(&identity, &front.source).await?;
             empty_cache().await?;
             let mut conn = front.moved(opts.clone(), &server).await?;
             assert_eq!(seen(&mut conn).await?, ("sha".into(), server.port(), is_tls));
         }
+
         let front = Front::new(&server, ServerTls::Off)?;
         front.authenticator.add_native_hashes(of("native", STORED));
         changes_user(&front, opts.user(Some("native")), &server, &["sha", "native", "sha"]).await?;
     }
+
     hostile::client_without_rsa_is_asked_once(&server).await
 }
 
@@ -192,6 +203,7 @@ async fn both_plugins_move_from_mysql_into_tidb_and_back() -> Result<()> {
     let tidb = certificates.start(Version::TIDB).await?;
     mysql.execute_as_root(&[SHA2, NATIVE]).await?;
     tidb.execute_as_root(&[SHA2, NATIVE]).await?;
+
     for (from, to) in [(&mysql, &tidb), (&tidb, &mysql)] {
         let front = Front::new(from, ServerTls::Required(certificates.client()?))?;
         front.authenticator.add_native_hashes(of("native", STORED));
@@ -203,13 +215,16 @@ async fn both_plugins_move_from_mysql_into_tidb_and_back() -> Result<()> {
             seen(&mut front.moved(tls("sha"), to).await?).await?,
             ("sha".into(), to.port(), true)
         );
+
         // TiDB 8.5 denies a change to a caching_sha2_password account, also without a proxy.
         changes_user(&front, tls("sha"), to, &["native"]).await?;
     }
+
     let front = Front::new(&mysql, ServerTls::Off)?;
     assert!(matches!(
         front.refusal(&front.stay(plain("sha")).await?.1, &tidb).await,
         Error::NoRsaKey
     ));
+
     server_decides(&certificates, &tidb).await
 }

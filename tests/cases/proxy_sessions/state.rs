@@ -19,6 +19,7 @@ async fn with_schema(server: Server) -> Result<Server> {
     server
         .execute_as_root(&lines.filter(|line| !line.starts_with("--")).collect::<Vec<_>>())
         .await?;
+
     Ok(server)
 }
 
@@ -37,10 +38,12 @@ async fn check(source: &Server, target: &Server) -> Result<()> {
         stories::play_all(ports, &stored).and_then(|()| moves::check_all(ports))
     })
     .await??;
+
     spawn_blocking(move || capabilities::check_all(ports)).await??;
     source
         .execute_as_root(&["SET GLOBAL init_connect = 'SET time_zone = ''+05:00'', @tenant = 7'"])
         .await?;
+
     let initial = programs(source).await?;
     spawn_blocking(move || moves::state_of_the_login_returns(ports, &initial)).await??;
     source.execute_as_root(&["SET GLOBAL init_connect = ''"]).await

@@ -38,12 +38,14 @@ impl Fixture {
             "CREATE TABLE shop.log (note LONGTEXT)",
         ])
         .await?;
+
         let folder = tempfile::tempdir()?;
         let cluster = Cluster::start(
             folder.path(),
             Options { n_masters: 1, n_workers, ..Options::default() },
         )
         .await?;
+
         Ok(Self { cluster, pair, folder })
     }
 
@@ -164,6 +166,7 @@ impl Fixture {
             Some(gtids) => format!("\"syncerBinlogGtid\": \"{gtids}\""),
             None => format!("\"syncerBinlog\": \"({}", position.position.file),
         };
+
         self.says("query-status t", &applied).await?;
         self.until("equal rows", async || {
             contents::same((&self.pair.source, "shop"), (&self.pair.target, "shop")).await

@@ -11,9 +11,11 @@ async fn with_history() -> Result<Fixture> {
     it.pair.gtid = true;
     it.start(ENABLED).await?;
     it.expire().await?;
+
     for _ in 0..3 {
         it.write().await?;
     }
+
     it.stored().await?;
     it.ends_equal().await?;
     Ok(it)
@@ -62,5 +64,6 @@ async fn a_reused_source_id_gets_no_rows_of_the_former_server() -> Result<()> {
         ])
         .await?;
     it.source("create", ENABLED).await?;
+
     copies_again(&it).await
 }

@@ -16,12 +16,14 @@ async fn outlives_the_binlog(source: Version, gtid: bool) -> Result<()> {
     it.write().await?;
     it.stored().await?;
     let path = it.path().await?;
+
     // A shutdown ends the file without a rotate event.
     it.pair.source.restart().await?;
     it.pair.on_source(&["ALTER TABLE shop.log ADD n INT", "UPDATE shop.log SET n = 1"]).await?;
     it.expire().await?;
     it.resumes().await?;
     it.says("query-status t", "\"binlogType\": \"local\"").await?;
+
     let out = Command::new(it.pair.source.binlog_tool())
         .args(["--verify-binlog-checksum", "-v"])
         .arg(path)
@@ -33,6 +35,7 @@ async fn outlives_the_binlog(source: Version, gtid: bool) -> Result<()> {
         "{n_rows} rows: {}",
         String::from_utf8_lossy(&out.stderr)
     );
+
     Ok(())
 }
 
@@ -70,23 +73,27 @@ async fn a_copy_outlasts_the_binlog() -> Result<()> {
             "CREATE TABLE shop.big (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_100",
         ])
         .await?;
+
     it.pair
         .on_target(&[
             "CREATE DATABASE shop CHARSET latin1",
             "CREATE TABLE shop.big (id INT PRIMARY KEY)",
         ])
         .await?;
+
     let mut blocker = it.pair.target.session().await?;
     blocker.query_drop("BEGIN; INSERT INTO shop.big VALUES (50)").await?;
     it.source("create", "").await?;
     it.task(&it.pair.task_yaml(), "").await?;
     it.says("query-status t", "\"metaBinlog\": \"(mysql-bin").await?;
+
     it.write().await?;
     it.pair.on_source(&["DELETE FROM shop.big WHERE id < 9", "FLUSH BINARY LOGS"]).await?;
     it.ok("start-relay -s one").await?;
     it.expire().await?;
     it.says(&format!("purge-relay -s one -f {}", it.file().await?), "code=30037").await?;
     blocker.disconnect().await?;
+
     it.ends_equal().await
 }
 
@@ -102,6 +109,7 @@ async fn starts_in_the_past(source: Version, by_time: bool) -> Result<()> {
             "CREATE TABLE shop.log (note LONGTEXT)",
         ])
         .await?;
+
     let start = it.pair.source_end().await?.position;
     let time =
         it.pair.source.text("SELECT DATE_FORMAT(NOW() + INTERVAL 1 SECOND, '%Y-%m-%dT%T')").await?;
@@ -110,20 +118,24 @@ async fn starts_in_the_past(source: Version, by_time: bool) -> Result<()> {
         Ok(())
     })
     .await?;
+
     it.write().await?;
     it.pair.on_source(&["FLUSH BINARY LOGS", "ALTER TABLE shop.log ADD n INT FIRST"]).await?;
     it.write().await?;
     it.expire().await?;
     it.pair.mode = "incremental";
+
     if !by_time {
         it.pair.instance +=
             &format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.offset);
     }
+
     it.task(
         &it.pair.task_yaml(),
         &if by_time { format!("--start-time {time}") } else { String::new() },
     )
     .await?;
+
     it.ends_equal().await
 }
 

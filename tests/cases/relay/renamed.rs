@@ -46,6 +46,7 @@ async fn the_relay_log_serves_files_of_both_names() -> Result<()> {
 async fn a_later_ddl_is_found_in_the_renamed_files() -> Result<()> {
     let mut it = Fixture::mariadb(1).await?;
     (it.pair.gtid, it.pair.mode) = (false, "incremental");
+
     let create = "CREATE TABLE shop.t (a INT, b INT)";
     it.pair.on_source(&[create, "FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
     it.pair
@@ -55,10 +56,12 @@ async fn a_later_ddl_is_found_in_the_renamed_files() -> Result<()> {
             create,
         ])
         .await?;
+
     it.start("").await?;
     it.ok("pause-task t").await?;
     it.pair.on_source(&["INSERT INTO shop.t VALUES (1, 2)"]).await?;
     it.pair.source.restart_with(&SAME_INDEX).await?;
     it.pair.on_source(&["ALTER TABLE shop.t ADD c INT FIRST"]).await?;
+
     it.resumes().await
 }

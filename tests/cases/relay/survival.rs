@@ -22,6 +22,7 @@ async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
     it.start(keys).await?;
     it.ok("pause-task t").await?;
     it.stored().await?;
+
     let folder = tempfile::tempdir()?;
     let options = dm_tests::cluster::Options { n_masters: 1, n_workers: 1, ..Default::default() };
     let rival = dm_tests::cluster::Cluster::start(folder.path(), options).await?;
@@ -30,14 +31,17 @@ async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
         .ok(&["operate-source", "create", &it.folder.path().join("source.yaml").to_string_lossy()])
         .await?;
     it.has_binlog_connections(2).await?;
+
     for _ in 0..2 {
         it.write().await?;
         it.expire().await?;
     }
+
     let owner = it.status("/worker").await?;
     it.write().await?;
     it.cluster.process(&owner)?.kill()?;
     drop(rival);
+
     it.write().await?;
     it.expire().await?;
     it.resumes().await?;
@@ -45,6 +49,7 @@ async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
         it.status("/worker").await? != owner
             && it.status("/relayStatus/relaySubDir").await?.ends_with(".000001")
     );
+
     it.says(&format!("purge-relay -s one -f {}", it.file().await?), "files deleted: 3").await
 }
 
@@ -67,10 +72,12 @@ async fn a_refusing_or_silent_bucket_stops_no_task_on_s3() -> Result<()> {
     it.start(&stored_in(s3.url("relay").replace("secret-access-key=", "secret-access-key=hush")))
         .await?;
     it.says("query-status t", "61220").await?;
+
     let shown =
         it.dmctl("query-status t --output table").await? + &it.dmctl("config source one").await?;
     println!("{shown}");
     ensure!(!shown.contains("hush") && it.cluster.log_lines_with("hush").is_empty(), "{shown}");
+
     it.source(
         "update",
         &stored_in(s3.url_through(silent.local_addr()?.port(), "relay") + "&timeout=1s"),
@@ -80,6 +87,7 @@ async fn a_refusing_or_silent_bucket_stops_no_task_on_s3() -> Result<()> {
     it.ends_equal().await?;
     it.says("query-status t", "61220").await?;
     it.source("update", &stored_in(s3.url("relay"))).await?;
+
     it.stored().await
 }
 
@@ -90,13 +98,16 @@ async fn half_an_event_is_written_again() -> Result<()> {
     it.ok("pause-task t").await?;
     it.write().await?;
     it.stored().await?;
+
     let path = it.path().await?;
     it.cluster.process("worker1")?.kill()?;
+
     let whole = fs::read(&path)?;
     fs::write(&path, &whole[..whole.len() - 50])?;
     it.cluster.start_worker("worker1")?;
     it.expire().await?;
     ensure!(fs::read(&path)?.starts_with(&whole));
+
     it.resumes().await
 }
 
@@ -104,21 +115,26 @@ async fn half_an_event_is_written_again() -> Result<()> {
 async fn damage_is_bypassed_or_named() -> Result<()> {
     let it = Fixture::mariadb(1).await?;
     it.start(ENABLED).await?;
+
     for is_purged in [false, true] {
         it.ok("pause-task t").await?;
         it.write().await?;
         it.stored().await?;
+
         let path = it.path().await?;
         let at = it.pair.source_end().await?.position;
         it.write().await?;
+
         if is_purged {
             it.expire().await?
         } else {
             it.stored().await?
         }
+
         let whole = fs::read(&path)?;
         let mut flipped = whole.clone();
         flipped[at.offset as usize + 20] ^= 1;
+
         if is_purged {
             for (bytes, why) in
                 [(&whole[..at.offset as usize], "the file is truncated"), (&flipped, "")]
@@ -131,15 +147,19 @@ async fn damage_is_bypassed_or_named() -> Result<()> {
                 )
                 .await?;
             }
+
             println!("{}", it.dmctl("query-status --output table").await?);
         }
+
         fs::write(&path, if is_purged { whole } else { flipped })?;
         it.resumes().await?;
         ensure!(it.metric("data_corruption").await? > 0.0);
+
         it.expire().await?;
         it.write().await?;
         it.ends_equal().await?;
     }
+
     Ok(())
 }
 
@@ -150,6 +170,7 @@ async fn source_failover(version: Version) -> Result<()> {
     let standby = replica::start(&it.pair.source).await?;
     let proxy = Middleman::start(it.pair.source.port()).await?;
     (it.pair.source_port, it.pair.mode) = (Some(proxy.port()), "incremental");
+
     let late = "CREATE TABLE shop.late (id INT PRIMARY KEY)";
     it.pair.on_source(&[late]).await?;
     it.pair
@@ -159,17 +180,20 @@ async fn source_failover(version: Version) -> Result<()> {
             late,
         ])
         .await?;
+
     it.start(ENABLED).await?;
     it.ok("pause-task t").await?;
     it.pair
         .on_source(&["INSERT INTO shop.late VALUES (1)", "ALTER TABLE shop.late ADD a INT FIRST"])
         .await?;
     it.write().await?;
+
     replica::caught_up(&it.pair.source, &standby).await?;
     replica::promote(&standby).await?;
     it.write().await?;
     it.stored().await?;
     drop(std::mem::replace(&mut it.pair.source, standby));
+
     it.pair.on_source(&["FLUSH BINARY LOGS", "ALTER TABLE shop.late ADD b INT FIRST"]).await?;
     it.pair.source.purge_binlogs_to(&it.file().await?).await?;
     it.write().await?;
@@ -177,12 +201,14 @@ async fn source_failover(version: Version) -> Result<()> {
     proxy.switch(it.pair.source.port());
     it.expire().await?;
     ensure!(it.status("/relayStatus/relaySubDir").await?.ends_with(".000002"));
+
     let purge = format!("purge-relay -s one -f {}", it.file().await?);
     it.says(&purge, "task t needs").await?;
     it.resumes().await?;
     it.says(&purge, "files deleted: 3").await?;
     let index = fs::read_to_string(it.status("/relayStatus/storage").await? + "server-uuid.index")?;
     ensure!(index.trim() == it.status("/relayStatus/relaySubDir").await?, "{index}");
+
     Ok(())
 }
 
@@ -205,6 +231,7 @@ async fn a_running_task_follows_a_source_failover() -> Result<()> {
     it.start(ENABLED).await?;
     it.says("query-status t", "\"local\"").await?;
     replica::caught_up(&it.pair.source, &standby).await?;
+
     replica::promote(&standby).await?;
     proxy.switch(standby.port());
     it.pair.source = standby;
@@ -212,6 +239,7 @@ async fn a_running_task_follows_a_source_failover() -> Result<()> {
     it.ends_equal().await?;
     it.stored().await?;
     it.has_binlog_connections(1).await?;
+
     it.ends_equal().await
 }
 
@@ -223,16 +251,19 @@ async fn a_full_mounted_disk_stops_no_task() -> Result<()> {
     it.ok("pause-task t").await?;
     it.write().await?;
     it.expire().await?;
+
     disk.fill_up_to(1)?;
     it.pair.on_source(&["INSERT INTO shop.log VALUES (REPEAT('x', 2 << 20))"]).await?;
     it.says("query-status t", "No space left on device").await?;
     it.resumes().await?;
     it.says("query-status", "Relay status is Error").await?;
     ensure!(it.metric("write_error_count").await? > 0.0);
+
     it.ok("pause-task t").await?;
     it.write().await?;
     disk.make_room()?;
     it.expire().await?;
+
     it.resumes().await
 }
 
@@ -244,21 +275,26 @@ async fn a_large_file_is_written_and_read() -> Result<()> {
     it.start(ENABLED).await?;
     it.ok("pause-task t").await?;
     it.stored().await?;
+
     let path = it.path().await?;
     let insert = "INSERT INTO shop.log VALUES (UUID())";
     let end = large_binlog::write_transaction(&it.pair.source, insert, insert).await?;
+
     it.stored().await?;
     it.ok("pause-relay -s one").await?;
     let size = fs::metadata(&path)?.len();
+
     for entry in fs::read_dir(path.with_file_name(""))? {
         let other = entry?.path();
         if other > path && !other.ends_with("relay.meta") {
             fs::remove_file(other)?;
         }
     }
+
     fs::File::options().write(true).open(&path)?.set_len(end.offset + 5)?;
     it.dmctl("resume-relay -s one").await?;
     it.expire().await?;
     ensure!(fs::metadata(&path)?.len() == size);
+
     it.resumes().await
 }

@@ -44,6 +44,7 @@ const SHAPES: [&Shape; 10] = [
     &shape::SPARE,
     &shape::ASCENDING_TEXT,
 ];
+
 /// None of them removes many rows, which would end the copy early.
 const EVENTS: [Event; 5] =
     [Event::AddColumn, Event::Unsigned, Event::Rename, Event::Exchange, Event::Cascade];
@@ -111,6 +112,7 @@ fn copy_programs(folder: &Path) -> Result<Options> {
         fs::copy(&original, folder.join(program))
             .with_context(|| format!("copy {}", original.display()))?;
     }
+
     // A starved worker must keep its subtask, because a restart would hide a leak.
     let worker_args = vec!["--keepalive-ttl=300".to_owned()];
     Ok(Options {
@@ -137,8 +139,10 @@ impl LongCopy {
         let (n_writes, n_events) = Box::pin(self.write_until_the_end()).await?;
         let n_rounds = self.n_rounds();
         Box::pin(self.finish()).await?;
+
         let second = self.median_memory(1)?;
         let last = self.median_memory(3)?;
+
         // Each further epoch is a restart of the subtask, which frees what it may have leaked.
         let n_epochs = self
             .pair
@@ -155,14 +159,17 @@ impl LongCopy {
         );
         self.pair.same(&["app"]).await?;
         println!("source and target are equal");
+
         // A short trial has no time for all rounds.
         ensure!(
             n_rounds >= MIN_ROUNDS.min(self.duration.as_secs() / 10),
             "the copy had only {n_rounds} rounds"
         );
         ensure!(last <= second + second / 10, "the worker's memory has grown by more than a tenth");
+
         let panics = self.cluster.log_lines_with("panicked");
         ensure!(panics.is_empty(), "{panics:#?}");
+
         Ok(())
     }
 
@@ -174,21 +181,26 @@ impl LongCopy {
         let mut next_report = Duration::ZERO;
         let mut ticks = interval(WRITE_PAUSE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             ticks.tick().await;
             let elapsed = self.started_at.elapsed();
             let memory = memory_kib(self.cluster.process("worker1")?.pid())?;
             self.memory.push((elapsed, memory));
+
             if elapsed >= next_report.min(self.duration) {
                 next_report = elapsed + Duration::from_secs(60);
                 n_bad_reports = if self.report(memory).await? { 0 } else { n_bad_reports + 1 };
                 ensure!(n_bad_reports < MAX_BAD_REPORTS, "the task does not run");
             }
+
             if elapsed >= self.duration {
                 return Ok((n_writes, n_events));
             }
+
             execute_write(&mut self.session, &self.schema.write()).await?;
             n_writes += 1;
+
             if elapsed >= self.duration / N_EVENTS * (n_events + 1) {
                 let change = self.schema.change(&EVENTS).context("draw a DDL")?;
                 println!("{}", change.statements.join("; "));
@@ -202,9 +214,11 @@ impl LongCopy {
     async fn report(&self, memory: u64) -> Result<bool> {
         let seconds = self.started_at.elapsed().as_secs();
         let n_rounds = self.n_rounds();
+
         // The meta tables may not exist yet.
         let n_rows = self.n_rows().await.unwrap_or_default();
         println!("{seconds:>6} s: {n_rounds} rounds, {n_rows} rows, {memory} KiB");
+
         match self.status().await {
             Ok(status) if status["stage"] == "Running" => {
                 ensure!(status["unit"] != "Sync", "the copy has ended too early");
@@ -225,6 +239,7 @@ impl LongCopy {
             dmctl.ok(&["throttle", "t", "--copy-rows-per-second", "0"]).await.map(Some)
         })
         .await?;
+
         // Replication creates this table only after everything before it.
         self.pair.on_source(&["CREATE TABLE app.the_end (id INT PRIMARY KEY)"]).await?;
         wait::until_every(pause, "the end of the copy", END_LIMIT, || async {
@@ -277,5 +292,6 @@ fn memory_kib(pid: u32) -> Result<u64> {
             .parse()
             .ok()
     };
+
     Ok(field("RssAnon:").context("the worker has ended")? + field("VmSwap:").unwrap_or(0))
 }

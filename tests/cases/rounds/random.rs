@@ -31,6 +31,7 @@ use super::{
 };
 
 const N_COPIES: u64 = 9;
+
 /// Each group of [`N_HANDS`] seeds shares out all of these.
 const DECK: [&[&Shape]; 12] = [
     &[&shape::INTEGER],
@@ -46,6 +47,7 @@ const DECK: [&[&Shape]; 12] = [
     &[&shape::PARTITIONED, &shape::SPARE],
     &[&shape::PARTITIONED, &shape::SPARE],
 ];
+
 const N_HANDS: u64 = 3;
 /// Rows per second, until the last worker starts and after that.
 const RATES: (u32, u32) = (200, 600);
@@ -91,6 +93,7 @@ async fn campaign(source: ServerKind, target: Version) -> Result<()> {
             failures.push(format!("DM_SEED={seed} DM_COPIES=1"));
         }
     }
+
     println!("{tally:#?}");
     ensure!(failures.is_empty(), "to repeat the copies that have failed: {failures:#?}");
     tally.ensure_exercised(n_copies)
@@ -123,11 +126,13 @@ impl Tally {
             let ddls = self.events.iter().filter(|(event, _)| **event != Event::Cascade);
             ddls.filter_map(|(_, counts)| counts.get(&progress)).sum()
         };
+
         ensure!(self.n_rounds > 2 * n_copies, "the copies had hardly any rounds");
         ensure!(
             n_ddls_at(Progress::NotBegun) + n_ddls_at(Progress::PartlyCopied) > 0,
             "no DDL ran during a copy"
         );
+
         // A single seed may lack these.
         if n_copies >= N_HANDS {
             ensure!(n_ddls_at(Progress::PartlyCopied) > 0, "no DDL has met a partly copied table");
@@ -137,6 +142,7 @@ impl Tally {
             );
             ensure!(self.n_kills > 0, "no worker was killed");
         }
+
         Ok(())
     }
 }
@@ -156,13 +162,16 @@ async fn play(pair: Pair, seed: u64, events: &[Event], tally: &mut Tally) -> Res
     for shape in &shapes {
         *tally.shapes.entry(shape.name).or_default() += 1;
     }
+
     let (schema, statements) =
         Schema::new(random.random(), pair.target.version(), &shapes, 150..700);
     for create in statements.iter().filter(|sql| sql.starts_with("CREATE TABLE")) {
         println!("  {create}");
     }
+
     let mut session = pair.source.session().await?;
     execute_ddl(&mut session, &statements).await?;
+
     let mut copy = RandomCopy {
         pair,
         session,
@@ -178,10 +187,12 @@ async fn play(pair: Pair, seed: u64, events: &[Event], tally: &mut Tally) -> Res
         let run = Box::pin(copy.work(views, RATES.0)).await?;
         Box::pin(copy.interrupt(run)).await?;
     }
+
     let views = if seed.is_multiple_of(2) { Views::Long } else { Views::Short };
     let run = Box::pin(copy.work(views, RATES.1)).await?;
     Box::pin(copy.outgrow(&run)).await?;
     Box::pin(copy.compare(&run)).await?;
+
     run.drain().await
 }
 
@@ -191,6 +202,7 @@ fn deal(seed: u64, random: &mut StdRng) -> Vec<&'static Shape> {
     deck.shuffle(&mut StdRng::seed_from_u64(seed / N_HANDS));
     let hand = deck.iter().skip((seed % N_HANDS) as usize).step_by(N_HANDS as usize);
     let mut shapes: Vec<&'static Shape> = hand.flat_map(|shapes| shapes.iter().copied()).collect();
+
     // If two tables have the same definition, only their rows show that they were swapped.
     let growing: &'static Shape =
         if random.random_bool(0.5) { &shape::INTEGER } else { &shape::ASCENDING_TEXT };
@@ -221,6 +233,7 @@ impl RandomCopy<'_> {
         );
         self.pair.sections = format!("throttle: {{copy-rows-per-second: {rate}}}");
         println!("  -- a worker starts with {}", self.pair.instance);
+
         // No earlier worker has a view in the new file.
         self.pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
         let run = self.pair.spawn().await?;
@@ -235,10 +248,12 @@ impl RandomCopy<'_> {
                 self.apply(change, views).await?;
             }
         }
+
         self.write().await?;
         if views == Views::Short && self.random.random_bool(0.5) {
             self.next_round(&run).await?;
         }
+
         Ok(run)
     }
 
@@ -255,9 +270,11 @@ impl RandomCopy<'_> {
         println!("  {} -- {progress:?}", statements.join("; "));
         execute_ddl(&mut self.session, &statements).await?;
         *self.tally.events.entry(event).or_default().entry(progress).or_default() += 1;
+
         let is_within_view =
             views == Views::Long && progress != Progress::Finished && event != Event::Cascade;
         self.tally.n_ddls_within_view += u64::from(is_within_view);
+
         Ok(())
     }
 
@@ -266,6 +283,7 @@ impl RandomCopy<'_> {
         ensure_healthy(&run)?;
         let needed =
             run.view().oldest_needed_binlog().map(|location| location.position.file.to_string());
+
         if self.random.random_bool(0.8) {
             println!("  -- the worker is killed");
             self.tally.n_kills += 1;
@@ -274,6 +292,7 @@ impl RandomCopy<'_> {
             println!("  -- the task is paused");
             run.drain().await?;
         }
+
         // The status may be ahead of the stored position, which is at least that of the last view.
         let viewed = self
             .pair
@@ -283,6 +302,7 @@ impl RandomCopy<'_> {
         if let Some(file) = needed.min(Some(viewed)).filter(|file| !file.is_empty()) {
             self.pair.source.execute_as_root(&[&format!("PURGE BINARY LOGS TO '{file}'")]).await?;
         }
+
         Ok(())
     }
 
@@ -295,29 +315,35 @@ impl RandomCopy<'_> {
             "SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'"
         );
         self.until_or_complete(run, &has_begun).await?;
+
         while !is_complete(run) {
             ensure!(
                 since.elapsed() < 2 * LIMIT,
                 "the copy does not end while {table} grows: {:#?}",
                 run.view()
             );
+
             let progress = self.progress_of(&table).await?;
             self.tally.n_appends_while_unfinished += u64::from(progress != Progress::Finished);
+
             // A finished table gets one row, so that the next view has another position.
             let n_rows = if progress == Progress::PartlyCopied { N_APPENDED } else { 1 };
             execute_write(&mut self.session, &self.schema.append(n_rows)).await?;
             self.next_round(run).await?;
         }
+
         Ok(())
     }
 
     async fn compare(&self, run: &Run) -> Result<()> {
         const INDEXES: &str = "SELECT COUNT(*) FROM information_schema.statistics \
                                WHERE table_schema = 'app' AND index_name = 'v'";
+
         self.pair.settle_same(run, &["app"]).await?;
         let wanted = self.pair.source.number(INDEXES).await?;
         let found = self.pair.target.number(INDEXES).await?;
         ensure!(found == wanted, "only {found} of {wanted} tables have their secondary index");
+
         ensure_healthy(run)
     }
 
@@ -325,11 +351,13 @@ impl RandomCopy<'_> {
     async fn next_round(&mut self, run: &Run) -> Result<()> {
         const POSITIONS: &str = "SELECT DISTINCT CONCAT(snap_file, ':', snap_off) \
                                  FROM dm_meta.dm_snapshot_chunk WHERE snap_off > 0";
+
         self.until_or_complete(run, &next_round_query(&self.pair).await?).await?;
         let mut conn = self.pair.target.session().await?;
         for position in conn.query::<String, _>(POSITIONS).await? {
             self.tally.n_rounds += u64::from(self.view_positions.insert(position));
         }
+
         Ok(conn.disconnect().await?)
     }
 

@@ -99,16 +99,19 @@ impl Schema {
             "CREATE TEMPORARY TABLE numbers (n INT PRIMARY KEY)".to_owned(),
             format!("INSERT INTO numbers VALUES {numbers}"),
         ];
+
         for (at, &shape) in shapes.iter().enumerate() {
             let table = Table {
                 name: schema.new_name(),
                 shape,
                 n_rows: schema.random.random_range(n_rows.clone()),
             };
+
             schema.tables.push(table);
             statements.extend(schema.create(at));
             statements.push(format!("ANALYZE TABLE {}", schema.tables[at].name));
         }
+
         (schema, statements)
     }
 
@@ -132,6 +135,7 @@ impl Schema {
         let [one, other] = [(); 2].map(|()| self.random.random_range(0..n_rows + n_rows / 3));
         let update = format!("UPDATE {name} SET v = v + 1 WHERE u BETWEEN {one} AND {one} + 9");
         let delete = format!("DELETE FROM {name} WHERE u = {one}");
+
         match self.random.random_range(0..8) {
             0 => update,
             1 => format!(
@@ -158,6 +162,7 @@ impl Schema {
             |event| Vec::from_iter((0..self.tables.len()).filter(|at| self.fits(event, *at)));
         let mut choices = Vec::from_iter(events.iter().map(|event| (*event, tables_for(*event))));
         choices.retain(|(_, tables)| !tables.is_empty());
+
         let (event, tables) = choices.choose(&mut self.random)?;
         let at = *tables.choose(&mut self.random)?;
         let table = self.tables[at].name.clone();
@@ -188,6 +193,7 @@ impl Schema {
         let name = self.tables[at].name.clone();
         let new = self.new_name();
         let number = self.random.random_range(0..self.tables[at].n_rows);
+
         match event {
             // A server may refuse to exchange a partition after an instant ADD COLUMN.
             Event::AddColumn if self.with_partner(at).len() > 1 => {
@@ -286,16 +292,19 @@ impl Schema {
                 ", FOREIGN KEY (p) REFERENCES {parent} (id) ON DELETE CASCADE ON UPDATE CASCADE"
             )
         };
+
         let (foreign_key, partitions) = match shape.role {
             Role::Child => (refer_to(&self.tables[at - 1].name), ""),
             Role::Tree => (refer_to(name), ""),
             Role::Partitioned => (String::new(), PARTITIONS),
             Role::Plain | Role::Spare => (String::new(), ""),
         };
+
         let definition = shape.definition;
         let create = format!(
             "CREATE TABLE {name} (u INT, v INT, {definition}, KEY v (v){foreign_key}){partitions}"
         );
+
         [vec![create], self.insert(at, 0..n_rows)].concat()
     }
 
@@ -315,6 +324,7 @@ impl Schema {
                 end - first
             )
         };
+
         numbers.step_by(N_NUMBERS as usize).map(insert_from).collect()
     }
 }

@@ -23,6 +23,7 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
     pair.mode = "all";
     let mut conn = pair.source.session().await?;
     let names: Vec<String> = charsets(&mut conn).await?.into_iter().map(|(name, _)| name).collect();
+
     // The tables have no key, so an UPDATE has to find its row by the text.
     let create = |table: String, charset: &str, options: &str| {
         let columns = format!("id INT, inherited VARCHAR(60), own TEXT CHARSET {charset}");
@@ -31,15 +32,18 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
             format!("INSERT INTO {table} VALUES (1, '{TEXT}', '{TEXT}')"),
         ]
     };
+
     let mut before = Vec::new();
     let mut after = Vec::new();
     let mut schemas = Vec::new();
+
     for (name, other) in names.iter().zip(names.iter().cycle().skip(1)) {
         before.push(format!("CREATE DATABASE schema_{name} CHARSET {name}"));
         before.extend(create(format!("schema_{name}.copied"), other, ""));
         after.push(format!("UPDATE schema_{name}.copied SET id = 2"));
         after.extend(create(format!("schema_{name}.by_schema"), other, ""));
         after.extend(create(format!("schema_{other}.by_table"), other, &format!("CHARSET {name}")));
+
         after.extend([
             format!("SET character_set_server = {name}"),
             format!("CREATE DATABASE server_{name}"),
@@ -47,6 +51,7 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
         after.extend(create(format!("server_{name}.by_server"), other, ""));
         schemas.extend([format!("schema_{name}"), format!("server_{name}")]);
     }
+
     pair.on_source(&before.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = pair.begin().await?;
     pair.on_source(&after.iter().map(String::as_str).collect::<Vec<_>>()).await?;
@@ -60,6 +65,7 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
         let [table, row] = create(format!("{schema}.late"), "ascii", "");
         pair.on_source(&[&table, &row, &format!("ALTER DATABASE {schema} CHARSET koi8r")]).await?;
     }
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["schema_latin1", "server_latin1"]).await?;
     run.drain().await
@@ -97,6 +103,7 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
                 &format!("INSERT z.b VALUES {}", bytes.join(",")),
             ])
             .await?;
+
         let mut conn = server.session().await?;
         for (name, n_bytes) in charsets(&mut conn)
             .await?
@@ -110,6 +117,7 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
                 Charset::parse(&name, Dialect::TiDb)
                     .write(&[bytes, b"a", bytes].concat(), &mut ours);
                 push_quoted(&mut theirs, &format!("{text}a{text}"));
+
                 wrong.extend(
                     text.chars()
                         .filter(|_| ours != theirs)
@@ -118,16 +126,19 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
             }
         }
     }
+
     let wrong: Vec<_> = wrong.into_iter().collect();
     let mut lines = String::new();
     for run in wrong.chunk_by(|(a, x), (b, y)| a.0 == b.0 && a.1 + 1 == b.1 && x + 1 == *y) {
         let ((name, code), character) = &run[0];
         writeln!(lines, "{name} {code:x} {character:x} {:x}", run.len())?;
     }
+
     ensure!(
         wrong.is_empty(),
         "worker/replication/row/src/literal/charset/differences.txt lacks:\n{lines}"
     );
+
     Ok(())
 }
 
@@ -142,6 +153,7 @@ async fn characters(conn: &mut Conn, charset: &str, n_bytes: u32) -> Result<Vec<
          w.n BETWEEN 129 AND 132 AND x.n BETWEEN 48 AND 57 AND y.n > 128 AND z.n BETWEEN 48 AND 57",
     ];
     let codes = codes[..n_bytes as usize].join(" UNION ALL ");
+
     // The space behind a code shows that the code is one whole character.
     let text = format!("CONVERT(CHAR(n, 32 USING {charset}) USING utf8mb4)");
     let sql = format!(
@@ -149,11 +161,13 @@ async fn characters(conn: &mut Conn, charset: &str, n_bytes: u32) -> Result<Vec<
          WHERE HEX(SUBSTRING({text}, 2)) = '20' HAVING HEX(c) <> '3F'"
     );
     let mut found: Vec<(u32, String)> = conn.query(sql).await?;
+
     // In Shift JIS, these first bytes are whole characters.
     found.retain(|(code, _)| {
         !["sjis", "cp932"].contains(&charset) || !(0xa100..0xe000).contains(code)
     });
     ensure!(found.len() > 120, "{charset} has only {} characters", found.len());
+
     Ok(found)
 }
 
@@ -170,6 +184,7 @@ async fn the_copy_keeps_bytes_that_are_no_character() -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
     pair.mode = "all";
     pair.on_source(&UNMAPPED_BYTES).await?;
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     ensure!(
@@ -179,6 +194,7 @@ async fn the_copy_keeps_bytes_that_are_no_character() -> Result<()> {
         .await?
             == 1
     );
+
     run.drain().await
 }
 
@@ -190,10 +206,12 @@ async fn tidb_takes_no_bytes_without_a_character() -> Result<()> {
     pair.on_source(&UNMAPPED_BYTES).await?;
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(report.to_string().contains("USING utf8mb4"), "{report}");
+
     pair.on_source(&[
         "UPDATE app.t SET a = CONVERT(a USING utf8mb4), b = CONVERT(b USING utf8mb4)",
     ])
     .await?;
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -53,6 +53,7 @@ fn texts(seed: u64) -> Vec<String> {
             texts.insert((0..n).filter_map(|_| letters.choose(&mut random)).collect::<String>());
         }
     }
+
     texts.into_iter().collect()
 }
 
@@ -75,6 +76,7 @@ fn folded(fold: Fold, text: &str) -> Vec<u8> {
 async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
     let seed = rand::random();
     println!("seed {seed}");
+
     let texts = texts(seed);
     let server = Server::start(kind, ServerOptions::default()).await?;
     let mut conn = server.root().await?;
@@ -86,13 +88,16 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
          text VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin)",
     )
     .await?;
+
     for (id, text) in texts.iter().enumerate() {
         conn.exec_drop("INSERT INTO texts.t VALUES (?, ?)", (id, text)).await?;
     }
+
     let sql = "SELECT IFNULL(character_set_name, 'utf8mb4'), collation_name \
                FROM information_schema.collations WHERE collation_name <> 'binary'";
     let collations: Vec<(String, String)> = conn.query(sql).await?;
     ensure!(collations.len() > 200, "{collations:?}");
+
     let mut wrong: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut unknown = BTreeSet::new();
     for (charset, collation) in collations {
@@ -100,6 +105,7 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
         if fold == Fold::Uncertain {
             unknown.insert(collation.clone());
         }
+
         for group in groups(&mut conn, &charset, &collation).await? {
             let members: Vec<&String> = group.iter().filter_map(|id| texts.get(*id)).collect();
             let classes: BTreeSet<Vec<u8>> =
@@ -111,6 +117,7 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
             }
         }
     }
+
     let first: Vec<String> = wrong
         .iter()
         .map(|(name, groups)| format!("{name}: {} groups, as {}", groups.len(), groups[0]))
@@ -120,16 +127,19 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
         "seed {seed}: equal to the server and not to us:\n{}",
         first.join("\n")
     );
+
     let known =
         ["latin2_czech_cs", "cp1250_czech_cs", "tis620_thai", "gb18030_chinese_ci", "thai_520_w2"];
     unknown.retain(|name| !known.iter().any(|known| name.contains(known)));
     ensure!(unknown.is_empty(), "without classes: {unknown:?}");
+
     let newest =
         if kind == ServerKind::MySql { "utf8mb4_0900_ai_ci" } else { "utf8mb4_uca1400_ai_ci" };
     for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_unicode_520_ci", newest]
     {
         compare_all_characters(&mut conn, collation, dialect).await?;
     }
+
     Ok(())
 }
 
@@ -143,6 +153,7 @@ async fn compare_all_characters(conn: &mut Conn, collation: &str, dialect: Diale
     );
     let weights: Vec<(u32, Vec<u8>)> = conn.query(sql).await?;
     ensure!(weights.len() == 5 * 65_536 - 2_048, "{collation}: {} characters", weights.len());
+
     let fold = fold_of_collation(collation, Some("utf8mb4"), dialect);
     let key = |n: u32| char::from_u32(n).map(|c| folded(fold, &format!("a{c}a")));
     let mut first_by_weight = HashMap::new();
@@ -153,6 +164,7 @@ async fn compare_all_characters(conn: &mut Conn, collation: &str, dialect: Diale
             "{collation}: U+{first:X} and U+{n:X} are only equal to the server"
         );
     }
+
     Ok(())
 }
 

@@ -35,9 +35,11 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
     for conn in &mut conns {
         conn.query_drop("CREATE DATABASE app; USE app").await?;
     }
+
     let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
     let mut n_compared = 0;
     let mut differences = Vec::new();
+
     'pairs: for ((from, values), (to, _)) in
         types().flat_map(|from| types().map(move |to| (from, to)))
     {
@@ -48,6 +50,7 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
         if doubtful.starts_with("`c` IS NOT NULL") {
             continue;
         }
+
         let rows: Vec<String> =
             values.split('|').enumerate().map(|(id, value)| format!("({id}, {value})")).collect();
         let fill =
@@ -58,6 +61,7 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
             ))
             .await?;
         }
+
         let found: Vec<String> =
             conns[1].query(format!("SELECT id FROM t WHERE {doubtful}")).await?;
         for (conn, alter) in
@@ -69,6 +73,7 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
                 continue 'pairs;
             }
         }
+
         n_compared += rows.len() - found.len();
         if let Err(error) =
             contents::same_rows((&pair.source, "app"), (&pair.target, "app"), "t").await
@@ -76,8 +81,10 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
             differences.push(format!("{from} to {to}: {error:#}"));
         }
     }
+
     println!("{source} to {target}: {n_compared} converted values compared");
     ensure!(differences.is_empty() && n_compared > 1500, "{}", differences.join("\n"));
+
     Ok(())
 }
 
@@ -97,6 +104,7 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
             let create =
                 format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
             let before = parse_create(&create, SqlMode::default())?.2;
+
             let rows: Vec<String> =
                 values.split('|').enumerate().map(|(id, it)| format!("({id}, {it})")).collect();
             let fill = format!(
@@ -105,6 +113,7 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
                 rows.join(", ")
             );
             let mut results = Vec::new();
+
             for ((to, _), sql_mode) in
                 types().flat_map(|to| [(to, SqlMode::default()), (to, SqlMode::STRICT)])
             {
@@ -115,6 +124,7 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
                     "d",
                 )?
                 .remove(0);
+
                 let steps = translator
                     .translate(&piece, Subject { before: Some(&before), ..Subject::default() })?
                     .steps;
@@ -122,11 +132,13 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
                 {
                     continue;
                 }
+
                 let sql = format!(
                     "{fill}; SET sql_mode = '{}'",
                     if sql_mode.is_strict() { "STRICT_ALL_TABLES" } else { "" }
                 );
                 conns[0].query_drop(&sql).await?;
+
                 if conns[0].query_drop(&alter).await.is_ok() {
                     conns[1].query_drop(&sql).await?;
                     let refused = conns[1].query_drop(&alter).await.err();
@@ -135,13 +147,16 @@ async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
                     );
                 }
             }
+
             anyhow::Ok(results)
         });
     }
+
     let results = runners.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
     let refused: Vec<String> = results.iter().flatten().cloned().collect();
     println!("{} offered ALTERs were executed", results.len());
     ensure!(refused.is_empty() && results.len() > 50, "{}", refused.join("\n"));
+
     Ok(())
 }
 
@@ -157,6 +172,7 @@ fn condition(translator: &Translator, create: &str, alter: &str) -> Result<Strin
         .text()
         .split_once(" WHERE ")
         .and_then(|(_, rest)| rest.rsplit_once(" LIMIT "));
+
     Ok(found.map_or("FALSE", |(condition, _)| condition).to_owned())
 }
 
@@ -178,9 +194,11 @@ async fn a_doubtful_value_stops_a_task_into_tidb() -> Result<()> {
 async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, target, true).await?;
     pair.sections = "auto-table-copy: false".to_owned();
+
     let run = pair.begin().await?;
     let alter = |table| format!("ALTER TABLE app.{table} MODIFY c DATETIME");
     pair.on_source(&["CREATE DATABASE app"]).await?;
+
     for (table, fraction) in [("whole", 0), ("accepted", 1), ("copied", 7)] {
         pair.on_source(&[
             &format!("SET sql_mode = '{sql_mode}'"),
@@ -192,20 +210,24 @@ async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
         ])
         .await?;
     }
+
     let failure = run.failure().await?;
     ensure!(
         failure.report.code == 60501 && failure.report.message.contains("accepted"),
         "{}",
         failure.report
     );
+
     let kind = OperatorKind::Replace(vec![alter("accepted")]);
     let position = failure.ddl_at.context("a position")?;
     pair.sections.push_str("\non-refused-ddl: suspend");
+
     let run = pair.spawn_with(vec![Operator { id: 1, kind, position }]).await?;
     run.until("the second refusal", |view| {
         view.detached.iter().any(|it| it.reason.contains("table copy"))
     })
     .await?;
+
     run.command(TableName::new("app", "copied"), TableAction::Copy).await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -19,27 +19,33 @@ async fn stream(server: &Server, server_id: u32, silence: Duration) -> Result<Ev
     let mut replica =
         Connector::new(&server.config(), Purpose::Replication).replica(silence).await?;
     replica.prepare_mariadb(None).await?;
+
     let mut events = replica
         .dump(server_id, &DumpStart::Position { file: end.file, offset: end.offset })
         .await?;
     ensure!(events.next().await?.is_some(), "the stream lacks its rotate event");
     ensure!(events.next().await?.is_some(), "the stream lacks its format description");
+
     Ok(events)
 }
 
 async fn are_no_load(version: Version) -> Result<()> {
     const N_STREAMS: u32 = 8;
+
     let server = Server::start(version, ServerOptions::default()).await?;
     let grant = "GRANT REPLICATION SLAVE ON *.* TO without_process";
     server
         .execute_as_root(&["CREATE USER without_process IDENTIFIED BY 'Secret-1'", grant])
         .await?;
+
     let mut streams = Vec::new();
     for server_id in 700..700 + N_STREAMS {
         streams.push(stream(&server, server_id, LIMIT).await?);
     }
+
     let connector =
         Connector::new(&server.config_as("without_process", "Secret-1"), Purpose::Check);
+
     wait::until("an idle source", LIMIT, || async {
         // MySQL's event scheduler is a running thread, too.
         let n_running = LoadProbe::connect(&connector).await?.threads_running().await?;
@@ -63,6 +69,7 @@ async fn a_stream_from_mariadb_outlasts_missing_heartbeats() -> Result<()> {
     const CHECKS: &str = "SELECT CAST(variable_value AS UNSIGNED) \
                           FROM information_schema.global_status \
                           WHERE variable_name = 'COM_SHOW_BINLOG_STATUS'";
+
     let server = Server::start(Version::MARIADB_10_11, ServerOptions::default()).await?;
     let mut events = stream(&server, 700, Duration::from_secs(1)).await?;
     let n_before = server.number(CHECKS).await?;
@@ -74,6 +81,7 @@ async fn a_stream_from_mariadb_outlasts_missing_heartbeats() -> Result<()> {
         .await?;
         server.execute_as_root(&["SET sql_log_bin = 1", "CREATE DATABASE after_the_silence"]).await
     };
+
     let read = async {
         while let Some(event) = events.next().await? {
             if String::from_utf8_lossy(&event).contains("after_the_silence") {
@@ -82,5 +90,6 @@ async fn a_stream_from_mariadb_outlasts_missing_heartbeats() -> Result<()> {
         }
         anyhow::bail!("the server has ended the stream")
     };
+
     tokio::try_join!(write_later, read).map(drop)
 }

@@ -61,6 +61,7 @@ const FAMILIES: &[&[(&str, &str)]] = &[
         ("DATETIME(3)", "'2020-02-29 23:59:59.999'"),
     ],
 ];
+
 const N_COLUMNS: usize = 5;
 const STRICT_TRANS_TABLES: u64 = 1 << 21;
 
@@ -103,19 +104,23 @@ async fn check_pairs(version: Version) -> Result<()> {
     } else {
         own.clone()
     };
+
     conn.query_drop("SET sql_mode = 'STRICT_ALL_TABLES'").await?;
     let mut target = Target {
         conn,
         translator: Translator::new(source, own, CollationPolicy::Loose),
         n_statements: 0,
     };
+
     let n_pairs = std::env::var("DM_JOIN_PAIRS").map_or(Ok(15), |it| it.parse())?;
     for seed in 0..n_pairs {
         let shapes = random_pair(&mut StdRng::seed_from_u64(seed))?;
         target.check(&shapes).await.with_context(|| format!("seed {seed}: {shapes:?}"))?;
     }
+
     println!("{version}: {n_pairs} pairs, {} statements of the lock", target.n_statements);
     ensure!(target.n_statements as u64 > n_pairs);
+
     Ok(())
 }
 
@@ -132,6 +137,7 @@ fn random_pair(rng: &mut StdRng) -> Result<[Shape; 2]> {
                 break types;
             }
         };
+
         let lacking = rng.random_range(0..8);
         for (_, (shape, (data_type, value))) in
             pair.iter_mut().zip(types).enumerate().filter(|(at, _)| *at != lacking)
@@ -142,14 +148,17 @@ fn random_pair(rng: &mut StdRng) -> Result<[Shape; 2]> {
                 .definitions
                 .push(format!("{name} {data_type}{}", if is_required { " NOT NULL" } else { "" }));
             shape.values.push((name.clone(), value));
+
             if data_type.contains("INT") && rng.random() {
                 shape.definitions.push(format!("KEY k{name} ({name})"));
             }
         }
     }
+
     for shape in &mut pair {
         shape.definitions.extend(rng.random_bool(0.5).then(|| "UNIQUE KEY u (u)".to_owned()));
     }
+
     Ok(pair)
 }
 
@@ -174,6 +183,7 @@ impl Shape {
         let mut names = "id, u".to_owned();
         let mut first = format!("{id}, {id}");
         let mut second = format!("{}, {u}", id + 1);
+
         for (name, value) in &self.values {
             names += &format!(", {name}");
             first += &format!(", {value}");
@@ -182,6 +192,7 @@ impl Shape {
                 if table.column(name).is_some_and(|it| it.1.nullable) { "NULL" } else { value }
             );
         }
+
         Ok(format!("INSERT INTO j.{name} ({names}) VALUES ({first}), ({second})"))
     }
 }
@@ -192,6 +203,7 @@ impl Target {
         for (shape, name, id) in [(old, "old", 10), (new, "new", 20), (old, "altered", 10)] {
             self.run([shape.create(name), shape.insert(name, id)?]).await?;
         }
+
         let typed = [table_def(&old.create("t"))?, table_def(&new.create("t"))?];
         let shown = [self.show("old").await?, self.show("new").await?];
         let create = join(&[&shown[0], &typed[1]])?.to_create_sql(&TableName::new("j", "joined"));
@@ -200,6 +212,7 @@ impl Target {
         let mut group = Group::new([&typed, &shown], alter(old, new, &typed[0]))?;
         self.pass(&mut group, 0).await?;
         self.run([new.insert("altered", 20)?, old.insert("altered", 30)?]).await?;
+
         for (name, id, own, own_id) in [
             ("joined", 10, 0, 10),
             ("joined", 20, 1, 20),
@@ -216,6 +229,7 @@ impl Target {
 
         // The source could not narrow its columns with the old rows in them either.
         self.run(["DELETE FROM j.altered WHERE id NOT IN (20, 21)".to_owned()]).await?;
+
         // TiDB refuses to shorten a CHAR(4) with 'äö' to CHAR(2) (error 1265), so there the rows
         // come afterwards.
         let is_tidb = self.translator.servers.target.product == Product::TiDb;
@@ -226,9 +240,11 @@ impl Target {
             self.rows("altered", &typed[1], 20).await? == self.rows("new", &typed[1], 20).await?,
             "rows have changed"
         );
+
         let mut reached = self.show("altered").await?;
         reached.columns.sort_by_key(|it| shown[1].column(&it.name).map(|(at, _)| at));
         let mut rest = reached.clauses_to(&shown[1])?;
+
         // TiDB cannot convert utf8mb4 to utf8, so the translation leaves the wider charset there.
         rest.retain(|clause| !(is_tidb && clause.contains("CHARACTER SET utf8 ")));
         ensure!(
@@ -236,6 +252,7 @@ impl Target {
             "left: {rest:?}, {:?}",
             group.locks.list()
         );
+
         Ok(())
     }
 
@@ -243,6 +260,7 @@ impl Target {
     async fn pass(&mut self, group: &mut Group, shard_idx: usize) -> Result<()> {
         let announcement = group.announcements[shard_idx].clone();
         group.report.members[shard_idx].state = MemberState::Waiting(announcement.clone());
+
         let execution =
             group.call().executions.pop().with_context(|| format!("{:?}", group.locks.list()))?;
         for sql in &execution.statements {
@@ -255,17 +273,21 @@ impl Target {
                 &piece,
                 Subject { before: Some(&execution.from), ..Subject::default() },
             )?;
+
             let steps = translation.steps.iter().filter(|step| step.n_fallbacks == 0);
             self.run(steps.map(|step| step.piece.text().to_owned())).await?;
             self.n_statements += 1;
         }
+
         let target = execution.target;
         let record = Some(execution.record);
         group.report.merged_tables =
             vec![MergedTable { target, record, executing: None, refusal: None }];
         ensure!(matches!(group.call().verdicts[..], [(_, Verdict::Skip { .. })]));
+
         let member = &mut group.report.members[shard_idx];
         (member.table_def, member.state) = (Some(announcement.after), MemberState::Active);
+
         Ok(())
     }
 
@@ -291,6 +313,7 @@ impl Target {
             "SELECT id - u{} FROM j.{name} WHERE id IN ({id}, {id} + 1) ORDER BY id",
             String::from_iter(columns)
         );
+
         Ok(self.conn.query_map(sql, Row::unwrap).await?)
     }
 }
@@ -302,14 +325,17 @@ fn alter(old: &Shape, new: &Shape, before: &Table) -> String {
     let indexes = indexes.filter(|index| {
         !new.definitions.iter().any(|it| it.contains(&format!("KEY {} ", index.name)))
     });
+
     let mut clauses: Vec<String> = indexes.map(|it| format!("DROP INDEX {}", it.name)).collect();
     clauses.extend(
         old.values.iter().filter(|(name, _)| !is_new(name)).map(|(name, _)| format!("DROP {name}")),
     );
+
     for definition in new.definitions.iter().filter(|it| !old.definitions.contains(it)) {
         let exists = definition.split(' ').next().is_some_and(|name| before.column(name).is_some());
         clauses.push(format!("{} {definition}", if exists { "MODIFY" } else { "ADD" }));
     }
+
     format!("ALTER TABLE j.altered {}", clauses.join(", "))
 }
 
@@ -326,6 +352,7 @@ impl Group {
         let mut locks = Locks::new(Mode::Optimistic);
         let source = SourceId::parse("source")?;
         locks.set_sources([source.clone()].into());
+
         let mut report = ShardReport::default();
         let mut announcements = Vec::new();
         for ([before, after], name) in shards.into_iter().zip(["a", "b"]) {
@@ -338,6 +365,7 @@ impl Group {
                 table_def: Some(before.hash()),
                 state: MemberState::Active,
             });
+
             let statements = vec![sql.clone()];
             let after = after.hash();
             announcements.push(Announcement {
@@ -349,6 +377,7 @@ impl Group {
                 positions: Vec::new(),
             });
         }
+
         Ok(Self { locks, source, report, announcements })
     }
 

@@ -31,34 +31,40 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
         .with(format!("--ssl-ca={}", authority.ca().display()))
         .with(format!("--ssl-cert={}", signed.cert.display()))
         .with(format!("--ssl-key={}", signed.key.display()));
+
     let server = Server::start(kind, options).await?;
     let mut root = server.root().await?;
     for sql in setup {
         root.query_drop(*sql).await?;
     }
+
     let tls = TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() };
     for (user, identified) in methods {
         root.query_drop(format!("CREATE USER '{user}'@'%' IDENTIFIED {identified}"))
             .await
             .with_context(|| (*user).to_owned())?;
         root.query_drop(format!("GRANT ALL PRIVILEGES ON *.* TO '{user}'@'%'")).await?;
+
         for tls in [None, Some(tls.clone())] {
             // MySQL remembers a successful login, and the second one needs fewer steps.
             for _ in 0..2 {
                 let right = DbConfig { tls: tls.clone(), ..server.config_as(user, "s3cret") };
                 get_in(&right).await.with_context(|| format!("{user}, TLS: {}", tls.is_some()))?;
             }
+
             let wrong = DbConfig {
                 tls: tls.clone(),
                 password: Password("wrong".to_owned()),
                 ..server.config_as(user, "")
             };
+
             // Servers lock accounts after some failed logins. The second one no longer relies on
             // the first login.
             for _ in 0..2 {
                 let n_before = n_failed_logins(&mut root).await?;
                 let error = get_in(&wrong).await.err().context("a wrong password got in")?;
                 ensure!(error.number() == Some(1045), "{user}: {error:?}");
+
                 let n_failed = wait::until("the server to count the login", SILENCE, || async {
                     Ok(Some(n_failed_logins(&mut server.root().await?).await? - n_before)
                         .filter(|n| *n > 0))
@@ -67,6 +73,7 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
             }
         }
     }
+
     names(&server, &tls).await
 }
 
@@ -94,6 +101,7 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
             );
         }
     }
+
     // the certificate must be signed by the authority, whatever its name is
     let folder = tempfile::tempdir()?;
     let stranger = Authority::create(folder.path(), "stranger")?;
@@ -103,6 +111,7 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
         get_in(&DbConfig { tls: Some(of_stranger), ..server.config() }).await.is_err(),
         "another authority's certificate got in"
     );
+
     Ok(())
 }
 
@@ -131,6 +140,7 @@ async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
     pair.mode = "all";
     pair.on_target(&["ALTER USER CURRENT_USER() IDENTIFIED WITH sha256_password BY 'dm'"]).await?;
+
     let ed25519 = "ALTER USER 'dm'@'%' IDENTIFIED VIA ed25519 USING PASSWORD('dm')";
     pair.source.execute_as_root(&["INSTALL SONAME 'auth_ed25519'", ed25519]).await?;
     pair.on_source(&[
@@ -138,6 +148,7 @@ async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
         "CREATE TABLE app.t (id INT PRIMARY KEY) SELECT 1 AS id",
     ])
     .await?;
+
     let run = pair.begin().await?;
     pair.on_source(&[
         "ALTER TABLE app.t ADD v LONGTEXT",
@@ -145,9 +156,11 @@ async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
     ])
     .await?;
     pair.settle(&run).await?;
+
     let found =
         pair.target.root().await?.query_first("SELECT COUNT(*), MAX(LENGTH(v)) FROM app.t").await?;
     ensure!(found == Some((2, 3_000_000)), "{found:?}");
+
     run.drain().await
 }
 
@@ -161,6 +174,7 @@ async fn a_server_with_only_old_tls_is_named_as_such() -> Result<()> {
         .with("--ssl-cipher=DEFAULT:@SECLEVEL=0")
         .with(format!("--ssl-cert={}", signed.cert.display()))
         .with(format!("--ssl-key={}", signed.key.display()));
+
     let server = Server::start(Version::MARIADB_10_11, options).await?;
     let tls =
         Some(TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() });
@@ -169,5 +183,6 @@ async fn a_server_with_only_old_tls_is_named_as_such() -> Result<()> {
         let report = Report::of(&error.context("TLS 1.1 was accepted")?, Retry::Never);
         ensure!(report.workaround.contains("TLS 1.0 or 1.1"), "{report:?}");
     }
+
     Ok(())
 }

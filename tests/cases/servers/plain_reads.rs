@@ -39,6 +39,7 @@ async fn attack(version: Version) -> Result<()> {
     let mut app = server.root().await?;
     app.query_drop("CREATE DATABASE shop").await?;
     app.query_drop("USE shop").await?;
+
     for sql in SCHEMA.lines() {
         // MySQL has no sequences. TiDB has no stored functions, hence no views that call them, and
         // no FULLTEXT index without TiFlash.
@@ -49,18 +50,21 @@ async fn attack(version: Version) -> Result<()> {
             ServerKind::MySql => &["numbers"],
             ServerKind::MariaDb => &[],
         };
+
         let result = app.query_drop(sql).await;
         ensure!(
             result.is_ok() || unsupported.iter().any(|word| sql.contains(word)),
             "{sql}: {result:?}"
         );
     }
+
     let shop = Shop::read(&mut app).await?;
 
     let mut checker = server.root().await?;
     for sql in HARMLESS.lines() {
         let permitted = shop.permitted(sql, "", version)?;
         ensure!(!permitted.is_empty(), "not checked: {sql}");
+
         let original = steps(sql, Run::Execute);
         match answer(&mut app, &original[..permitted.len()]).await {
             Err(_) if version == Version::TIDB => {
@@ -82,18 +86,21 @@ async fn attack(version: Version) -> Result<()> {
     } else {
         "SELECT NEXTVAL(shop.numbers)"
     });
+
     for sql in controls {
         ensure!(
             does_harm(&server, &mut app, "", &steps(sql, Run::Execute)).await?,
             "no harm was noticed: {sql}"
         );
     }
+
     for sql in HOSTILE.lines() {
         let mut readings = SQL_MODES
             .iter()
             .map(|it| shop.permitted(sql, it, version))
             .collect::<Result<Vec<_>>>()?;
         readings.dedup();
+
         for permitted in readings.iter().filter(|it| !it.is_empty()) {
             for sql_mode in SQL_MODES {
                 ensure!(
@@ -103,6 +110,7 @@ async fn attack(version: Version) -> Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -116,18 +124,22 @@ async fn does_harm(
 ) -> Result<bool> {
     let mut conn = server.root().await?;
     conn.query_drop("BEGIN /*T! PESSIMISTIC */").await?;
+
     // Not every server has every mode, or accepts every attack.
     let _ = conn.query_drop(format!("SET sql_mode = '{sql_mode}'")).await;
     let _ = answer(&mut conn, statements).await;
     observer.query_drop("BEGIN /*T! PESSIMISTIC */").await?;
+
     let mut is_harmed =
         observer.query::<u32, _>("SELECT id FROM users FOR UPDATE NOWAIT").await.is_err();
     for trace in ["@trapped", "RELEASE_LOCK('trapped')", "LASTVAL(shop.numbers)"] {
         is_harmed |=
             matches!(conn.query_first(format!("SELECT {trace} IS TRUE")).await, Ok(Some(true)));
     }
+
     conn.query_drop("ROLLBACK").await?;
     observer.query_drop("ROLLBACK").await?;
+
     Ok(is_harmed)
 }
 
@@ -142,6 +154,7 @@ async fn answer(conn: &mut Conn, statements: &[String]) -> Result<Vec<Vec<String
             .await?,
         );
     }
+
     rows.sort();
     Ok(rows)
 }
@@ -170,6 +183,7 @@ impl Shop {
         let views =
             conn.query_map(sql, |(name, definition)| (name, Relation::View { definition })).await?;
         let table = Relation::Table { columns: vec![], unique_keys: vec![], exact_numbers: vec![] };
+
         Ok(Self(
             views
                 .into_iter()
@@ -191,6 +205,7 @@ impl Shop {
                 .join()
                 .map_err(|_| anyhow!("panic"))
         })?;
+
         Ok(match analysis {
             Analysis::Read(read) => steps(read.statement().sql(Side::Target), Run::Execute),
             Analysis::Prepare(it) if version != Version::TIDB || it.is_inert_on_tidb() => {

@@ -32,6 +32,7 @@ async fn ask(server: Server, words: &BTreeSet<String>) -> Result<Asked> {
             free.insert(word.clone());
         }
     }
+
     Ok(Asked { server, free })
 }
 
@@ -45,6 +46,7 @@ async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
         try_join_all(Version::ALL.map(|version| Server::start(version, ServerOptions::default())))
             .await?;
     let mut words = BTreeSet::new();
+
     for server in &servers {
         server.execute_as_root(&["CREATE DATABASE z"]).await?;
         // MySQL 5.7 has no such list
@@ -54,6 +56,7 @@ async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
             words.extend(known.into_iter().map(|word| word.to_ascii_uppercase()));
         }
     }
+
     words.retain(|word| word.starts_with(|c: char| c.is_ascii_alphabetic()));
     let asked = try_join_all(servers.into_iter().map(|server| ask(server, &words))).await?;
     let mut wrong = Vec::new();
@@ -68,9 +71,11 @@ async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
             }
         }
     }
+
     ensure!(
         wrong.is_empty(),
         "reserved and not quoted, see core/sql/ddl/src/piece/reserved.rs: {wrong:?}"
     );
+
     Ok(())
 }

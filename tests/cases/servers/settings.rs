@@ -10,6 +10,7 @@ async fn odd_settings_do_no_harm(kind: ServerKind) -> Result<()> {
         ServerOptions::default().with("--default-storage-engine=MyISAM").with("--max-join-size=10");
     let mut pair = Pair::start_both((kind, source), (kind, target)).await?;
     pair.mode = "all";
+
     let read_only =
         if kind == ServerKind::MySql { "transaction_read_only" } else { "tx_read_only" };
     pair.on_target(&[&format!("SET GLOBAL {read_only} = ON")]).await?;
@@ -20,6 +21,7 @@ async fn odd_settings_do_no_harm(kind: ServerKind) -> Result<()> {
          (4, NULL, 'd')",
     ])
     .await?;
+
     let run = pair.begin().await?;
     pair.on_source(&[
         "INSERT INTO app.t VALUES (5, '2024-06-01', 'e')",
@@ -27,9 +29,11 @@ async fn odd_settings_do_no_harm(kind: ServerKind) -> Result<()> {
     ])
     .await?;
     pair.settle_same(&run, &["app"]).await?;
+
     let others = "SELECT COUNT(*) FROM information_schema.tables \
                   WHERE table_schema = 'dm_meta' AND engine <> 'InnoDB'";
     ensure!(pair.number_on_target(others).await? == 0, "progress in tables without transactions");
+
     run.drain().await
 }
 

@@ -43,6 +43,7 @@ async fn equal_texts(
          WHERE HEX(CONVERT(CONVERT(s USING {charset}) USING utf8mb4)) = HEX(s) GROUP BY \
          HEX(WEIGHT_STRING(CONVERT(s USING {own}) COLLATE {collation})) HAVING COUNT(*) > 1"
     );
+
     Ok(conn.query_map(sql, |group: String| group.split(' ').map(str::to_owned).collect()).await?)
 }
 
@@ -51,6 +52,7 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
     let mut servers = Vec::new();
     let mut conns = Vec::new();
     let mut all = Vec::new();
+
     for kind in [ServerKind::MariaDb, ServerKind::MySql] {
         let server = Server::start(kind, ServerOptions::default()).await?;
         let insert = format!(
@@ -64,17 +66,20 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
                 &insert,
             ])
             .await?;
+
         let mut conn = server.session().await?;
         let facts = facts(&mut conn).await?;
         all.push(capabilities::of_target(&mut conn, &facts).await?);
         conns.push(conn);
         servers.push(server);
     }
+
     // TiDB's collations compare as MySQL's of the same name, so MySQL answers for it.
     all.push(recorded_servers(Version::MYSQL_9_7)?.target);
     let mut merged = BTreeMap::new();
     let mut n_compared = 0;
     let mut n_merging = 0;
+
     for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
         for name in &all[from].collations {
             let nearest = all[to]
@@ -86,22 +91,27 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
                 "{nearest} ignores trailing spaces, {name} does not"
             );
             ensure!(name.ends_with("_ci") == nearest.ends_with("_ci"), "{name} becomes {nearest}");
+
             let agreement = Agreement::of(name, &nearest);
             if agreement == Some(Agreement::Identical) {
                 continue;
             }
+
             let Some((charset, _)) =
                 name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
             else {
                 continue;
             };
+
             let before = equal_texts(&mut conns[from], name, charset).await?;
+
             // MariaDB lacks gb18030, which has all characters.
             let charset = if charset == "gb18030" { "utf8mb4" } else { charset };
             let mut after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
             let is_new = |group: &BTreeSet<String>| {
                 group.len() > 1 && !before.iter().any(|old| group.is_subset(old))
             };
+
             if let Some(agreement) = agreement {
                 n_merging += usize::from(after.iter().any(is_new));
                 let sql = [&b"SELECT s FROM z.t WHERE TRUE"[..], &agreement.condition("s", b"''")]
@@ -111,6 +121,7 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
                 ensure!(agreed.contains("A"), "{agreed:?}");
                 after = after.iter().map(|group| group & &agreed).collect();
             }
+
             let new = after.into_iter().find(is_new);
             merged.extend(
                 new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))),
@@ -118,7 +129,9 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
             n_compared += 1;
         }
     }
+
     ensure!(merged.is_empty() && n_compared > 50, "of {n_compared} substitutes: {merged:#?}");
     ensure!(n_merging > 0, "no substitute merges any of the texts");
+
     Ok(())
 }

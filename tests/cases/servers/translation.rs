@@ -31,6 +31,7 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
     let wanted = std::env::var("DM_PAIRS").unwrap_or_else(|_| PAIRS.to_owned());
     let tidb = dm_tests::server::tidb::origin().map(|_| Version::TIDB);
     let mut failures = Vec::new();
+
     for source in Version::ALL {
         for target in Version::ALL.into_iter().chain(tidb) {
             let name = format!("{source}:{target}");
@@ -42,7 +43,9 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
             }
         }
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
     Ok(())
 }
 
@@ -71,6 +74,7 @@ async fn alters_arrive(source: Version) -> Result<()> {
 async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()> {
     let mut pair = Pair::start(Version::MYSQL_9_7, Version::MARIADB_10_11, true).await?;
     pair.mode = "all";
+
     for sql in ["CREATE DATABASE app", "CREATE TABLE app.t (s CHAR(1) PRIMARY KEY)"] {
         pair.on_source(&[sql]).await?;
         pair.sections = "collation_compatible: strict".to_owned();
@@ -79,16 +83,19 @@ async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()>
             report.code == 60500 && report.to_string().contains("utf8mb4_0900_ai_ci"),
             "{report}"
         );
+
         pair.sections.clear();
         let run = pair.begin().await?;
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
     }
+
     // Unicode 9 does not know these letters. For Unicode 14 they are one letter in upper and lower
     // case.
     pair.on_source(&["INSERT INTO app.t VALUES ('\u{a7b8}'), ('\u{a7b9}')"]).await?;
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(report.workaround.contains("binary-columns"), "{report}");
+
     Ok(())
 }
 
@@ -108,8 +115,10 @@ async fn migrate(
             .with("--early-plugin-load=keyring_file.so")
             .with(format!("--loose-keyring-file-data={}/keys", dir.path().display()));
     }
+
     let mut pair = Pair::start_with(source, options, target).await?;
     pair.mode = "all";
+
     let _not_in_mariadb = pair.on_source(&["CREATE TABLESPACE ts1 ADD DATAFILE 'ts1.ibd'"]).await;
     let copied = execute(&pair.source, "copied", forms::parse(&lists[..1]), dir.path()).await?;
     let run = pair.begin().await?;
@@ -118,6 +127,7 @@ async fn migrate(
         live.iter().map(|form| (form.line, "done".to_owned())).collect();
     let mut failures = Vec::new();
     let events = replicate(&pair, &run).await?;
+
     for form in &live {
         let is_copied = events
             .iter()
@@ -136,7 +146,9 @@ async fn migrate(
             failures.push(format!("{}: {error:#}", form.line));
         }
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
     // Later changes find the rows.
     let updates: Vec<String> = all()
         .map(|(schema, it)| format!("UPDATE {schema}.{} SET id = 9 WHERE id = 1", it.table))
@@ -147,6 +159,7 @@ async fn migrate(
     pair.settle_same(&run, &["copied", "live"]).await?;
     run.drain().await?;
     println!("{source} to {target}: {} forms copied, {} replicated", copied.len(), live.len());
+
     Ok((translator, verdicts))
 }
 
@@ -156,6 +169,7 @@ async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) ->
     conn.query_drop(format!("CREATE DATABASE {schema}_default")).await?;
     conn.query_drop(format!("CREATE DATABASE {schema} COLLATE {}", recording::COLLATION)).await?;
     conn.query_drop(format!("USE {schema}")).await?;
+
     let n_forms = forms.len();
     let mut taken = Vec::new();
     'forms: for form in forms {
@@ -168,7 +182,9 @@ async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) ->
         }
         taken.push(form);
     }
+
     ensure!(taken.len() * 3 > n_forms, "the source takes only {} of {n_forms} forms", taken.len());
+
     Ok(taken)
 }
 
@@ -202,6 +218,7 @@ fn progress(run: &Run) -> (u64, Option<BinlogPosition>) {
     } else {
         None
     };
+
     (view.counts.n_rows_synced, position)
 }
 
@@ -211,6 +228,7 @@ pub(crate) async fn translator(pair: &Pair) -> Result<Translator> {
     let source = facts(&mut from).await?;
     let target = facts(&mut to).await?;
     let source = capabilities::of_source(&mut from, &source).await?;
+
     Ok(Translator::new(
         source,
         capabilities::of_target(&mut to, &target).await?,
@@ -225,6 +243,7 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
     let warnings: String = translations.into_iter().flatten().flat_map(|it| it.warnings).collect();
     let mut from = pair.source.connect().await?;
     let mut to = pair.target.connect().await?;
+
     for (what, view, excuses) in [
         ("ordinal_position, column_name", "columns", &[][..]),
         (
@@ -242,6 +261,7 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
         if excuses.iter().any(|word| warnings.contains(word) || form.line.contains(word)) {
             continue;
         }
+
         let sql = format!(
             "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} \
              WHERE table_schema = '{schema}' AND table_name = '{}'",
@@ -249,9 +269,11 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
         );
         let mut there: Vec<String> = from.query(&sql).await?;
         let mut here: Vec<String> = to.query(&sql).await?;
+
         there.sort();
         here.sort();
         ensure!(there == here, "{schema}: {there:?} in the source, {here:?} in the target");
     }
+
     Ok(())
 }

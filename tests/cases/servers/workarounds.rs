@@ -268,10 +268,12 @@ async fn every_workaround_works(kind: ServerKind) -> Result<()> {
     let mut pair = Pair::start(kind, kind, true).await?;
     pair.on_source(&["CREATE DATABASE app"]).await?;
     pair.on_target(&["CREATE DATABASE app", "CREATE DATABASE ours"]).await?;
+
     for case in CASES.iter().filter(|case| case.only.is_none_or(|only| only == kind)) {
         pair.session = case.session.to_owned();
         follow(&pair, case).await.with_context(|| format!("the case of {}", case.number))?;
     }
+
     a_statement_that_the_target_does_not_know_is_replaced(&pair).await
 }
 
@@ -286,6 +288,7 @@ async fn prepare(pair: &Pair, case: &Case) -> Result<Option<Run>> {
     .await?;
     pair.on_source(case.rows).await?;
     pair.settle_same(&run, &["app"]).await?;
+
     let run = if case.is_running { Some(run) } else { run.drain().await.map(|()| None)? };
     pair.target.execute_as_root(case.broken).await?;
     Ok(run)
@@ -297,9 +300,11 @@ async fn follow(pair: &Pair, case: &Case) -> Result<()> {
         None if case.number == ACCESS_DENIED => pair.spawn().await?,
         None => pair.begin().await?,
     };
+
     pair.on_source(&[case.change]).await?;
     let failure = run.failure().await.context("the task did not stop")?;
     let known = case.own_advice.or(workaround::of(case.number)).context("no workaround")?;
+
     // For a row that blocks the change, `validation repair` is offered first (ADR 75).
     // `cases/validation` runs it.
     let mut advice = failure.report.workaround.as_str();
@@ -309,13 +314,16 @@ async fn follow(pair: &Pair, case: &Case) -> Result<()> {
             .context("no repair is offered")?
             .1;
     }
+
     ensure!(advice.starts_with(known) && !advice.contains("shard"), "{}", failure.report);
     pair.target.execute_as_root(case.mended).await?;
+
     let skip = |position| Operator { id: case.number.into(), kind: OperatorKind::Skip, position };
     let run = pair
         .begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect())
         .await?;
     pair.settle_same(&run, &["app"]).await.context("after the workaround")?;
+
     run.drain().await
 }
 
@@ -328,6 +336,7 @@ async fn a_statement_that_the_target_does_not_know_is_replaced(pair: &Pair) -> R
         "INSERT INTO app.t VALUES (1, 2, 3)",
     ])
     .await?;
+
     let position = pair.spawn().await?.failure().await?.ddl_at.context("a position")?;
     let replace = |id, sql: &str| {
         vec![Operator {
@@ -336,6 +345,7 @@ async fn a_statement_that_the_target_does_not_know_is_replaced(pair: &Pair) -> R
             position: position.clone(),
         }]
     };
+
     let run = pair
         .spawn_with(replace(2000, "ALTER TABLE app.t ADD v INT, ADD w BIGINT AUTO_RANDOM"))
         .await?;
@@ -344,6 +354,7 @@ async fn a_statement_that_the_target_does_not_know_is_replaced(pair: &Pair) -> R
         report.workaround.starts_with(workaround::of(SYNTAX).context("no workaround")?),
         "{report}"
     );
+
     let run = pair.begin_with(replace(2001, "ALTER TABLE app.t ADD v INT, ADD w BIGINT")).await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

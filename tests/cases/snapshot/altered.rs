@@ -26,6 +26,7 @@ async fn begin(pair: &Pair, schema: &str) -> Result<Writer> {
     statements.push(format!("CREATE TABLE {schema}.z LIKE {schema}.t"));
     statements.push(format!("INSERT INTO {schema}.z SELECT * FROM {schema}.t"));
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
     let writer = writers::start(&pair.source, Kind::Integer, schema, N_ROWS);
     writer.go_on(10).await?;
     Ok(writer)
@@ -46,6 +47,7 @@ async fn ends_equal(
     same_tables(pair, schema).await?;
     pair.same(schema, "t", columns).await?;
     pair.same(schema, "z", "id, v, n").await?;
+
     run.drain().await
 }
 
@@ -122,16 +124,19 @@ async fn altered_between_owners(kind: ServerKind, names: &[&str]) -> Result<()> 
         println!("{} {name}", kind.as_str());
         let writer = begin(&whole.pair, name).await?;
         whole.run_until_killed(name, CHUNKS, N_ROWS / 3).await?;
+
         let statements: Vec<String> = statements.iter().map(|sql| sql.replace('@', name)).collect();
         whole.pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         writer.go_on(50).await?;
         whole.until_sync(name).await.context(name)?;
         writer.go_on(50).await?;
         writer.stop().await?;
+
         let mut tables = vec![("t", columns), ("z", "id, v, n")];
         if name == "came" {
             tables.push(("u", "id, v"));
         }
+
         if name == "moved" {
             // the binlogs' texts number the columns, so rows from before and after the move cannot
             // be compared there
@@ -139,9 +144,11 @@ async fn altered_between_owners(kind: ServerKind, names: &[&str]) -> Result<()> 
         } else {
             whole.until_same(name, &tables).await.context(name)?;
         }
+
         same_tables(&whole.pair, name).await?;
         whole.end(name).await?;
     }
+
     Ok(())
 }
 
@@ -174,24 +181,30 @@ async fn emptied_unseen(kind: ServerKind) -> Result<()> {
     let pair = Pair::start(kind).await?;
     let schema = "unseen";
     hide_numbers(&pair).await?;
+
     let statements = Kind::Integer.create(schema, N_ROWS);
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
     let gate = Gate::close(&pair.target, schema, N_ROWS / 3 + 2 * TRANSACTION_ROWS).await?;
     let first = pair.run(schema, 1, CHUNKS)?;
     pair.until_copied(&first, schema, "t", N_ROWS / 3).await?;
+
     first.abort().await;
     gate.open().await?;
     let n_copied = pair.copied(schema, "t").await?;
     ensure!(n_copied < N_ROWS, "killed too late");
+
     pair.on_source(&[
         "TRUNCATE TABLE unseen.t",
         "INSERT INTO unseen.t (id, v, n) VALUES (1, 'after', 1), (100000, 'after', 2)",
     ])
     .await?;
+
     let second = pair.run(schema, 2, CHUNKS)?;
     pair.until_sync(&second).await?;
     pair.catch_up(&second).await?;
     pair.same(schema, "t", "id, v, n").await?;
+
     second.drain().await
 }
 
@@ -218,8 +231,10 @@ enum Others {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> {
     const THEIRS: &str = "v = 'theirs'";
+
     let pair = Pair::start(ServerKind::MariaDb).await?;
     hide_numbers(&pair).await?;
+
     for (schema, others, alter) in [
         ("earlier", Others::BeforeThePlan, None),
         ("since", Others::Since, None),
@@ -233,6 +248,7 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
         println!("{schema}");
         let statements = Kind::Integer.create(schema, N_ROWS);
         pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
         let theirs = format!(
             "INSERT INTO {schema}.t SELECT 1000000 + seq, 'theirs', seq FROM {schema}.seq_1_to_500"
         );
@@ -241,18 +257,21 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
                 statements.iter().take(2).map(String::as_str).chain([theirs.as_str()]).collect();
             pair.target.execute(&made).await?;
         }
+
         let gate = Gate::close(&pair.target, schema, N_ROWS / 3 + 2 * TRANSACTION_ROWS).await?;
         let first = pair.run(schema, 1, CHUNKS)?;
         pair.until_copied(&first, schema, "t", N_ROWS / 3).await?;
         first.abort().await;
         gate.open().await?;
         ensure!(pair.copied(schema, "t").await? < N_ROWS, "killed too late");
+
         if others == Others::Since {
             pair.target.execute(&[&theirs]).await?;
         }
         if let Some(alter) = alter {
             pair.on_source(&[&format!("ALTER TABLE {schema}.t {alter}")]).await?;
         }
+
         let second = pair.run(schema, 2, CHUNKS)?;
         if alter.is_some() {
             let failure = second.failure().await?;
@@ -262,14 +281,17 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
             pair.catch_up(&second).await?;
             second.drain().await?;
         }
+
         let n_theirs =
             pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.t WHERE {THEIRS}")).await?;
         ensure!(n_theirs == 500, "{schema}: {n_theirs} of 500 rows of others are left");
+
         if alter.is_none() {
             pair.target.execute(&[&format!("DELETE FROM {schema}.t WHERE {THEIRS}")]).await?;
             pair.same(schema, "t", "id, v, n").await?;
         }
     }
+
     Ok(())
 }
 
@@ -295,15 +317,18 @@ async fn altered_while_it_is_read(kind: ServerKind) -> Result<()> {
         pair.until_planned(&run, name, "t").await?;
         pair.until_copied(&run, name, "t", after.min(N_ROWS * 9 / 10)).await?;
         let mut root = pair.source.session().await?;
+
         // It may have to wait for the chunk that is being read, but never for the whole copy.
         root.query_drop("SET lock_wait_timeout = 60").await?;
         for change in changes {
             root.query_drop(alter(name, change)).await?;
             writer.go_on(5).await?;
         }
+
         root.disconnect().await?;
         ends_equal(&pair, name, run, writer, columns).await.context(name)?;
     }
+
     Ok(())
 }
 

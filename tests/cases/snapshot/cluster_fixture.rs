@@ -35,6 +35,7 @@ pub(crate) struct Whole {
 impl Whole {
     pub(crate) async fn start(kind: ServerKind) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-whole-").tempdir()?;
+
         // the leader must soon notice that a worker has died, but must not give one up only because
         // the machine is busy
         let worker_args = vec!["--keepalive-ttl=3".to_owned()];
@@ -43,6 +44,7 @@ impl Whole {
             tokio::try_join!(Pair::start(kind), Cluster::start(folder.path(), options))?;
         pair.on_source(&[&format!("CREATE USER {READER} IDENTIFIED BY 'dm'")]).await?;
         grant_as_documented(&pair, "shop").await?;
+
         let dmctl = cluster.dmctl();
         let source_yaml = config_text::source(
             "one",
@@ -54,6 +56,7 @@ impl Whole {
             .dmctl
             .ok(&["operate-source", "create", &whole.file("one.yaml", &whole.source_yaml)?])
             .await?;
+
         Ok(whole)
     }
 
@@ -77,8 +80,10 @@ impl Whole {
         let files =
             [Since::now(&self.pair.source).await?.file, Since::now(&self.pair.target).await?.file];
         self.begun = Some((text, files));
+
         let answer = self.dmctl.ok(&["operate-source", "show"]).await?;
         let owner = answer["sources"][0]["worker"].as_str().context("an owner")?.to_owned();
+
         // rows of the meta tables are counted, too
         let gate =
             Gate::close(&self.pair.target, schema, n_rows + 2 * TRANSACTION_ROWS + 1_000).await?;
@@ -88,9 +93,11 @@ impl Whole {
         })
         .await
         .with_context(|| self.cluster.log_tails())?;
+
         let process = self.cluster.process(&owner)?;
         process.kill()?;
         self.killed = Some(owner);
+
         gate.open().await
     }
 
@@ -105,6 +112,7 @@ impl Whole {
             let mut root = self.pair.source.root().await?;
             let n: Option<u64> = root.query_first(sql).await?;
             root.disconnect().await?;
+
             Ok(if n == Some(0) { Some(self.pair.selected(schema).await?) } else { None })
         })
         .await
@@ -144,12 +152,14 @@ impl Whole {
                 Ok(Some(()))
             }
         });
+
         if let Err(error) = waited.await {
             for (table, columns) in tables {
                 last = last.or(self.pair.same(schema, table, columns).await.err());
             }
             return Err(error.context(format!("{last:?}\n{}", self.cluster.log_tails())));
         }
+
         Ok(())
     }
 
@@ -160,12 +170,14 @@ impl Whole {
         let (task, [source, target]) = self.begun.as_ref().context("a task")?;
         let source = Since { server: &self.pair.source, file: source.clone() };
         let target = Since { server: &self.pair.target, file: target.clone() };
+
         let begun = std::time::Instant::now();
         let verdict =
             binlog_text::prove(task, [(self.source_yaml.as_str(), source)], target, Tail::Settled)
                 .await?;
         println!("proof in {:.1?}: {verdict}", begun.elapsed());
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
+
         Ok(())
     }
 
@@ -186,6 +198,7 @@ async fn grant_as_documented(pair: &Pair, schema: &str) -> Result<()> {
     let source = page.split("## Source").nth(1).and_then(|section| section.split("```").nth(1));
     let is_meant = |line: &&str| line.starts_with("GRANT") && !line.contains("only where");
     let lines = source.context("the statements for a source")?.lines().filter(is_meant);
+
     let statements: Vec<String> = lines
         .filter_map(|line| line.split(';').next())
         .map(|sql| sql.replace("'dm'@", &format!("'{READER}'@")).replace("shop_%", schema))
@@ -194,10 +207,12 @@ async fn grant_as_documented(pair: &Pair, schema: &str) -> Result<()> {
         statements.iter().any(|sql| sql.contains(&format!("`{schema}`"))),
         "no grants for {schema}: {statements:?}"
     );
+
     let mut root = pair.source.root().await?;
     for sql in statements {
         root.query_drop(&sql).await.context(sql)?;
     }
     root.disconnect().await?;
+
     Ok(())
 }

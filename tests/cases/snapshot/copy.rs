@@ -31,6 +31,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
             "ANALYZE TABLE src.pair, src.words",
         ])
         .await?;
+
     bench.run_sql(&["SET GLOBAL sql_select_limit = 2"]).await?;
     let finished = bench.copy(1).await?;
     bench.run_sql(&["SET GLOBAL sql_select_limit = DEFAULT"]).await?;
@@ -41,6 +42,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
             .await?
             == 5
     );
+
     ensure!(
         bench
             .number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'")
@@ -51,6 +53,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
         bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20,
         "tables were split"
     );
+
     ensure!(
         bench
             .number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''")
@@ -59,6 +62,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     );
     ensure!(bench.number(N_POSITIONS).await? == 1);
     ensure!(!finished.location.position.is_empty());
+
     let views = bench.board.views();
     let UnitView::Load(load) = &views[0].1.unit_view else { bail!("{views:?}") };
     ensure!(load.finished_tables == 5 && load.chunks_done == load.chunks_total, "{load:?}");
@@ -69,6 +73,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     ensure!(again.location == finished.location);
     ensure!(again.rows.iter().any(|row| row.low_watermark_location == finished.location));
     ensure!(bench.number("SELECT COUNT(*) FROM dst.bag").await? == 0);
+
     Ok(())
 }
 
@@ -84,17 +89,20 @@ async fn mysql_copies_every_kind_of_table() -> Result<()> {
 
 async fn copies_every_type(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 1").await?;
+
     // the error value of an ENUM can only be written without strict mode, but the target uses
     // strict mode if the source does
     let mut root = bench.server.root().await?;
     root.query_drop("SET GLOBAL sql_mode = ''").await?;
     root.disconnect().await?;
+
     let (uuid, uuid_value) = match kind {
         ServerKind::MariaDb => {
             (", u UUID, i6 INET6", ", '123e4567-e89b-12d3-a456-426655440000', '::ffff:1.2.3.4'")
         }
         ServerKind::MySql => ("", ""),
     };
+
     let create = format!(
         "CREATE TABLE src.types (id BIGINT UNSIGNED PRIMARY KEY, ti TINYINT, \
          mi MEDIUMINT UNSIGNED, bi BIGINT, f FLOAT, d DOUBLE, de DECIMAL(30,10), bt BIT(13), \
@@ -104,6 +112,7 @@ async fn copies_every_type(kind: ServerKind) -> Result<()> {
          st SET('x','y','z'), j JSON, gm GEOMETRY, gen INT AS (ti + 1), \
          gs INT AS (ti + 2) STORED{uuid}) DEFAULT CHARSET = utf8mb4"
     );
+
     let columns = "id, ti, mi, bi, f, d, de, bt, da, dt, ts, tm, y, c, v, l, g, bn, vb, bl, tx, \
                    en, st, j, gm";
     let more = if uuid.is_empty() { "" } else { ", u, i6" };
@@ -115,11 +124,13 @@ async fn copies_every_type(kind: ServerKind) -> Result<()> {
          x'00ff27', x'deadbeef00', REPEAT('long ', 5000), 'it''s', 'x,z', '{{\"a\": [1, 1.5, \
          \"é\", null]}}', ST_GeomFromText('POINT(1 2)'){uuid_value})"
     );
+
     let zero = "INSERT INTO src.types (id, da, dt, en, y, ti, v) \
                 VALUES (0, '0000-00-00', '0000-00-00', 0, 0, 0, '')";
     let null = "INSERT INTO src.types (id) VALUES (7)";
     bench.run_sql(&[&create, &insert, zero, null]).await?;
     bench.copy(1).await?;
+
     bench.same(&["types"]).await
 }
 
@@ -136,11 +147,13 @@ async fn mysql_copies_every_type() -> Result<()> {
 async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 1, rows: 1000000").await?;
     bench.run_sql(&BIG).await?;
+
     let obstacle = bench.obstacle().await?;
     let run = bench.begin(1).await?;
     bench.half_copied().await?;
     run.stop.kill.cancel();
     ensure!(matches!(run.ended.await?, Err(EarlyEnd::End(UnitEnd::Drained))));
+
     obstacle.disconnect().await?;
     let half = bench.number("SELECT COUNT(*) FROM dst.big").await?;
     ensure!((1..60_000).contains(&half), "{half} rows");
@@ -149,6 +162,7 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     bench.run_sql(&["UPDATE src.big SET n = -1 WHERE id IN (5, 59000)"]).await?;
     let finished = bench.copy(2).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM dst.big").await? == 60_000);
+
     let different = "SELECT COUNT(*) FROM src.big s LEFT JOIN dst.big d ON d.id = s.id \
                      WHERE NOT (s.v <=> d.v AND s.n <=> d.n)";
     ensure!(
@@ -156,6 +170,7 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
         "only the row that was read before its change differs"
     );
     ensure!(bench.number(N_POSITIONS).await? == 2);
+
     let oldest = bench.number("SELECT MIN(snap_off) FROM dm_meta.dm_snapshot_chunk").await?;
     ensure!(finished.location.position.offset == oldest, "the older position is reported");
     ensure!(
@@ -168,6 +183,7 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
             .await?
             == 0
     );
+
     Ok(())
 }
 
@@ -184,13 +200,16 @@ async fn mysql_goes_on_inside_a_chunk_after_a_kill() -> Result<()> {
 async fn an_earlier_owner_is_fenced(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 1, rows: 1000000").await?;
     bench.run_sql(&BIG).await?;
+
     let obstacle = bench.obstacle().await?;
     let first = bench.begin(1).await?;
     bench.half_copied().await?;
+
     let second = bench.begin(2).await?;
     obstacle.disconnect().await?;
     let end = first.ended.await?;
     ensure!(matches!(end, Err(EarlyEnd::End(UnitEnd::Fenced))), "{end:?}");
+
     second.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
     bench.same(&["big"]).await
 }
@@ -219,18 +238,22 @@ async fn an_interrupted_keyless_table_is_emptied_and_copied_again() -> Result<()
             "CREATE TABLE dst.bag (a INT, v VARCHAR(20), KEY (a))",
         ])
         .await?;
+
     let run = bench.begin(1).await?;
     let copying = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'planned'";
     wait_until(|| async { Ok(bench.number(copying).await? > 0) }).await?;
+
     run.stop.drain.cancel();
     let end = run.ended.await?;
     ensure!(matches!(end, Err(EarlyEnd::End(UnitEnd::Drained)) | Ok(_)), "{end:?}");
+
     bench.copy(2).await?;
     let counted = "SELECT COUNT(*) FROM (SELECT a, v, COUNT(*) n FROM src.bag GROUP BY a, v) s \
                    LEFT JOIN (SELECT a, v, COUNT(*) n FROM dst.bag \
                    GROUP BY a, v) d USING (a, v, n) WHERE d.n IS NULL";
     ensure!(bench.number(counted).await? == 0);
     ensure!(bench.number("SELECT COUNT(*) FROM dst.bag").await? == 60_000);
+
     Ok(())
 }
 
@@ -238,11 +261,13 @@ async fn an_interrupted_keyless_table_is_emptied_and_copied_again() -> Result<()
 async fn a_table_that_changed_while_nobody_copied_begins_again() -> Result<()> {
     let bench = Bench::start(ServerKind::MariaDb, "threads: 1, rows: 1000000").await?;
     bench.run_sql(&BIG).await?;
+
     let obstacle = bench.obstacle().await?;
     let run = bench.begin(1).await?;
     bench.half_copied().await?;
     run.stop.kill.cancel();
     ensure!(run.ended.await?.is_err());
+
     obstacle.disconnect().await?;
     bench
         .run_sql(&["ALTER TABLE src.big MODIFY n BIGINT", "ALTER TABLE dst.big MODIFY n BIGINT"])
@@ -250,6 +275,7 @@ async fn a_table_that_changed_while_nobody_copied_begins_again() -> Result<()> {
     bench.copy(2).await?;
     bench.same(&["big"]).await?;
     ensure!(bench.number(N_POSITIONS).await? == 1);
+
     Ok(())
 }
 
@@ -263,9 +289,11 @@ async fn refuses_targets_that_cannot_roll_back_and_says_what_the_target_refused(
             "CREATE TABLE dst.t (id INT PRIMARY KEY, v INT) ENGINE = MyISAM",
         ])
         .await?;
+
     let end = bench.begin(1).await?.ended.await?;
     let Err(EarlyEnd::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
     ensure!(failure.report.code == 60051, "{failure:?}");
+
     bench
         .run_sql(&[
             "DROP TABLE dst.t",
@@ -273,13 +301,16 @@ async fn refuses_targets_that_cannot_roll_back_and_says_what_the_target_refused(
             "INSERT INTO src.t VALUES (1, 4711)",
         ])
         .await?;
+
     let end = bench.begin(2).await?.ended.await?;
     let Err(EarlyEnd::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
+
     ensure!(
         failure.report.code == 60050 && failure.report.message.contains("chunk 0 of `src`.`t`"),
         "{failure:?}"
     );
     ensure!(!format!("{failure:?}").contains("4711"), "{failure:?}");
+
     Ok(())
 }
 
@@ -297,19 +328,24 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     bench.run_sql(&WIDE).await?;
     bench.run_sql(&["DROP VIEW src.seen", "DROP TABLE src.big", "CREATE DATABASE dst"]).await?;
     bench.run_sql(&["CREATE TABLE dst.wide LIKE src.wide"]).await?;
+
     let mut obstacle = bench.conn().await?;
     obstacle.query_drop("BEGIN").await?;
     obstacle.query_drop("INSERT INTO dst.wide (id) VALUES (15000)").await?;
+
     let run = bench.begin(1).await?;
     let begun = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'copying'";
     wait_until(|| async { Ok(bench.number(begun).await? == 1) }).await?;
+
     let reader = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx \
                   WHERE trx_lock_structs = 0 ORDER BY trx_started";
     let id = bench.number(reader).await?;
     ensure!(id > 0, "the reader is not done");
+
     bench.run_sql(&["UPDATE src.wide SET v = 'later' WHERE id = 1", &format!("KILL {id}")]).await?;
     obstacle.disconnect().await?;
     let finished = run.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"));
+
     // If an applier had to wait, the result of its COMMIT may be unknown. Then the next takeover
     // reads its progress rows again.
     if let Err(error) = finished {
@@ -317,25 +353,30 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
         bench.copy(2).await?;
     }
     ensure!(bench.number("SELECT COUNT(*) FROM dst.wide").await? == 180_000);
+
     let different = "SELECT COUNT(*) FROM src.wide s LEFT JOIN dst.wide d ON d.id = s.id \
                      WHERE NOT (s.v <=> d.v)";
     ensure!(bench.number(different).await? == 1);
     ensure!(bench.number(N_POSITIONS).await? == 2);
+
     Ok(())
 }
 
 async fn copies_with_fewer_privileges(privileges: &[&str]) -> Result<()> {
     let mut bench = Bench::start(ServerKind::MySql, "threads: 2").await?;
     bench.run_sql(&BIG).await?;
+
     let mut root = bench.server.root().await?;
     root.query_drop("CREATE USER reader IDENTIFIED BY 'dm'").await?;
     for privilege in privileges {
         root.query_drop(format!("GRANT {privilege} TO reader")).await?;
     }
+
     root.disconnect().await?;
     bench.reader = "reader";
     let finished = bench.copy(1).await?;
     ensure!(!finished.location.position.is_empty());
+
     bench.same(&["big"]).await
 }
 

@@ -85,6 +85,7 @@ impl Bench {
              mydumpers: {{d: {{{}}}}}\n",
             self.dump
         );
+
         let source_yaml = config_text::source(
             "one",
             &config_text::database_at("127.0.0.1", port, self.reader),
@@ -103,6 +104,7 @@ impl Bench {
             table_commands: Vec::new(),
             take_over: false,
         };
+
         let resolved = ResolvedSubtask::of(&assignment, &PasswordKey::None)
             .map_err(|report| anyhow::anyhow!("{report}"))?;
         let id = SubtaskId::new(TaskName::parse("copy")?, SourceId::parse("one")?);
@@ -116,6 +118,7 @@ impl Bench {
             locks: dm_subtask::lock_client::LockClient::channel().0,
             start_turn: StartTurn::default(),
         };
+
         Ok((context, resolved))
     }
 
@@ -125,6 +128,7 @@ impl Bench {
         let mut ownership = Ownership::begin(&context, &resolved, Default::default())
             .await
             .map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
+
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let told = stop.clone();
         let ended = tokio::spawn(async move {
@@ -133,6 +137,7 @@ impl Bench {
                 ownership.copy.take().expect("a complete copy is handed over");
             Ok(FinishedCopy { location, rows: ownership.takeover.taken.rows })
         });
+
         Ok(Run { stop, ended })
     }
 
@@ -153,6 +158,7 @@ impl Bench {
             let [there, here] = sums.as_slice() else { bail!("two checksums of {table}") };
             ensure!(there.is_some() && there == here, "{table}: {there:?} and {here:?}");
         }
+
         conn.disconnect().await?;
         Ok(())
     }

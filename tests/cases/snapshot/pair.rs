@@ -39,12 +39,14 @@ impl Pair {
             instance: String::new(),
             mode: "all",
         };
+
         let mut root = pair.source.root().await?;
         for epoch in 1..=4 {
             root.query_drop(format!("CREATE USER reader{epoch} IDENTIFIED BY 'dm'")).await?;
             root.query_drop(format!("GRANT ALL PRIVILEGES ON *.* TO reader{epoch}")).await?;
         }
         root.disconnect().await?;
+
         Ok(pair)
     }
 
@@ -55,6 +57,7 @@ impl Pair {
         let instance =
             if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
         let head = config_text::task_head(schema, self.mode, &config_text::database(port));
+
         format!(
             "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, \
              mydumper-config-name: d, validator-config-name: v{instance}}}\n\
@@ -171,6 +174,7 @@ impl Pair {
             .map(|column| format!("COALESCE(HEX({}), '-')", column.trim()))
             .collect();
         let row = format!("CONCAT_WS('|', {})", shown.join(", "));
+
         // `CHECKSUM TABLE` cannot be used, because order and storage differ.
         let sql = format!(
             "SELECT CONCAT(COUNT(*), ' ', COALESCE(SUM(CRC32({row})), 0), ' ', \
@@ -179,6 +183,7 @@ impl Pair {
         let there = self.source.text(&sql).await?;
         let here = self.target.text(&sql).await?;
         ensure!(there == here, "{schema}.{table}: {there} in the source, {here} in the target");
+
         Ok(())
     }
 

@@ -53,15 +53,18 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
             "ANALYZE TABLE half.t",
         ])
         .await?;
+
     let filled = begun.elapsed();
     let options = Options { n_masters: 1, n_workers: 2, ..Options::default() };
     let mut cluster = Cluster::start(folder.path(), options).await?;
     let dmctl = cluster.dmctl();
+
     let file = |name: &str, text: &str| -> Result<String> {
         let path = folder.path().join(name);
         std::fs::write(&path, text)?;
         Ok(path.display().to_string())
     };
+
     let source_yaml = config_text::source("one", &config_text::database(source.port()), true);
     let task_yaml = format!(
         "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, \
@@ -72,6 +75,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     );
     dmctl.ok(&["operate-source", "create", &file("one.yaml", &source_yaml)?]).await?;
     let writer = writers::start(&source, Kind::Integer, "half", N_ROWS);
+
     // there are four readers, and each may have a transaction that is not committed yet; rows of
     // the meta tables are counted, too
     let gate = Gate::close(&target, "half", N_ROWS / 2 + 5 * TRANSACTION_ROWS).await?;
@@ -84,6 +88,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     })
     .await
     .with_context(|| cluster.log_tails())?;
+
     let answer = dmctl.ok(&["operate-source", "show"]).await?;
     let owner = answer["sources"][0]["worker"].as_str().context("an owner")?.to_owned();
     let last_session = source.number("SELECT CONNECTION_ID()").await?;
@@ -91,6 +96,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     gate.open().await?;
     let n_copied = target.number(copied).await?;
     ensure!(n_copied < N_ROWS * 3 / 4, "killed too late: {n_copied}");
+
     let killed = begun.elapsed();
     let n_before = wait::until("the end of the dead worker's sessions", LIMIT, || async {
         // The successor may connect before they have ended.
@@ -101,6 +107,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         let mut root = source.root().await?;
         let n: Option<u64> = root.query_first(sessions).await?;
         root.disconnect().await?;
+
         Ok(if n == Some(0) { Some(read_by_worker(&source).await?) } else { None })
     })
     .await?;
@@ -112,9 +119,11 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     wait::until("replication", 3 * LIMIT, replicating)
         .await
         .with_context(|| cluster.log_tails())?;
+
     let n_read = read_by_worker(&source).await? - n_before;
     let copied_at = begun.elapsed();
     writer.go_on(50).await?;
+
     let n_changes = writer.stop().await?;
     let at = |server: &Server, table: &str| TableAt::new(server.root_opts(), "half", table);
     let rows = "SELECT COUNT(*), SUM(n), SUM(id) FROM half.t";
@@ -128,21 +137,25 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
             anyhow::Ok(sums)
         }
     };
+
     let wanted = sums(&source).await?;
     wait::until("equal sums", LIMIT, || async {
         Ok((sums(&target).await? == wanted).then_some(()))
     })
     .await
     .with_context(|| cluster.log_tails())?;
+
     for table in ["t", "nothing"] {
         let found = keyed(&[at(&source, table)], &at(&target, table), "id").await?;
         ensure!(found.is_equal(), "{table}: {found:?}");
     }
+
     let compared = begun.elapsed();
     let verdict =
         binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled)
             .await?;
     ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
+
     let share = n_read as f64 / N_ROWS as f64;
     println!(
         "{N_ROWS} rows, killed at {:.1} %, successor read {:.1} % (Handler_read_* of its user), \
@@ -157,10 +170,12 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         begun.elapsed()
     );
     ensure!(share <= 0.6, "{share}");
+
     let positions = target.number(
         "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk \
          WHERE src_table = 't'",
     );
     ensure!(positions.await? == 2);
+
     Ok(())
 }

@@ -24,11 +24,13 @@ async fn share_of_the_successor(
     let schema = format!("by_{kind:?}").to_lowercase();
     let statements = kind.create(&schema, n_rows);
     whole.pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
     let writer = writers::start(&whole.pair.source, kind, &schema, n_rows);
     writer.go_on(20).await?;
     whole.run_until_killed(&schema, dump, n_rows / 2).await?;
     let n_copied = whole.pair.copied(&schema, "t").await?;
     ensure!(n_copied < n_rows * 9 / 10, "killed too late: {n_copied} of {n_rows} rows");
+
     let n_before = whole.read_by_the_dead(&schema).await?;
     writer.go_on(200).await?;
 
@@ -41,14 +43,17 @@ async fn share_of_the_successor(
     );
     let n_positions = target.number(&positions).await?;
     ensure!(n_positions == if kind == Kind::Keyless { 1 } else { 2 }, "{n_positions} positions");
+
     let unfinished = format!(
         "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE task = '{schema}' AND state <> 'done'"
     );
     ensure!(target.number(&unfinished).await? == 0);
+
     writer.go_on(50).await?;
     let n_changes = writer.stop().await?;
     whole.until_same(&schema, &[("t", kind.columns()), ("nothing", "id, v, n")]).await?;
     whole.end(&schema).await?;
+
     let share = n_read as f64 / n_rows as f64;
     println!(
         "{} {kind:?}: {n_rows} rows, killed at {:.0} %, successor read {:.1} %, \
@@ -57,6 +62,7 @@ async fn share_of_the_successor(
         n_copied as f64 * 100.0 / n_rows as f64,
         share * 100.0
     );
+
     Ok(share)
 }
 
@@ -74,10 +80,12 @@ async fn reads_at_most_what_is_left(kind: ServerKind) -> Result<()> {
         let n_reads = if key == Kind::Collated { 2.0 } else { 1.0 };
         ensure!(share <= 0.6 * n_reads, "{key:?}: {share}");
     }
+
     // Without a key there is no order in which the copy could continue. So the table is emptied and
     // read again. This is possible because no other source writes to it.
     let share = share_of_the_successor(&mut whole, Kind::Keyless, 60_000, "threads: 2").await?;
     ensure!((0.9..1.2).contains(&share), "keyless: {share}");
+
     Ok(())
 }
 
@@ -105,10 +113,12 @@ async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> 
         "ANALYZE TABLE checkpoint.t",
     ])
     .await?;
+
     let dump = format!("threads: 1, rows: {TRANSACTION_ROWS}");
     let gate = Gate::close_to_checkpoints(&pair.target, schema).await?;
     let first = pair.run(schema, 1, &dump)?;
     pair.until_copied(&first, schema, "t", TRANSACTION_ROWS).await?;
+
     first.abort().await;
     gate.open().await?;
     pair.on_source(&["UPDATE checkpoint.t SET n = 2 \
@@ -119,6 +129,7 @@ async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> 
     pair.until_sync(&second).await?;
     let without_keys = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE lower_key = upper_key";
     ensure!(pair.target.number(without_keys).await? == 1, "the first owner died at another place");
+
     pair.catch_up(&second).await?;
     pair.same(schema, "t", "id, n").await?;
     second.drain().await
@@ -136,6 +147,7 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
             format!("INSERT INTO {schema}.t SELECT seq * 2, 1 FROM {schema}.seq_1_to_40000"),
             format!("ANALYZE TABLE {schema}.t"),
         ];
+
         let target = [
             format!("CREATE DATABASE {schema}"),
             format!(
@@ -144,12 +156,14 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
         ];
         pair.on_source(&source.each_ref().map(String::as_str)).await?;
         pair.target.execute(&target.each_ref().map(String::as_str)).await?;
+
         let gate = Gate::close(&pair.target, schema, 10_000 + TRANSACTION_ROWS).await?;
         let first = pair.run(schema, 1, "threads: 1, rows: 5000")?;
         pair.until_copied(&first, schema, "t", 10_000).await?;
         first.abort().await;
         gate.open().await?;
         ensure!(pair.copied(schema, "t").await? < 30_000, "killed too late");
+
         let between = [
             format!("INSERT INTO {schema}.t SELECT seq * 200 + 1, 2 FROM {schema}.seq_1_to_390"),
             format!("UPDATE {schema}.t SET v = 3 WHERE id IN ('10', '79990')"),
@@ -163,6 +177,7 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
         pair.same(schema, "t", "id, v").await?;
         second.drain().await?;
     }
+
     Ok(())
 }
 
@@ -173,6 +188,7 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.mode = "full";
     pair.source.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM reader3"]).await?;
+
     for (schema, epoch, dump, n_current) in [
         ("rounds", 2, "max-view-age: 1s", 2),
         ("denied", 3, "", 1),
@@ -187,26 +203,32 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
             ),
         ])
         .await?;
+
         let dump = format!("threads: 1, {dump}");
         let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
         let first = pair.run(schema, 1, &dump)?;
         pair.until_copied(&first, schema, "t", 1).await?;
+
         first.abort().await;
         gate.open().await?;
         pair.on_source(&[&format!("UPDATE {schema}.t SET n = 1 WHERE id IN (1, 30000)")]).await?;
+
         if schema == "purged" {
             let purge = || async { Ok(pair.on_source(&["RESET MASTER TO 100"]).await.ok()) };
             dm_tests::wait::until("the end of the binlog's readers", super::pair::LIMIT, purge)
                 .await?;
         }
+
         let end = pair.run(schema, epoch, &dump)?.ended.await?;
         ensure!(matches!(end, dm_subtask::end::UnitEnd::Finished), "{schema}: {end:?}");
+
         let found = pair
             .target
             .text(&format!("SELECT CONCAT(COUNT(*), ' ', SUM(n)) FROM {schema}.t"))
             .await?;
         ensure!(found == format!("30000 {n_current}"), "{schema}: {found}");
     }
+
     Ok(())
 }
 
@@ -223,6 +245,7 @@ async fn a_full_task_keeps_one_view_if_the_binlog_is_enabled_meanwhile() -> Resu
     ])
     .await?;
     pair.source.restart_with(&["--skip-log-bin"]).await?;
+
     let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
     let first = pair.run(schema, 1, "threads: 1")?;
     pair.until_copied(&first, schema, "t", 1).await?;
@@ -231,6 +254,7 @@ async fn a_full_task_keeps_one_view_if_the_binlog_is_enabled_meanwhile() -> Resu
 
     pair.source.restart_with(&["--log-bin=mysql-bin"]).await?;
     ensure!(pair.source.number("SELECT @@log_bin + 0").await? == 1);
+
     let end = pair.run(schema, 2, "threads: 1")?.ended.await?;
     ensure!(matches!(end, dm_subtask::end::UnitEnd::Finished), "{end:?}");
     pair.same(schema, "t", "id, n").await

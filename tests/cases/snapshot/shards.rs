@@ -32,6 +32,7 @@ async fn write(
     let mut rng = StdRng::seed_from_u64(11);
     let mut conn = Conn::new(opts).await?;
     conn.query_drop(format!("USE {schema}")).await?;
+
     while !stop.load(Ordering::Relaxed) {
         let i = rng.random_range(1..=2 * N_ROWS);
         let n = rng.random_range(0..1_000_000);
@@ -59,15 +60,19 @@ async fn write(
             ],
             _ => vec![format!("UPDATE {from} SET n = {n} WHERE id BETWEEN {i} AND {}", i + 9)],
         };
+
         for sql in statements {
             match conn.query_drop(&sql).await {
                 Ok(()) | Err(mysql_async::Error::Server(_)) => {}
                 Err(error) => return Err(error).context(sql),
             }
         }
+
         n_done.fetch_add(1, Ordering::Relaxed);
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -80,6 +85,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
          target-table: m}}, b: {{schema-pattern: {schema}, table-pattern: \"[az]1\", \
          target-schema: {schema}, target-table: bag}}}}\n"
     );
+
     let digits = "WITH RECURSIVE d AS (SELECT 0 AS x UNION ALL SELECT x + 1 FROM d WHERE x < 999)";
     let fill = |table: &str, select: &str, n_rows: u64| {
         format!(
@@ -87,11 +93,13 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
              (SELECT p.x * 1000 + q.x + 1 AS i FROM d p, d q) s WHERE i <= {n_rows} ORDER BY i"
         )
     };
+
     let shard = |table: &str| {
         format!(
             "CREATE TABLE {schema}.{table} (id INT PRIMARY KEY, u BIGINT, n INT, UNIQUE KEY (u))"
         )
     };
+
     let bag = |table: &str| format!("CREATE TABLE {schema}.{table} (id INT, n INT, KEY (id))");
     let statements = [
         format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"),
@@ -111,6 +119,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
         fill("z1", "i % 5000, i % 3", N_BAG),
         format!("ANALYZE TABLE {schema}.s1, {schema}.s2"),
     ];
+
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
 
     let stop = Arc::new(AtomicBool::new(false));
@@ -121,6 +130,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
         Arc::clone(&stop),
         Arc::clone(&n_done),
     ));
+
     let go_on = |n_more: u64| {
         let goal = n_done.load(Ordering::Relaxed) + n_more;
         let n_done = &n_done;
@@ -128,6 +138,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
             Ok((n_done.load(Ordering::Relaxed) >= goal).then_some(()))
         })
     };
+
     // There is one reader. It reads the tables in the order of their names, and the third is not
     // finished when the copy stops. At this time the client moves some rows.
     let gate =
@@ -135,11 +146,13 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
             .await?;
     let first = pair.run(schema, 1, "threads: 1, rows: 5000")?;
     pair.until_copied(&first, schema, "s2", N_ROWS / 4).await?;
+
     first.abort().await;
     gate.open().await?;
     let n_second = pair.copied(schema, "s2").await?;
     ensure!(n_second < N_ROWS * 9 / 10, "killed too late: {n_second} rows of the second shard");
     ensure!(pair.copied(schema, "z1").await? == 0, "killed too late: the last table was begun");
+
     // Shards are created while nobody copies. One stays, and the other is dropped before anyone has
     // read it. Rows move there, and some come back.
     let to = |table: &str, from: u64, to: u64, n: u64| {
@@ -149,6 +162,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
             9 * N_ROWS
         )
     };
+
     let gone = |table: &str, from: u64, to: u64| {
         format!(
             "DELETE FROM {schema}.{table} WHERE id BETWEEN {} AND {}",
@@ -169,23 +183,28 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
         format!("TRUNCATE TABLE {schema}.s4"),
         format!("DROP TABLE {schema}.s4"),
     ];
+
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     go_on(300).await?;
     let second = pair.run(schema, 2, "threads: 2, rows: 5000")?;
     pair.until_sync(&second).await?;
+
     let snapshot_positions = |tables: &str| {
         format!(
             "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk \
              WHERE task = '{schema}' AND src_table IN ({tables})"
         )
     };
+
     for tables in ["'s1', 's2'", "'a1', 'z1'"] {
         ensure!(pair.target.number(&snapshot_positions(tables)).await? == 2, "{tables}");
     }
+
     go_on(100).await?;
     stop.store(true, Ordering::Relaxed);
     writer.await??;
     pair.catch_up(&second).await?;
+
     for (shards, target, columns) in
         [(&["s1", "s2", "s3"][..], "m", "id, u, n"), (&["a1", "z1"], "bag", "id, n")]
     {
@@ -195,10 +214,12 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
             shards.iter().map(|shard| format!("SELECT {columns} FROM {schema}.{shard}")).collect();
         let there = format!("SELECT {sums} FROM ({}) x", each.join(" UNION ALL "));
         let here = format!("SELECT {sums} FROM {schema}.{target}");
+
         let there = pair.source.text(&there).await?;
         let here = pair.target.text(&here).await?;
         ensure!(there == here, "{target}: {there} in the source, {here} in the target");
     }
+
     second.drain().await?;
     println!(
         "{} shards: first owner left {n_second} of {N_ROWS} rows of the second shard, \
@@ -206,6 +227,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
         kind.as_str(),
         n_done.load(Ordering::Relaxed)
     );
+
     Ok(())
 }
 
@@ -215,6 +237,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
 async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
+
     // There is one reader, so when some rows of the second table are copied, the first one with its
     // 4,000 rows is finished.
     for (schema, begun, altered, n_written) in
@@ -224,11 +247,13 @@ async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<(
             "routes: {{r: {{schema-pattern: {schema}, table-pattern: \"s*\", \
              target-schema: {schema}, target-table: m}}}}\n"
         );
+
         let shard =
             |table: &str| format!("CREATE TABLE {schema}.{table} (id INT PRIMARY KEY, n INT)");
         let fill = |table: &str, from: u64, to: u64| {
             format!("INSERT INTO {schema}.{table} SELECT seq, 1 FROM {schema}.seq_{from}_to_{to}")
         };
+
         let statements = [
             format!("CREATE DATABASE {schema}"),
             shard("s1"),
@@ -237,9 +262,11 @@ async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<(
             fill("s2", 4_001, 50_000),
         ];
         pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
         let gate = Gate::close(&pair.target, schema, n_written).await?;
         let first = pair.run(schema, 1, "threads: 1, rows: 2000")?;
         pair.until_copied(&first, schema, begun, 1).await?;
+
         first.abort().await;
         gate.open().await?;
         pair.on_source(&[&format!("ALTER TABLE {schema}.{altered} ADD COLUMN more INT")]).await?;
@@ -247,6 +274,7 @@ async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<(
             pair.run(schema, 2, "threads: 1, rows: 2000")?.failure().await.context(schema)?;
         ensure!(failure.report.code == 60021, "{schema}: {:?}", failure.report);
     }
+
     Ok(())
 }
 
@@ -266,17 +294,20 @@ async fn shards_of_mysql_read_at_two_snapshot_positions_become_one_table() -> Re
 async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
+
     let mark = "extract-table: {table-regexp: 's(.*)', target-column: shard}";
     for (schema, mark, n_views) in [("unmarked", "", 2), ("marked", mark, 1)] {
         pair.lines = format!(
             "routes: {{r: {{schema-pattern: {schema}, table-pattern: 's*', \
              target-schema: {schema}, target-table: m, {mark}}}}}\n"
         );
+
         let create = format!("CREATE DATABASE {schema}");
         pair.on_source(&[&create]).await?;
         pair.target
             .execute(&[&create, &format!("CREATE TABLE {schema}.m (id INT KEY, p INT, shard INT)")])
             .await?;
+
         for (table, ids) in [("s1", "seq_1_to_100"), ("s2", "seq_101_to_30000")] {
             let key = format!("FOREIGN KEY (p) REFERENCES {schema}.{table} (id) ON DELETE CASCADE");
             pair.on_source(&[
@@ -285,12 +316,14 @@ async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<
             ])
             .await?;
         }
+
         let gate = Gate::close(&pair.target, schema, TRANSACTION_ROWS * 3 / 2).await?;
         let first = pair.run(schema, 1, "threads: 1")?;
         pair.until_copied(&first, schema, "s2", 1).await?;
         first.abort().await;
         gate.open().await?;
         pair.on_source(&[&format!("DELETE FROM {schema}.s2 WHERE id IN (101, 30000)")]).await?;
+
         let second = pair.run(schema, 2, "threads: 1")?;
         pair.catch_up(&second).await?;
         let views = format!(
@@ -298,9 +331,11 @@ async fn an_interrupted_shard_with_a_cycle_of_cascades_is_completed() -> Result<
              WHERE src_schema = '{schema}' AND src_table = 's2'"
         );
         ensure!(pair.target.number(&views).await? == n_views, "{schema}");
+
         let n_rows = pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.m")).await?;
         ensure!(n_rows == 29_998, "{schema}: {n_rows} rows");
         second.drain().await?;
     }
+
     Ok(())
 }

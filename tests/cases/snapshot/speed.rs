@@ -15,6 +15,7 @@ async fn measure_rows_per_second() -> Result<()> {
     let pair = Pair::start(ServerKind::MariaDb).await?;
     let mut statements =
         vec!["SET SESSION sql_log_bin = 0".to_owned(), "CREATE DATABASE sb".to_owned()];
+
     for n in 1..=4 {
         statements.push(format!(
             "CREATE TABLE sb.sbtest{n} (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, \
@@ -28,15 +29,18 @@ async fn measure_rows_per_second() -> Result<()> {
         ));
         statements.push(format!("ANALYZE TABLE sb.sbtest{n}"));
     }
+
     pair.source.execute(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     for round in 1..=3 {
         let begun = Instant::now();
         let run = pair.run("sb", round, "threads: 4")?;
         pair.until_sync(&run).await?;
+
         let ours = begun.elapsed();
         run.drain().await?;
         pair.target.execute(&["DROP DATABASE sb", "DROP DATABASE dm_meta"]).await?;
         pair.target.execute(&["CREATE DATABASE sb"]).await?;
+
         let begun = Instant::now();
         let pipe = format!(
             "mariadb-dump -h127.0.0.1 -P{} -udm -pdm --skip-ssl --single-transaction \
@@ -47,6 +51,7 @@ async fn measure_rows_per_second() -> Result<()> {
         let status =
             Command::new("sh").arg("-c").arg(&pipe).stderr(Stdio::inherit()).status().await?;
         ensure!(status.success());
+
         let theirs = begun.elapsed();
         pair.target.execute(&["DROP DATABASE sb"]).await?;
         println!(
@@ -59,5 +64,6 @@ async fn measure_rows_per_second() -> Result<()> {
             theirs.as_secs_f64() / ours.as_secs_f64()
         );
     }
+
     Ok(())
 }

@@ -70,6 +70,7 @@ async fn reads(
         &format!("ANALYZE TABLE {schema}.t"),
     ])
     .await?;
+
     let before = handler_reads(&pair.source).await?;
     let run = pair.run(schema, 1, "rows: 500")?;
     if n_awaited == n_rows {
@@ -77,12 +78,15 @@ async fn reads(
     } else {
         pair.until_copied(&run, schema, "t", n_awaited).await?;
     }
+
     run.drain().await?;
     let n_reads = handler_reads(&pair.source).await?.saturating_sub(before);
+
     if n_awaited == n_rows {
         pair.same(schema, "t", "CONCAT(a), b").await?;
     }
     pair.on_source(&[&format!("DROP DATABASE {schema}")]).await?;
+
     Ok(n_reads)
 }
 

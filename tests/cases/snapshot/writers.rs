@@ -53,6 +53,7 @@ impl Kind {
                 ("id INT PRIMARY KEY, u BIGINT, n INT, UNIQUE KEY (u)", "i * 2, i, i % 100")
             }
         };
+
         vec![
             format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"),
             format!(
@@ -78,6 +79,7 @@ impl Kind {
         let j = rng.random_range(1..=n_rows);
         let n = rng.random_range(0..1_000_000);
         let t = format!("{schema}.t");
+
         match self {
             Self::Integer => vec![match rng.random_range(0..6) {
                 0 => format!("DELETE FROM {t} WHERE id = {}", i * 3),
@@ -178,9 +180,11 @@ async fn write(
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
     conn.query_drop("SET sql_mode = ''").await?;
+
     // Without a limit, the client takes the processors from the copy that it is meant to disturb.
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(5));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     while !control.is_stopped() {
         pace.tick().await;
         for sql in kind.change(&schema, n_rows, &mut rng) {
@@ -190,8 +194,11 @@ async fn write(
                 Err(error) => return Err(error).context(sql),
             }
         }
+
         control.count_change();
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }

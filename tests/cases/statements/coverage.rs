@@ -23,12 +23,14 @@ pub(crate) async fn performance_schema_has_only_the_applications_statements(
     source.execute_as_root(&[READER]).await?;
     let report = shop.check_as("reader", request(None)).await?;
     expect(&report, &[], &["may not read"])?;
+
     source
         .execute_as_root(&[report.gaps[0].remedy.split_once("source: ").context("a GRANT")?.1])
         .await?;
 
     source.execute(&["USE shop", "SELECT id FROM users WHERE login = 'alice'"]).await?;
     source.execute(&["SELECT bio FROM shop.users"]).await?;
+
     // Two INSERTs have filled the tables. Neither the copy nor an earlier check adds to the
     // workload.
     for _ in 0..2 {
@@ -39,6 +41,7 @@ pub(crate) async fn performance_schema_has_only_the_applications_statements(
             "{report:#?}"
         );
     }
+
     source.execute_as_root(&[RESET]).await?;
     let report = shop.check_as("reader", request(None)).await?;
     ensure!(report.verdict() == Verdict::NotChecked);
@@ -47,6 +50,7 @@ pub(crate) async fn performance_schema_has_only_the_applications_statements(
     let mut application = source.connect().await?;
     application.query_drop("USE shop; SELECT id FROM users").await?;
     application.exec_drop("SELECT bio FROM users WHERE login = ?", ("alice",)).await?;
+
     expect(&shop.check_as("reader", request(None)).await?, &[], &["prepared statements"])
 }
 
@@ -56,6 +60,7 @@ pub(crate) async fn digests_without_values_reveal_only_refusals(shop: &Shop) -> 
         .source
         .execute_as_root(&[READER, "GRANT SELECT ON performance_schema.* TO reader", RESET])
         .await?;
+
     let statements = [
         "USE shop",
         "SELECT id FROM users WHERE login IN ('alice', 'bob') LIMIT 1",
@@ -63,9 +68,11 @@ pub(crate) async fn digests_without_values_reveal_only_refusals(shop: &Shop) -> 
         "DELETE FROM users WHERE login = 'alice2' RETURNING id",
     ];
     shop.replicate(&statements).await?;
+
     let report = shop.check_as("reader", request(None)).await?;
     expect(&report, &["refuses RETURNING"], &["without values"])?;
     ensure!(report.checked_percent() == 66, "{report:#?}");
+
     Ok(())
 }
 
@@ -100,6 +107,7 @@ pub(crate) async fn merged_shards_are_not_compared(shop: &Shop) -> Result<()> {
 pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result<()> {
     let mut throttle = Throttle::default();
     throttle.set("validation-rows-per-second", "10")?;
+
     let workload = log(&["SELECT MAX(price) FROM orders", "SELECT MIN(price) FROM orders"]);
     let throttles = [(SourceId::parse("one")?, throttle)].into();
     let request = Request {
@@ -108,6 +116,7 @@ pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result
         time_limit: Duration::from_secs(2),
         throttles,
     };
+
     expect(&shop.check_as("dm", request).await?, &[], &["out of time"])
 }
 
@@ -120,14 +129,17 @@ pub(crate) async fn a_general_log_has_only_the_applications_statements(shop: &Sh
         "SET GLOBAL log_output = 'FILE', general_log_file = '{}', general_log = ON",
         file.display()
     );
+
     source.execute_as_root(&[&start]).await?;
     shop.check(&["SELECT bio FROM users"]).await?;
     source.execute(&["SELECT `id` FROM `shop`.`users`"]).await?;
     source.execute_as_root(&["SET GLOBAL general_log = OFF"]).await?;
+
     let mut reader = LogReader::default();
     reader.feed(&std::fs::read(file)?);
     let report =
         shop.check_as("dm", request(Some(&reader.finish().context("an empty log")?))).await?;
     ensure!(report.total == Count { n_kinds: 1, n_calls: 1 }, "{report:#?}");
+
     Ok(())
 }

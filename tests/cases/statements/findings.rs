@@ -21,6 +21,7 @@ async fn a_lookup_needs_a_full_scan(shop: &Shop) -> Result<()> {
         rows,
     ])
     .await?;
+
     let lookup = ["SELECT old_parts.id FROM old_parts WHERE code = 77"];
     shop.fix(&lookup, &[]).await?;
     shop.pair
@@ -29,6 +30,7 @@ async fn a_lookup_needs_a_full_scan(shop: &Shop) -> Result<()> {
             "ANALYZE TABLE moved.parts",
         ])
         .await?;
+
     expect(
         &shop.check(&lookup).await?,
         &["does not use the index `code` of `moved`.`parts`"],
@@ -50,11 +52,13 @@ async fn a_binary_collation_finds_fewer_rows(shop: &Shop) -> Result<()> {
         &["different order"],
         &[],
     )?;
+
     let statements = [
         "SELECT login FROM users WHERE bio LIKE '%cafe%'",
         "SELECT bio FROM users WHERE login = 'alice'",
         "SELECT bio FROM users WHERE login = 'ALICE'",
     ];
+
     shop.fix(&statements, &["`login` is utf8mb4_bin", "`bio` is utf8mb4_bin"]).await
 }
 
@@ -68,6 +72,7 @@ async fn timestamps_are_read_in_another_zone(shop: &Shop) -> Result<()> {
 pub(crate) async fn mysql_refuses_what_mariadb_accepts(shop: &Shop) -> Result<()> {
     shop.fix(&["SELECT id FROM users WHERE bio = CAST(id AS CHAR)"], &["error 1267"]).await?;
     shop.fix(&["SELECT user_id, code FROM orders GROUP BY user_id"], &["error 1055"]).await?;
+
     let settings = [
         "SET max_statement_time = 5",
         "SET TRANSACTION READ ONLY",
@@ -79,6 +84,7 @@ pub(crate) async fn mysql_refuses_what_mariadb_accepts(shop: &Shop) -> Result<()
         &["`SET max_statement_time = 5` (error 1193)"],
         &["user variable"],
     )?;
+
     let report = shop
         .check(&["SET NAMES utf8mb4 COLLATE utf8mb4_uca1400_ai_ci", "SELECT id FROM users"])
         .await?;
@@ -94,11 +100,13 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
         &["The isolation level 'SERIALIZABLE' is not supported"],
         &[],
     )?;
+
     let page = "SELECT SQL_CALC_FOUND_ROWS id FROM orders ORDER BY id LIMIT 0, 10";
     let report = shop
         .check(&[page, page, "SELECT id FROM posts WHERE MATCH (body) AGAINST ('alice')"])
         .await?;
     expect(&report, &["refuses SQL_CALC_FOUND_ROWS", "refuses MATCH"], &[])?;
+
     let shared = "SELECT login FROM users WHERE id = 1 LOCK IN SHARE MODE";
     let report = shop.check(&[shared, shared, "START TRANSACTION READ ONLY"]).await?;
     expect(&report, &["refuses LOCK IN SHARE MODE", "refuses READ ONLY"], &[])?;
@@ -109,6 +117,7 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
         &["FOUND_ROWS(): 900 in the source, 10 in the target"],
         &[],
     )?;
+
     for (statement, finding) in [
         // Both servers count 2.
         ("SELECT SQL_CALC_FOUND_ROWS id FROM users ORDER BY id", "ignores SQL_CALC_FOUND_ROWS"),
@@ -128,10 +137,12 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
     for sql in &report.findings[0].cause.commands {
         shop.pair.target.execute_as_root(&[sql]).await?;
     }
+
     expect(&shop.check(&[shared]).await?, &[], &["statements that take locks"])?;
     let mut reader = shop.pair.target.root().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop(shared.replace("users", "moved.users")).await?;
+
     let mut writer = shop.pair.target.root().await?;
     writer.query_drop("BEGIN").await?;
     let locked =
@@ -140,7 +151,9 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
         matches!(&locked, Err(mysql_async::Error::Server(error)) if error.code == 3572),
         "{locked:?}"
     );
+
     reader.query_drop("ROLLBACK").await?;
+
     Ok(writer.query_drop("ROLLBACK").await?)
 }
 

@@ -48,12 +48,14 @@ impl Shop {
             Server::start(target, ServerOptions::default().with_server_id(2))
         )?;
         source.execute(&TABLES).await?;
+
         let mut pair = Pair::between(source, target);
         (pair.mode, pair.instance) = ("all", "block-allow-list: b, route-rules: [r, t]".into());
         pair.sections = "block-allow-list: {b: {do-dbs: [shop]}}\nroutes: {r: \
                          {schema-pattern: shop, target-schema: moved}, t: {schema-pattern: shop, \
                          table-pattern: 'old_*', target-schema: moved, target-table: parts}}"
             .into();
+
         Ok(Self { run: pair.begin().await?, pair, is_copying: false.into() })
     }
 
@@ -74,6 +76,7 @@ impl Shop {
         let source = SourceConfig::parse(&self.pair.source_yaml())?;
         let mut subtask = SubtaskConfig::resolve(&task.0, &source.0, None)?;
         subtask.from.user = user.into();
+
         let migration =
             Migration::new(vec![subtask], Default::default(), watch::channel(String::new()).0)?
                 .context("a subtask")?;
@@ -83,6 +86,7 @@ impl Shop {
             Box::pin(dm_statement_check::check(&migration, &inventory, self, request)).await;
         let report = report.map_err(|it| anyhow!("{it}"))?;
         ensure!(!format!("{report:?}").to_lowercase().contains(SECRET), "{report:#?}");
+
         Ok(report)
     }
 
@@ -90,12 +94,15 @@ impl Shop {
     pub(crate) async fn fix(&self, statements: &[&str], findings: &[&str]) -> Result<()> {
         let report = self.check(statements).await?;
         expect(&report, findings, &[])?;
+
         for sql in report.findings.iter().flat_map(|it| &it.cause.commands) {
             self.pair.target.execute_as_root(&[sql]).await?;
         }
+
         let report = self.check(statements).await?;
         expect(&report, &[], &[])?;
         ensure!(report.verdict() == Verdict::Ok && report.compared == report.total, "{report:#?}");
+
         Ok(())
     }
 }
@@ -115,11 +122,13 @@ impl TaskStatus for Shop {
             }),
             _ => Status::Load(Default::default()),
         };
+
         let source = pb::QueryStatusResponse {
             source_status: Some(pb::SourceStatus { source: "one".into(), ..Default::default() }),
             sub_task_status: vec![pb::SubTaskStatus { status: Some(status), ..Default::default() }],
             ..Default::default()
         };
+
         pb::QueryStatusListResponse { sources: vec![source], ..Default::default() }
     }
 
@@ -155,9 +164,11 @@ pub(crate) fn expect(report: &Report, findings: &[&str], gaps: &[&str]) -> Resul
             Vec::from_iter(statements.iter().map(|it| (&it.text, &it.example.observation)))
         )
     }));
+
     let is_complete = (report.findings.len(), report.gaps.len()) == (findings.len(), gaps.len());
     let matches =
         texts.iter().zip(findings.iter().chain(gaps)).all(|(text, part)| text.contains(part));
     ensure!(is_complete && matches, "expected {findings:?} and the gaps {gaps:?}, got {texts:#?}");
+
     Ok(())
 }

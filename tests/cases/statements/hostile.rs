@@ -33,6 +33,7 @@ const ATTACKS: [&str; 24] = [
     "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
     r"SELECT '\', shop.trap() FROM users -- '",
 ];
+
 const ENDLESS: &str =
     "SELECT MAX(a.id + b.id + c.id + d.id) AS endless FROM orders a, orders b, orders c, orders d";
 
@@ -50,6 +51,7 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
                 )])
                 .await?;
             call = format!("{database}.trap()");
+
             // MariaDB evaluates ESCAPE whenever it opens the view, even to list the tables.
             let view = format!(
                 "CREATE VIEW {database}.eager AS SELECT 1 WHERE 'a' LIKE 'a' ESCAPE {call}"
@@ -58,6 +60,7 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
                 server.execute_as_root(&[&view]).await?;
             }
         }
+
         let in_target = if database == "moved" { &call } else { "1" };
         let mut holder = server.root().await?;
         for sql in [
@@ -70,8 +73,10 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
         ] {
             holder.query_drop(sql).await?;
         }
+
         holders.push(holder);
     }
+
     let file = shop.pair.source.dir().join("stolen");
     let export = format!("SELECT * FROM users INTO OUTFILE '{}'", file.display());
     let report = shop.check(&[&[&export, "SELECT * FROM users"][..], &ATTACKS].concat()).await?;
@@ -80,18 +85,21 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
         report.gaps.iter().all(|it| !it.reason.contains("time or size")),
         "a statement waited: {report:#?}"
     );
+
     drop(holders);
     for (server, database) in servers {
         ensure!(
             server.number(&format!("SELECT SUM(id + n_visits) FROM {database}.users")).await? == 3
         );
     }
+
     limits_stop_large_statements(shop).await
 }
 
 async fn limits_stop_large_statements(shop: &Shop) -> Result<()> {
     let row = "INSERT INTO shop.files VALUES (1, REPEAT('x', 1 << 20))";
     shop.replicate(&["CREATE TABLE shop.files (id INT PRIMARY KEY, b LONGBLOB)", row]).await?;
+
     // Servers evaluate this subquery while they plan.
     let planned = format!(
         "SELECT id FROM users WHERE id = (SELECT /*+ MAX_EXECUTION_TIME(9999999) */ * \
@@ -103,10 +111,12 @@ async fn limits_stop_large_statements(shop: &Shop) -> Result<()> {
         "SELECT b, b, b, b, b, b, b, b, b FROM files",
         "SELECT login FROM users",
     ];
+
     let report = shop.check(&statements).await?;
     expect(&report, &[], &["time or size limit"])?;
     ensure!((report.total.n_kinds, report.compared.n_kinds) == (4, 1), "{report:#?}");
     until_idle(&shop.pair.source).await?;
+
     until_idle(&shop.pair.target).await
 }
 

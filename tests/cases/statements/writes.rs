@@ -34,13 +34,16 @@ pub(crate) async fn only_the_real_difference_is_found(shop: &Shop) -> Result<()>
     let rows = "INSERT INTO shop.heap VALUES (1, 'a', 1e20), (2, 'A', -1e20), (3, 'ä', 1)";
     shop.replicate(&["CREATE TABLE shop.heap (id INT, name VARCHAR(9), amount DOUBLE)", rows])
         .await?;
+
     let reversed = "INSERT INTO moved.heap VALUES (3, 'ä', 1), (2, 'A', -1e20), (1, 'a', 1e20)";
     let binary = "ALTER TABLE moved.users MODIFY login VARCHAR(20) COLLATE utf8mb4_bin";
     shop.pair.on_target(&["TRUNCATE moved.heap", reversed, binary]).await?;
+
     // Relevance depends on the estimated number of rows.
     let posts = "CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, \
                  FULLTEXT (body)) STATS_AUTO_RECALC = 0";
     shop.replicate(&[posts, "INSERT INTO shop.posts VALUES (1, 'apple'), (2, 'pear')"]).await?;
+
     let estimate = "UPDATE mysql.innodb_table_stats SET n_rows = 50 WHERE table_name = 'posts'";
     shop.pair.target.execute_as_root(&[estimate, "FLUSH TABLE moved.posts"]).await?;
 
@@ -61,11 +64,13 @@ pub(crate) async fn only_the_real_difference_is_found(shop: &Shop) -> Result<()>
         ) => return Err(error),
         report = shop.check(&statements) => report?,
     };
+
     // Three statements read changing rows, and two may choose between 'a' and 'ä'.
     ensure!(report.checked.n_kinds >= 14, "{report:#?}");
     report.gaps.retain(|it| !it.reason.contains("kept changing"));
     expect(&report, &["rows: 1 in the source, 0 in the target"], &["may treat as equal"])?;
     ensure!(report.findings[0].count.n_kinds == 1, "{report:#?}");
+
     Ok(())
 }
 

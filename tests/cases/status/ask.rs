@@ -29,11 +29,14 @@ pub(crate) async fn in_time(dmctl: &Dmctl, args: &[&str]) -> Result<Value> {
             dmctl.run(&["--version"]).await?;
             took = took.saturating_sub(begun.elapsed());
         }
+
         if took < LIMIT {
             return Ok(answer);
         }
+
         slowest = slowest.max(took);
     }
+
     anyhow::bail!("dmctl {args:?} took {slowest:?}, and more than {LIMIT:?} each time")
 }
 
@@ -57,10 +60,12 @@ pub(crate) async fn metrics(addr: &str) -> Result<String> {
         stream.read_to_string(&mut answer).await?;
         Ok::<_, anyhow::Error>(answer)
     };
+
     let answer = tokio::time::timeout(Duration::from_secs(30), asked)
         .await
         .context("ask for /metrics")??;
     ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+
     Ok(answer)
 }
 

@@ -15,6 +15,7 @@ async fn start() -> Result<Bench> {
     bench.make_rows("s", 100).await?;
     bench.start_task("s", "all", &["one"], "s").await?;
     bench.wait_stage("s", "Running", "Sync").await?;
+
     // The unit is shown before it has finished starting. Only a replicated row proves that it runs.
     bench.add_rows("s", 500, 1).await?;
     bench.same_rows("s").await?;
@@ -25,14 +26,17 @@ async fn start() -> Result<Bench> {
 async fn ask_all(bench: &Bench, asks_worker: bool) -> Result<Value> {
     let members = in_time(&bench.dmctl(), &["list-member"]).await?;
     ensure!(members["result"] == true, "{members:#}");
+
     let detail = in_time(&bench.dmctl(), &["query-status", "s"]).await?;
     in_time(&bench.dmctl(), &["query-status"]).await?;
     for master in bench.cluster.master_addrs() {
         metrics_in_time(&master).await?;
     }
+
     if asks_worker {
         metrics_in_time(&bench.cluster.worker_addr("worker1")?).await?;
     }
+
     Ok(detail)
 }
 
@@ -40,6 +44,7 @@ async fn ask_all(bench: &Bench, asks_worker: bool) -> Result<Value> {
 async fn a_source() -> Result<()> {
     let bench = &start().await?;
     bench.source.freeze()?;
+
     let seen = async {
         ask_all(bench, true).await?;
         wait::until("the source's silence", SOON, || async {
@@ -50,8 +55,10 @@ async fn a_source() -> Result<()> {
         })
         .await
     };
+
     let seen = seen.await;
     bench.source.thaw()?;
+
     let seen = seen?;
     let sync = &seen["subTaskStatus"][0]["sync"];
     ensure!(
@@ -59,8 +66,10 @@ async fn a_source() -> Result<()> {
         "{seen:#}"
     );
     ensure!(sync["syncerBinlog"] != "", "{seen:#}");
+
     bench.add_rows("s", 1_000, 5).await?;
     bench.same_rows("s").await?;
+
     wait::until("the source's words", SOON, || async {
         let answer = bench.dmctl().json(&["query-status", "s"]).await?;
         Ok(answer["sources"][0]["sourceStatus"]["result"].is_null().then_some(()))
@@ -72,6 +81,7 @@ async fn a_source() -> Result<()> {
 async fn a_target() -> Result<()> {
     let bench = &start().await?;
     bench.target.freeze()?;
+
     let seen = async {
         bench.add_rows("s", 2_000, 5).await?;
         wait::until("lag", SOON, || async {
@@ -81,9 +91,11 @@ async fn a_target() -> Result<()> {
         })
         .await
     };
+
     let seen = seen.await;
     bench.target.thaw()?;
     seen?;
+
     bench.same_rows("s").await
 }
 
@@ -91,6 +103,7 @@ async fn a_target() -> Result<()> {
 async fn a_worker() -> Result<()> {
     let bench = &mut start().await?;
     bench.cluster.process("worker1")?.signal(Signal::SIGSTOP)?;
+
     let seen = async {
         ask_all(bench, false).await?;
         wait::until("the worker's silence", SOON, || async {
@@ -101,16 +114,19 @@ async fn a_worker() -> Result<()> {
             Ok((says_so || source["result"] == false).then(|| source.clone()))
         })
         .await?;
+
         wait::until("the worker to be offline", SOON, || async {
             let answer = in_time(&bench.dmctl(), &["list-member", "--worker"]).await?;
             Ok((answer["members"][0]["worker"]["workers"][0]["stage"] == "offline").then_some(()))
         })
         .await
     };
+
     let seen = seen.await;
     bench.cluster.process("worker1")?.signal(Signal::SIGCONT)?;
     seen?;
     bench.add_rows("s", 3_000, 5).await?;
+
     bench.same_rows("s").await
 }
 
@@ -126,13 +142,16 @@ async fn no_quorum() -> Result<()> {
         for name in &others {
             bench.cluster.process(name)?.signal(Signal::SIGSTOP)?;
         }
+
         let seen = alone(bench, at).await;
         for name in &others {
             bench.cluster.process(name)?.signal(Signal::SIGCONT)?;
         }
+
         seen.with_context(|| format!("{at} alone, without {stopped}"))?;
         bench.cluster.wait_leader(SOON).await?;
     }
+
     bench.add_rows("s", 4_000, 5).await?;
     bench.same_rows("s").await
 }
@@ -140,6 +159,7 @@ async fn no_quorum() -> Result<()> {
 async fn alone(bench: &Bench, master: &str) -> Result<()> {
     let addr = bench.cluster.master_addr(master)?;
     let dmctl = bench.dmctl().at(addr.clone());
+
     wait::until("a master that knows it is alone", SOON, || async {
         let mut says_so = true;
         for args in [&["query-status", "s"][..], &["query-status"], &["list-member"]] {

@@ -12,6 +12,7 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
     let options = ServerOptions::default().with("--binlog-alter-two-phase=ON");
     let bench = Bench::start_with(ServerKind::MariaDb, options, ServerKind::MariaDb).await?;
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -24,6 +25,7 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
             "INSERT INTO twice VALUES (1), (1)",
         ])
         .await?;
+
     let refused = bench
         .source
         .session()
@@ -31,20 +33,24 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
         .query_drop("ALTER TABLE app.twice ADD w INT, ADD UNIQUE (v)")
         .await;
     ensure!(refused.is_err(), "two rows have the key");
+
     // rows that are written during the ALTER are logged between the two events, with the old
     // columns
     let mut altering = bench.source.session().await?;
     let sql =
         "ALTER TABLE app.t ADD late INT FIRST, DROP n, FORCE, ALGORITHM = INPLACE, LOCK = NONE";
     let altering = tokio::spawn(async move { altering.query_drop(sql).await });
+
     let mut writer = bench.source.session().await?;
     let mut n_written = 0;
     while !altering.is_finished() {
         writer.query_drop("INSERT INTO app.t (v) VALUES (0)").await?;
         n_written += 1;
     }
+
     altering.await??;
     ensure!(n_written > 1, "nothing was written meanwhile");
+
     bench
         .on_source(&[
             "INSERT INTO app.t (late, v) VALUES (1, 2)",
@@ -52,5 +58,6 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }

@@ -23,6 +23,7 @@ async fn begin_here(bench: &mut Bench) -> Result<()> {
             end.position.file, end.position.offset
         ),
     };
+
     Ok(())
 }
 
@@ -51,6 +52,7 @@ async fn older_rows_have_older_table_defs(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.same VALUES (2, 10, 20)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -72,6 +74,7 @@ async fn a_start_time_in_the_past_reads_older_definitions(mut bench: Bench) -> R
     bench.on_target(&TABLES[..2]).await?;
     bench.on_target(&["CREATE TABLE app.wider (id INT PRIMARY KEY, new INT, a INT)"]).await?;
     bench.start_time = Some(bench.source.text("SELECT CAST(NOW() AS CHAR)").await?);
+
     bench
         .on_source(&[
             "INSERT INTO app.swap VALUES (1, 10, 20)",
@@ -82,6 +85,7 @@ async fn a_start_time_in_the_past_reads_older_definitions(mut bench: Bench) -> R
             "INSERT INTO app.wider VALUES (2, 30, 10)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -98,6 +102,7 @@ async fn ddl_that_changes_nothing_stops_nobody(mut bench: Bench) -> Result<()> {
     bench.on_source(&[TABLES[0], table]).await?;
     bench.on_target(&[TABLES[0], table]).await?;
     begin_here(&mut bench).await?;
+
     bench
         .on_source(&[
             "INSERT INTO app.t VALUES (1, 'x', 2)",
@@ -109,6 +114,7 @@ async fn ddl_that_changes_nothing_stops_nobody(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.t VALUES (3, 'z', 4)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -127,19 +133,23 @@ async fn where_nothing_decides_the_task_stops(mut bench: Bench) -> Result<()> {
         .on_target(&[TABLES[0], "CREATE TABLE app.swap (id INT PRIMARY KEY, b INT, a INT)"])
         .await?;
     begin_here(&mut bench).await?;
+
     bench
         .on_source(&[
             "INSERT INTO app.swap VALUES (1, 10, 20)",
             "ALTER TABLE app.swap MODIFY a INT AFTER b",
         ])
         .await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 36027, "{failure:#?}");
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.swap").await? == 0);
+
     // This is what the error's workaround says.
     bench.on_target(&["ALTER TABLE app.swap MODIFY b INT AFTER a"]).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -159,6 +169,7 @@ async fn conversions_leave_values_in_their_columns(mut bench: Bench) -> Result<(
             "CREATE TABLE app.place (id INT PRIMARY KEY) CHARSET=latin1",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.kill().await?;
@@ -172,6 +183,7 @@ async fn conversions_leave_values_in_their_columns(mut bench: Bench) -> Result<(
             "INSERT INTO app.place VALUES (1, 'Zürich')",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -188,6 +200,7 @@ async fn a_new_table_gets_the_default_that_its_schema_had(mut bench: Bench) -> R
     bench.on_source(&["CREATE DATABASE app CHARSET cp1251"]).await?;
     bench.on_target(&["CREATE DATABASE app CHARSET latin1"]).await?;
     begin_here(&mut bench).await?;
+
     let create = "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(9))";
     bench
         .on_source(&[
@@ -199,12 +212,15 @@ async fn a_new_table_gets_the_default_that_its_schema_had(mut bench: Bench) -> R
             "ALTER TABLE app.t CONVERT TO CHARSET utf8mb4",
         ])
         .await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60640, "{failure:#?}");
+
     let position = failure.ddl_at.context("the position of the DDL")?;
     let kind = OperatorKind::Replace(vec![format!("{create} CHARSET cp1251")]);
     let run = bench.begin_with(vec![Operator { id: 1, position, kind }]).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -227,18 +243,22 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(
             "INSERT INTO c VALUES (1), (2)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let alter = "ALTER TABLE app.p ADD v INT, RENAME TO app.q";
     bench
         .on_source(&[alter, "DELETE FROM app.q WHERE id = 1", "RENAME TABLE app.q TO app.p"])
         .await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(
         failure.report.code == 60640 && failure.report.message.contains("foreign keys"),
         "{failure:#?}"
     );
+
     let position = failure.ddl_at.context("the position of the DDL")?;
     let run = bench
         .begin_with(vec![Operator {
@@ -253,10 +273,12 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(
     let copies = "ALTER TABLE app.p MODIFY v BIGINT, RENAME TO app.q";
     bench.on_source(&[copies, "DELETE FROM app.q", "RENAME TABLE app.q TO app.p"]).await?;
     ensure!(bench.spawn().await?.failure().await?.report.code == 60640);
+
     give_table_def(&bench, "CREATE TABLE c (id INT PRIMARY KEY)").await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.c").await? == 1);
+
     run.drain().await
 }
 
@@ -275,12 +297,14 @@ async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there
         )
     };
     bench.sections = format!("routes: {{{}}}", ["c", "d", "e"].map(route).join(", "));
+
     let old =
         |name: &str| format!("CREATE TABLE {name} (id INT PRIMARY KEY, s ENUM('draft','new'))");
     bench.on_source(&[TABLES[0], &old("app.c"), &old("app.d"), &old("app.e")]).await?;
     bench.on_target(&[TABLES[0], &old("app.m")]).await?;
     begin_here(&mut bench).await?;
     bench.instance.push_str(", route-rules: [c, d, e]");
+
     bench
         .on_source(&[
             "CREATE TABLE IF NOT EXISTS app.c (id INT PRIMARY KEY, s ENUM('new','draft'))",
@@ -288,15 +312,18 @@ async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there
             "ALTER TABLE app.c MODIFY s ENUM('draft','new','paid')",
         ])
         .await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(
         failure.report.code == 60640 && failure.report.message.contains("may have found a shard"),
         "{failure:#?}"
     );
+
     give_table_def(&bench, &old("c")).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.message.contains("MODIFY"), "{failure:#?}");
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.m WHERE s = 'draft'").await? == 1);
+
     Ok(())
 }
 
@@ -318,9 +345,11 @@ async fn give_table_def(bench: &Bench, create: &str) -> Result<()> {
         "",
         Flavor::MariaDb,
     );
+
     let outcome =
         current_table_def::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
     ensure!(outcome == TableDefOutcome::Replaced);
+
     Ok(())
 }
 
@@ -336,9 +365,11 @@ async fn a_later_drop_constraint_stops_if_nothing_shows_what_it_removes(
     bench.on_target(&[TABLES[0], parent, "CREATE TABLE app.c (id INT PRIMARY KEY)", rows]).await?;
     bench.begin().await?.drain().await?;
     bench.on_source(&["DELETE FROM app.p", "ALTER TABLE app.c DROP CONSTRAINT f"]).await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60036, "{failure:?}");
     give_table_def(&bench, child).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -353,23 +384,27 @@ async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_shows(bench: Ben
     let child = "CREATE TABLE app.c (id INT, v INT, CONSTRAINT f FOREIGN KEY (id) \
                  REFERENCES app.p (id) ON DELETE CASCADE)";
     let run = bench.begin().await?;
+
     bench
         .on_source(&[TABLES[0], "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", child])
         .await?;
     bench.on_source(&["INSERT INTO app.c VALUES (1, 1)"]).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     bench
         .on_source(&["ALTER TABLE app.c DROP CONSTRAINT f, MODIFY v BIGINT", "DELETE FROM app.p"])
         .await?;
     bench.on_source(&["ALTER TABLE app.c DROP FOREIGN KEY IF EXISTS f"]).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60640, "{failure:?}");
+
     let kind = OperatorKind::Replace(vec!["ALTER TABLE app.c MODIFY v BIGINT".to_owned()]);
     let run = bench
         .begin_with(vec![Operator { id: 1, position: failure.ddl_at.context("a position")?, kind }])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -383,6 +418,7 @@ async fn a_copied_table_may_lose_a_check_while_the_task_is_behind(mut bench: Ben
     let table =
         "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f CHECK (id > 0)) SELECT 1 AS id";
     bench.on_source(&[TABLES[0], table]).await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
@@ -393,6 +429,7 @@ async fn a_copied_table_may_lose_a_check_while_the_task_is_behind(mut bench: Ben
             "UPDATE app.c SET id = 0",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -409,6 +446,7 @@ async fn a_task_that_goes_back_forgets_its_definitions(mut bench: Bench) -> Resu
     bench.on_source(&[TABLES[0], TABLES[1], "SELECT SLEEP(1.1)"]).await?;
     let run = bench.begin().await?;
     let start_time = bench.source.text("SELECT CAST(NOW() AS CHAR)").await?;
+
     bench
         .on_source(&[
             "INSERT INTO app.swap VALUES (1, 10, 20)",
@@ -420,11 +458,13 @@ async fn a_task_that_goes_back_forgets_its_definitions(mut bench: Bench) -> Resu
     bench.on_target(&["DROP TABLE app.swap", TABLES[1]]).await?;
     bench.start_time = Some(start_time);
     bench.on_source(&["INSERT INTO app.swap VALUES (2, 20, 10)"]).await?;
+
     for _owner in 0..2 {
         let run = bench.begin().await?;
         bench.settle_same(&run, &["app"]).await?;
         run.drain().await?;
     }
+
     Ok(())
 }
 

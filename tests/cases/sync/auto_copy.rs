@@ -15,6 +15,7 @@ use crate::sync::{
 };
 
 const TABLES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+
 /// Only TiDB refuses these. Real applications had the first four.
 const FOR_TIDB: [&str; 5] = [
     "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_unicode_ci",
@@ -23,6 +24,7 @@ const FOR_TIDB: [&str; 5] = [
     "DROP PRIMARY KEY, ADD id INT AUTO_INCREMENT PRIMARY KEY FIRST, ADD UNIQUE (k)",
     "ADD w INT, ADD KEY (w), DROP KEY v, MODIFY k VARBINARY(90) NOT NULL",
 ];
+
 /// No target can compute these keys.
 const RANDOM_KEY: &str = "ADD u CHAR(36) NOT NULL DEFAULT (UUID()), ADD UNIQUE (u)";
 /// Uneven distances, so that they hit different stages of a copy.
@@ -48,11 +50,13 @@ async fn start(source: Version, target: Version) -> Result<Bench> {
             "CREATE TABLE app.other (id INT)",
         ])
         .await?;
+
     for table in TABLES {
         let create = format!("CREATE TABLE {table} (k VARCHAR(30) PRIMARY KEY, v INT, KEY (v))");
         script(&bench.source, &format!("{create}; INSERT INTO {table} VALUES ('z', 1), ('ä', 2)"))
             .await?;
     }
+
     Ok(bench)
 }
 
@@ -64,8 +68,10 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
     let children = "CREATE TABLE plain (k VARCHAR(30), CONSTRAINT to_i FOREIGN KEY (k) \
                     REFERENCES i (k)); INSERT INTO plain VALUES ('z')";
     script(&bench.source, children).await?;
+
     let mut run = bench.begin().await?;
     bench.settle(&run).await?;
+
     let later = [
         "ALTER TABLE a ADD x INT DEFAULT 7; ALTER TABLE a CHANGE x y BIGINT",
         "RENAME TABLE b TO b2; RENAME TABLE b2 TO b3; CREATE TABLE b (n INT); \
@@ -80,10 +86,12 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
         "ALTER TABLE h ADD n INT DEFAULT 3, RENAME TO h2",
         "RENAME TABLE i TO i2",
     ];
+
     let steps = TABLES.iter().zip(alters.iter().cycle()).zip(later);
     let steps = steps.map(|((table, alter), later)| {
         format!("ALTER TABLE {table} {alter}; INSERT INTO {table} (k) VALUES ('new'); {later}")
     });
+
     let steps = steps.collect::<Vec<_>>().join("; ");
     let is_behind = !crashes.is_empty();
     let work = async {
@@ -94,10 +102,12 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
         } else {
             script(&bench.source, &steps).await?;
         }
+
         let end = bench.source_end().await?.position;
         let is_over = |view: &dm_subtask::status::SyncView| {
             view.synced.position >= end && view.detached.is_empty()
         };
+
         let state = || async {
             anyhow::Ok(
                 bench
@@ -108,6 +118,7 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
                     .await?,
             )
         };
+
         // Each wait is for the next state, because the whole upgrade may take longer than one wait.
         for n_changes in 1_u32.. {
             let before = state().await?;
@@ -116,22 +127,27 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
                 changed = wait::until("a new state", LIMIT, is_new) => changed?,
                 over = run.until("the end", is_over) => return over.map(|()| run),
             }
+
             if crashes.contains(&n_changes) {
                 run.abort().await;
                 run = bench.begin().await?;
             }
         }
+
         Ok(run)
     };
+
     let writes = "BEGIN; INSERT INTO a (k) VALUES (#); INSERT INTO c (k) VALUES (#); \
                   INSERT INTO other VALUES (#); COMMIT";
     let run = while_writing(&bench.source, writes, Box::pin(work)).await?;
+
     script(&bench.source, "DELETE FROM d WHERE v = 2; UPDATE b3 SET v = 9; UPDATE f SET v = 9")
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     let keys = "SELECT COUNT(*) FROM information_schema.key_column_usage \
                 WHERE referenced_table_name IN ('i2', 'd')";
     ensure!(bench.number_on_target(keys).await? == 2, "a foreign key has lost its parent");
+
     let events = translations(&run);
     for table in TABLES.iter().filter(|_| !is_behind) {
         ensure!(
@@ -139,6 +155,7 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
             "{table}: {events}"
         );
     }
+
     run.drain().await
 }
 
@@ -172,11 +189,13 @@ async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
     let for_children = |clause: &str| {
         children.map(|child| format!("ALTER TABLE {child} {}", clause.replace('#', child)))
     };
+
     let add_keys =
         for_children("ADD CONSTRAINT to_a_# FOREIGN KEY (v) REFERENCES a (v) ON DELETE CASCADE")
             .join("; ");
     script(&bench.source, &format!("ALTER TABLE a ADD UNIQUE one (v); DELETE FROM d; {add_keys}"))
         .await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
@@ -185,15 +204,18 @@ async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
     let alters = for_children(alter).join("; ");
     script(&bench.source, &format!("{drop_keys}; ALTER TABLE a {alter}; {alters}; {add_keys}"))
         .await?;
+
     let run = bench.begin().await?;
     let end = bench.source_end().await?.position;
     run.until("the end", |view| view.synced.position >= end && view.detached.is_empty()).await?;
     script(&bench.source, "DELETE FROM a WHERE v = 1").await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let events = translations(&run);
     let n_copies =
         |table| events.matches(&format!("`{table}`: the automatic copy is complete")).count();
     ensure!(["a", "b", "c", "d", "e"].map(n_copies) == [1, 1, 1, 1, 0], "{events}");
+
     run.drain().await
 }
 
@@ -214,6 +236,7 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     bench.sections = "filters: {f: {schema-pattern: app, table-pattern: f, \
                       events: [truncate table], action: Ignore}}"
         .to_owned();
+
     let run = bench.begin().await?;
     script(
         &bench.source,
@@ -221,6 +244,7 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     )
     .await?;
     bench.settle(&run).await?;
+
     // It routes `old.t` to `app.e`, which must not keep the other tables from being copied.
     let status = TableStatus::pending(TableName::new("old", "t"), TableName::new("app", "e"));
     let other_task = &*format!(
@@ -244,6 +268,7 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
         ("e", other_task, "task second"),
         ("g", "ALTER TABLE child ADD extra INT", "column `extra`"),
     ];
+
     for (table, in_target, reason) in
         cases.into_iter().filter(|it| it.0 != "i" || target != Version::TIDB)
     {
@@ -256,6 +281,7 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
         until_reason(&run, table, reason).await?;
         ensure!(bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await? == 2);
     }
+
     // The other tables continue, and a burst of DDLs hides no translation.
     let burst = "; TRUNCATE h".repeat(20);
     script(
@@ -265,27 +291,34 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     .await?;
     until_number(&bench.target, "SELECT COUNT(*) FROM app.h", 1).await?;
     ensure!(translations(&run).contains("`app`.`m`: "), "{}", translations(&run));
+
     // The error's first workaround.
     for table in ["b", "c", "d", "e", "i", "child"] {
         script(&bench.target, &format!("DROP TABLE {table}")).await?;
         command(&run, table, TableAction::Copy).await?;
     }
+
     run.until("only `a` waits", |view| view.detached.len() == 1).await?;
     run.drain().await?;
+
     // The second one.
     let sections = bench.sections.clone();
     bench.sections.push_str("\nauto-table-copy: false");
+
     let run = bench.begin().await?;
     until_reason(&run, "a", "60716").await?;
     command(&run, "a", TableAction::Resume).await?;
     ensure!(run.failure().await?.report.code == 60501);
+
     bench.sections = sections;
     script(&bench.target, "ALTER TABLE a DROP note").await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     script(&bench.source, &format!("ALTER TABLE f {alter}")).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60501, "{report}");
+
     Ok(())
 }
 
@@ -296,11 +329,13 @@ async fn extra_rows_that_validation_has_found_are_not_dropped() -> Result<()> {
     bench.begin().await?.drain().await?;
     script(&bench.target, "INSERT INTO a VALUES ('mine', 3)").await?;
     bench.set_validator("mode: full");
+
     let run = bench.begin().await?;
     until_number(&bench.target, "SELECT COUNT(*) FROM dm_meta.dm_validation_difference", 1).await?;
     script(&bench.source, &format!("ALTER TABLE a {RANDOM_KEY}")).await?;
     until_reason(&run, "a", "rows that the source lacks").await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.a").await? == 3);
+
     run.drain().await
 }
 

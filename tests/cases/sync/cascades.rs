@@ -12,6 +12,7 @@ use crate::sync::{fixture::Bench, on_pairs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const SCHEMA: &str = "CREATE DATABASE app DEFAULT CHARSET utf8mb4 COLLATE utf8mb4_general_ci";
+
 /// Several levels, a tree, foreign keys with several columns or with text, and one that refers to a
 /// unique key other than the primary key.
 const TABLES: [&str; 7] = [
@@ -49,6 +50,7 @@ fn statement(dice: &mut StdRng) -> String {
         format!("INSERT INTO app.tree VALUES ({a}, {b})"),
         format!("INSERT INTO app.leaf VALUES ({c}, {a})"),
     ];
+
     let others = [
         format!("DELETE FROM app.customer WHERE id = {a}"),
         format!("DELETE FROM app.orders WHERE id IN ({a}, {b})"),
@@ -62,6 +64,7 @@ fn statement(dice: &mut StdRng) -> String {
         format!("REPLACE INTO app.customer VALUES ({a}, 'c{b}')"),
         format!("SET SESSION foreign_key_checks = {}", u8::from(dice.random_bool(0.9))),
     ];
+
     let choices = if dice.random_bool(0.8) { &inserts[..] } else { &others[..] };
     choices.choose(dice).cloned().unwrap_or_default()
 }
@@ -77,6 +80,7 @@ async fn write(conn: &mut Conn, dice: &mut StdRng, n: usize) -> Result<()> {
                 Err(error) => return Err(error.into()),
             }
         }
+
         conn.query_drop(if dice.random_bool(0.9) { "COMMIT" } else { "ROLLBACK" }).await?;
     }
     Ok(())
@@ -85,10 +89,12 @@ async fn write(conn: &mut Conn, dice: &mut StdRng, n: usize) -> Result<()> {
 async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
     let seed = std::env::var("DM_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     bench.mode = "all";
+
     let mut dice = StdRng::seed_from_u64(seed);
     bench.on_source(&[&[SCHEMA][..], &TABLES].concat()).await?;
     let mut conn = bench.source.connect().await?;
     write(&mut conn, &mut dice, 100).await?;
+
     for round in 0..4 {
         // Safe mode writes parents by REPLACE, which must not take their children along.
         bench.syncer = format!("worker-count: 4, safe-mode: {}", round == 2);
@@ -98,15 +104,18 @@ async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
             .settle_same(&run, &["app"])
             .await
             .with_context(|| format!("seed {seed}, round {round}"))?;
+
         // the next owner reads again what was not committed
         write(&mut conn, &mut dice, 100).await?;
         if round % 2 == 0 { run.abort().await } else { run.drain().await? }
     }
+
     let n = bench
         .source
         .number("SELECT (SELECT COUNT(*) FROM app.line) + (SELECT COUNT(*) FROM app.leaf)")
         .await?;
     ensure!(n > 20, "only {n} children are left: nothing was tested");
+
     Ok(())
 }
 
@@ -150,14 +159,17 @@ async fn the_target_needs_no_keys_of_its_own(mut bench: Bench) -> Result<()> {
             "INSERT INTO other.left VALUES (1, 1)",
         ])
         .await?;
+
     bench
         .on_source(&["SET sql_log_bin = 0", SCHEMA, "CREATE TABLE app.parent (id INT PRIMARY KEY)"])
         .await?;
+
     let key = "p INT, FOREIGN KEY (p) REFERENCES app.parent (id) ON DELETE CASCADE";
     for table in ["child", "left"] {
         let create = format!("CREATE TABLE app.{table} (id INT PRIMARY KEY, {key})");
         bench.on_source(&["SET sql_log_bin = 0", &create]).await?;
     }
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -168,9 +180,11 @@ async fn the_target_needs_no_keys_of_its_own(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle(&run).await?;
+
     let left = "SELECT (SELECT GROUP_CONCAT(id) FROM other.child) * 10 + \
                 (SELECT COUNT(*) FROM other.left)";
     ensure!(bench.number_on_target(left).await? == 31);
+
     run.drain().await
 }
 
@@ -197,12 +211,14 @@ async fn parents_go_while_a_copy_is_interrupted(mut bench: Bench) -> Result<()> 
             "ANALYZE TABLE child",
         ])
         .await?;
+
     let gate = Gate::close(&bench.target, "t", 25_000).await?;
     let first = bench.spawn().await?;
     wait::until("a part of the children", LIMIT, || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.child").await? > 5_000).then_some(()))
     })
     .await?;
+
     first.abort().await;
     bench
         .on_source(&[
@@ -213,9 +229,11 @@ async fn parents_go_while_a_copy_is_interrupted(mut bench: Bench) -> Result<()> 
         ])
         .await?;
     gate.open().await?;
+
     let run = bench.begin().await?;
     bench.on_source(&["DELETE FROM app.parent WHERE id % 5 = 0"]).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -230,8 +248,10 @@ async fn only_the_own_shard_of_a_merged_table_changes(mut bench: Bench) -> Resul
                       app, extract-schema: {schema-regexp: 'app_.(.)', target-column: shard}}}"
         .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
+
     let merged = "CREATE TABLE app.parent (id INT, p INT, shard CHAR(1), PRIMARY KEY (shard, id))";
     bench.on_target(&[SCHEMA, merged, "CREATE TABLE app.child LIKE app.parent"]).await?;
+
     for n in 1..=2 {
         let script = format!(
             "CREATE DATABASE app_p{n}; CREATE DATABASE app_c{n}; \
@@ -242,10 +262,12 @@ async fn only_the_own_shard_of_a_merged_table_changes(mut bench: Bench) -> Resul
         );
         bench.on_source(&script.split("; ").collect::<Vec<_>>()).await?;
     }
+
     let run = bench.begin().await?;
     bench.on_source(&["DELETE FROM app_p1.parent"]).await?;
     bench.settle(&run).await?;
     ensure!(bench.target.text("SELECT GROUP_CONCAT(shard) FROM app.child").await? == "2");
+
     run.drain().await
 }
 
@@ -263,6 +285,7 @@ async fn a_key_that_was_dropped_later_is_asked_for(bench: Bench) -> Result<()> {
     let key = "ALTER TABLE app.child ADD CONSTRAINT f FOREIGN KEY (p) \
                REFERENCES app.parent (id) ON DELETE CASCADE";
     bench.on_source(&[&tables[..], &[key]].concat()).await?;
+
     bench.on_target(&tables).await?;
     bench.begin().await?.drain().await?;
     bench
@@ -270,9 +293,11 @@ async fn a_key_that_was_dropped_later_is_asked_for(bench: Bench) -> Result<()> {
         .await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60036, "{failure:?}");
+
     bench.on_target(&[key]).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -294,11 +319,13 @@ async fn children_after_a_delete(bench: Bench, there: &[&str]) -> Result<u64> {
             "INSERT INTO app.child VALUES (1, 1)",
         ])
         .await?;
+
     bench.settle(&run).await?;
     bench.on_target(there).await?;
     bench.on_source(&["DELETE FROM app.parent"]).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     bench.number_on_target("SELECT COUNT(*) FROM app.child").await
 }
 
@@ -310,6 +337,7 @@ async fn a_filter_keeps_children_from_being_deleted() -> Result<()> {
         .to_owned();
     bench.instance = "filter-rules: [f]".to_owned();
     ensure!(children_after_a_delete(bench, &[]).await? == 1);
+
     Ok(())
 }
 

@@ -23,10 +23,12 @@ const TABLES: [&str; 3] = [
 async fn behind_a_middleman(bench: &mut Bench) -> Result<(Middleman, crate::sync::fixture::Run)> {
     let middleman = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(middleman.port());
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (1, 'first')"]).await?;
     bench.settle(&run).await?;
+
     Ok((middleman, run))
 }
 
@@ -35,10 +37,12 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
     for (n, harm) in [Harm::Flip, Harm::Shorten].into_iter().enumerate() {
         let text = format!("needle-{n}-in-the-haystack");
         middleman.harm_always(&text, harm);
+
         let before = format!("INSERT INTO app.bag VALUES ({n}, 'before')");
         let id = n + 10;
         bench.on_source(&[&before, &format!("INSERT INTO app.t VALUES ({id}, '{text}')")]).await?;
         bench.on_source(&["INSERT INTO app.bag VALUES (9, 'after')"]).await?;
+
         let failure = run.failure().await.with_context(|| format!("{harm:?}"))?;
         let report = failure.report;
         middleman.spare();
@@ -47,11 +51,14 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
             !report.workaround.is_empty() && report.message.contains("startLocation"),
             "{harm:?}: {report:?}"
         );
+
         let n_before = format!("SELECT COUNT(*) FROM app.bag WHERE a = {n}");
         ensure!(bench.number_on_target(&n_before).await? == 1, "what came before is there");
+
         run = bench.begin().await?;
         bench.settle_same(&run, &["app"]).await?;
     }
+
     // if the connection ends inside an event, the worker connects again
     middleman.harm("cut-in-the-middle", Harm::Cut);
     bench
@@ -62,6 +69,7 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(middleman.is_done());
+
     run.drain().await
 }
 
@@ -76,6 +84,7 @@ async fn an_event_of_an_unknown_type_stops_the_task(mut bench: Bench) -> Result<
     bench.on_source(&["INSERT INTO app.t VALUES (2, 'unknown-kind')"]).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60024 && !report.workaround.is_empty(), "{report:?}");
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -92,11 +101,13 @@ async fn an_unknown_event_that_may_be_ignored_is_ignored() -> Result<()> {
     let options = ServerOptions::default().with("--binlog-rows-query-log-events=ON");
     let mut bench = Bench::start_with(ServerKind::MySql, options, ServerKind::MySql).await?;
     let (middleman, run) = behind_a_middleman(&mut bench).await?;
+
     // the statement's text is an event of its own, before the rows
     middleman.harm("/* a-remark */", Harm::UnknownType { ignorable: true });
     bench.on_source(&["INSERT /* a-remark */ INTO app.t VALUES (3, 'x')"]).await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(middleman.is_done());
+
     run.drain().await
 }
 
@@ -112,6 +123,7 @@ async fn a_target_changed_behind_our_back_stops_the_task(bench: Bench) -> Result
         ])
         .await?;
     bench.settle(&run).await?;
+
     // (change of the target, change of the source that it affects, correction of the target)
     let harms = [
         (
@@ -140,24 +152,29 @@ async fn a_target_changed_behind_our_back_stops_the_task(bench: Bench) -> Result
             "DELETE FROM app.t WHERE s = 'stranger'",
         ),
     ];
+
     for (n, (harm, change, mend)) in harms.into_iter().enumerate() {
         bench.on_target(&[harm]).await?;
         let other = format!("INSERT INTO app.other VALUES ({})", n + 10);
         bench.on_source(&[&other, change]).await?;
         let report = run.failure().await.with_context(|| harm.to_owned())?.report;
         ensure!(report.code != 0 && !report.workaround.is_empty(), "{harm}: {report:?}");
+
         // if the task is resumed without a correction, it stops with the same error
         let again = bench.spawn().await?.failure().await.with_context(|| harm.to_owned())?.report;
         ensure!(!again.workaround.is_empty(), "{harm}: {again:?}");
+
         bench.on_target(&[mend]).await?;
         run = bench.begin().await?;
         bench.settle(&run).await?;
+
         if n == 0 {
             // the old values of the column were lost with it
             bench.on_target(&["UPDATE app.t SET s = 'x' WHERE id = 1"]).await?;
         }
         bench.same(&["app"]).await.with_context(|| harm.to_owned())?;
     }
+
     run.drain().await
 }
 
@@ -179,6 +196,7 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
     bench.on_source(&["INSERT INTO app.bag VALUES (2, 'x')"]).await?;
     ensure!(matches!(run.end().await?, UnitEnd::Fenced), "a raised epoch is a later owner");
     ensure!(matches!(bench.spawn().await?.end().await?, UnitEnd::Fenced), "the epoch is taken");
+
     run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
 
@@ -197,6 +215,7 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
     run.drain().await?;
     bench.on_target(&KEEP_APPLIERS).await?;
     bench.on_source(&["INSERT INTO app.bag VALUES (4, 'x')"]).await?;
+
     for edit in [
         "low_watermark = low_watermark + 1",
         "low_watermark_file = 'mysql-bin.000099'",
@@ -211,6 +230,7 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
         let written = "SELECT SUM(row_version) + SUM(epoch) + (SELECT COUNT(*) FROM app.bag) \
                        FROM dm_meta.dm_applier_progress";
         let before = bench.number_on_target(written).await?;
+
         let report = bench.spawn().await?.failure().await.with_context(|| edit.to_owned())?.report;
         ensure!(
             report.code == 60008 && report.workaround.contains("Put the old values back"),
@@ -219,6 +239,7 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
         ensure!(bench.number_on_target(written).await? == before, "{edit}: something was written");
         bench.on_target(&RESTORE_APPLIERS).await?;
     }
+
     // without a checksum, an edited row is accepted, but its committed-above set must be valid
     bench
         .on_target(&["UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff', \
@@ -226,9 +247,11 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
         .await?;
     let report = bench.spawn().await?.failure().await?.report;
     ensure!(report.code == 60002 && report.workaround.contains("restore"), "{report:?}");
+
     bench.on_target(&RESTORE_APPLIERS).await?;
     run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -237,6 +260,7 @@ const KEEP_APPLIERS: [&str; 3] = [
     "DROP TABLE IF EXISTS app_copy.appliers",
     "CREATE TABLE app_copy.appliers AS SELECT * FROM dm_meta.dm_applier_progress",
 ];
+
 const RESTORE_APPLIERS: [&str; 2] = [
     "DELETE FROM dm_meta.dm_applier_progress",
     "INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app_copy.appliers",
@@ -257,12 +281,14 @@ async fn progress_rows_that_are_gone_stop_the_task(bench: Bench) -> Result<()> {
     run.drain().await?;
     bench.on_target(&KEEP_APPLIERS).await?;
     bench.on_source(&["INSERT INTO app.bag VALUES (2, 'x')"]).await?;
+
     // only the stored number of appliers shows that the last row is missing; then all rows are
     // deleted
     for gone in ["applier = 3", "TRUE"] {
         bench
             .on_target(&[&format!("DELETE FROM dm_meta.dm_applier_progress WHERE {gone}")])
             .await?;
+
         for _ in 0..2 {
             let report =
                 bench.spawn().await?.failure().await.with_context(|| gone.to_owned())?.report;
@@ -271,19 +297,24 @@ async fn progress_rows_that_are_gone_stop_the_task(bench: Bench) -> Result<()> {
                 "{gone}: {report:?}"
             );
         }
+
         bench.on_target(&RESTORE_APPLIERS).await?;
     }
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // the first row is deleted while the owner works
     bench.on_target(&KEEP_APPLIERS).await?;
     bench.on_target(&["DELETE FROM dm_meta.dm_applier_progress WHERE applier = 0"]).await?;
     bench.on_source(&["INSERT INTO app.bag VALUES (3, 'x')"]).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60034, "{report:?}");
+
     bench.on_target(&RESTORE_APPLIERS).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -298,8 +329,10 @@ async fn connections_that_end_under_load_lose_nothing(mut bench: Bench) -> Resul
     let target = Middleman::start(bench.target.port()).await?;
     bench.source_port = Some(source.port());
     bench.target_port = Some(target.port());
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
+
     for round in 0..12 {
         let mut statements = Vec::new();
         for n in 0..60 {
@@ -308,6 +341,7 @@ async fn connections_that_end_under_load_lose_nothing(mut bench: Bench) -> Resul
             statements.push(format!("INSERT INTO app.bag VALUES ({}, 'y')", id % 7));
             statements.push(format!("UPDATE app.t SET v = CONCAT(v, '.') WHERE id >= {}", id - 3));
         }
+
         bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         match round % 3 {
             0 => source.cut(),
@@ -318,10 +352,12 @@ async fn connections_that_end_under_load_lose_nothing(mut bench: Bench) -> Resul
             }
         }
     }
+
     wait::until("the target has it all", Duration::from_secs(60), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.bag").await? == 720).then_some(()))
     })
     .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -336,16 +372,19 @@ async fn a_target_table_that_cannot_roll_back_is_refused(bench: Bench) -> Result
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     for engine in ["MyISAM", "Aria"] {
         bench.on_target(&[&format!("ALTER TABLE app.t ENGINE = {engine}")]).await?;
         let run = bench.begin().await?;
         bench.on_source(&["DELETE FROM app.t", "INSERT INTO app.t VALUES (1)"]).await?;
+
         let report = run.failure().await?.report;
         ensure!(report.code == 60051 && report.message.contains(engine), "{report:?}");
         ensure!(
             bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 0,
             "nothing is written to it"
         );
+
         bench.on_target(&["ALTER TABLE app.t ENGINE = InnoDB"]).await?;
         let run = bench.begin().await?;
         bench.settle_same(&run, &["app"]).await?;
@@ -353,6 +392,7 @@ async fn a_target_table_that_cannot_roll_back_is_refused(bench: Bench) -> Result
         bench.settle_same(&run, &["app"]).await?;
         run.drain().await?;
     }
+
     Ok(())
 }
 
@@ -372,16 +412,20 @@ async fn rows_that_others_changed_in_the_target_are_counted(bench: Bench) -> Res
             "DELETE FROM app.t WHERE id = 3",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     ensure!(run.view().counts.n_rows_diverged == 0, "a target in step has not diverged");
+
     bench.on_target(&["DELETE FROM app.t"]).await?;
     bench.on_source(&["UPDATE app.t SET v = 9 WHERE id = 1"]).await?;
     bench.settle(&run).await?;
     ensure!(run.view().counts.n_rows_diverged == 1);
+
     bench.on_source(&["DELETE FROM app.t WHERE id = 2"]).await?;
     bench.settle(&run).await?;
     ensure!(run.view().counts.n_rows_diverged == 2);
     ensure!(run.cell.metrics().count("syncer_diverged_rows_total", &[]) == 2);
+
     run.drain().await
 }
 
@@ -397,6 +441,7 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
     pair.on_source(&TABLES).await?;
     pair.on_source(&["CREATE DATABASE dm_meta", "CREATE TABLE dm_meta.stray (id INT PRIMARY KEY)"])
         .await?;
+
     let mut task = dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?;
     let hiding = pair.task_yaml().replace("meta-schema: dm_meta", "meta-schema: app");
     std::fs::write(task.cluster().folder().join("hiding.yaml"), hiding)?;
@@ -408,6 +453,7 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
         pair.on_source(&[sql, "INSERT INTO app.bag VALUES (1, 'x')"]).await?;
         wait::until("equal rows", limit, || async { pair.same(&["app"]).await.map(Some) }).await
     };
+
     task.dmctl("start-task task.yaml").await?;
     replicates("INSERT INTO dm_meta.stray VALUES (1)").await?;
     ensure!(
@@ -416,10 +462,12 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
             .await?
             == 0
     );
+
     replicates("DROP DATABASE dm_meta").await?;
 
     pair.on_target(&["DROP DATABASE dm_meta"]).await?;
     pair.on_source(&["INSERT INTO app.bag VALUES (2, 'x')"]).await?;
+
     let mut n_logged = 0;
     for is_successor in [false, true] {
         if is_successor {
@@ -434,6 +482,7 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
         })
         .await?;
     }
+
     Ok(())
 }
 
@@ -442,11 +491,13 @@ async fn a_replace_that_changes_nothing_is_no_divergence() -> Result<()> {
     let pair = dm_tests::Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.on_source(&[TABLES[0], &format!("{} ENGINE=MyISAM", TABLES[1])]).await?;
     pair.on_target(&TABLES[..2]).await?;
+
     let run = pair.begin().await?;
     for rows in ["(1, 'a'), (2, 'b')", "(1, 'a')", "(1, 'a'), (2, 'b')"] {
         pair.on_source(&[&format!("REPLACE INTO app.t VALUES {rows}")]).await?;
         pair.settle(&run).await?;
     }
+
     ensure!(run.view().counts.n_rows_diverged == 0);
     run.drain().await
 }

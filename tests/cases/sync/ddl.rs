@@ -83,6 +83,7 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
             "INSERT INTO \"quo\"\"ted\" VALUES (1, 'x')",
         ])
         .await?;
+
     bench.settle(&run).await?;
     bench.same(&["app"]).await?;
     ensure!(
@@ -93,6 +94,7 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
             .await?
             == 0
     );
+
     // it is no error if the change was made in the target already
     bench
         .on_target(&["ALTER TABLE app.t2 ADD COLUMN early INT", "CREATE TABLE app.there (a INT)"])
@@ -106,11 +108,13 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&["ALTER TABLE app.d3 DROP COLUMN c", "INSERT INTO app.d3 VALUES ('end')"])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -126,15 +130,18 @@ on_pairs!(definitions_change_as_in_the_source:
 async fn mended(bench: &Bench, run: Run, code: u32, kind: OperatorKind) -> Result<Run> {
     let failure = run.failure().await?;
     ensure!(failure.report.code == code, "{failure:#?}");
+
     let Some(position) = failure.ddl_at else { anyhow::bail!("no position: {failure:#?}") };
     let run = bench.begin_with(vec![Operator { id: 1, kind, position }]).await?;
     bench.settle(&run).await?;
+
     // this is stored with the next progress row; if nothing else happens, with the one that an idle
     // task writes
     wait::until("the operator to be used up", Duration::from_secs(60), || async {
         Ok((run.view().consumed.operators == [1]).then_some(()))
     })
     .await?;
+
     Ok(run)
 }
 
@@ -144,6 +151,7 @@ async fn operators_replace_or_skip_what_fails(bench: Bench) -> Result<()> {
         .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"])
         .await?;
     bench.settle(&run).await?;
+
     // the target refuses the statement because of its rows
     bench.on_target(&["INSERT INTO app.t VALUES (100, 1), (101, 1)"]).await?;
     bench
@@ -151,6 +159,7 @@ async fn operators_replace_or_skip_what_fails(bench: Bench) -> Result<()> {
         .await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");
+
     let code = failure.report.code;
     let run = mended(
         &bench,
@@ -160,15 +169,18 @@ async fn operators_replace_or_skip_what_fails(bench: Bench) -> Result<()> {
     )
     .await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 3);
+
     // a statement that the parser does not understand
     bench.on_target(&["DELETE FROM app.t WHERE id >= 100"]).await?;
     bench
         .on_source(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO app.t VALUES (2, 20)"])
         .await?;
+
     let run = mended(&bench, run, 36014, OperatorKind::Skip).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (3, 30)"]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 4);
+
     run.drain().await
 }
 
@@ -182,6 +194,7 @@ on_pairs!(operators_replace_or_skip_what_fails:
 async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Result<()> {
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.target_port = Some(proxy.port());
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -193,6 +206,7 @@ async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Resu
             "INSERT INTO app.parts VALUES (1)",
         ])
         .await?;
+
     bench.settle(&run).await?;
     for ddl in [
         "ALTER TABLE app.parts EXCHANGE PARTITION p0 WITH TABLE app.aside",
@@ -203,9 +217,11 @@ async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Resu
         bench.settle_same(&run, &["app"]).await?;
         ensure!(proxy.n_left() == 0, "the completion of {ddl} was lost once");
     }
+
     let n_indexes = "SELECT COUNT(*) FROM information_schema.statistics \
                      WHERE table_schema = 'app' AND column_name = 'v'";
     ensure!(bench.number_on_target(n_indexes).await? == 1);
+
     run.drain().await
 }
 
@@ -221,6 +237,7 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
     bench
         .on_source(&["CREATE DATABASE app", tables[0], tables[1], "INSERT INTO app.old VALUES (1)"])
         .await?;
+
     let day = |numbers: std::ops::Range<u32>| {
         let hour = |n: u32| {
             // rows of `t` are read with the table definition that was valid at their time
@@ -234,8 +251,10 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
                 format!("INSERT INTO app.t (id) VALUES ({n})"),
             ]
         };
+
         numbers.flat_map(hour).collect::<Vec<String>>()
     };
+
     let run = bench.begin().await?;
     for (at, numbers) in [0..40, 40..100].into_iter().enumerate() {
         let statements = day(numbers);
@@ -245,16 +264,19 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
             bench.settle(&run).await?;
         }
     }
+
     // somewhere in the second half
     run.kill().await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     for table in ["dm_table_structure", "dm_ddl_intent"] {
         let n_rows =
             bench.number_on_target(&format!("SELECT COUNT(*) FROM dm_meta.{table}")).await?;
         ensure!(n_rows < 20, "{n_rows} rows in {table}");
     }
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -264,6 +286,7 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -283,6 +306,7 @@ async fn a_ddl_leaves_nothing_of_its_session(bench: Bench) -> Result<()> {
             "ALTER TABLE app.t ADD COLUMN made TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP",
         ])
         .await?;
+
     bench
         .on_source(&[
             "SET timestamp = 1000000000",
@@ -293,11 +317,13 @@ async fn a_ddl_leaves_nothing_of_its_session(bench: Bench) -> Result<()> {
             "SET NAMES utf8mb4",
         ])
         .await?;
+
     bench.settle(&run).await?;
     bench
         .on_source(&["INSERT INTO app.t VALUES (1), (2)", "INSERT INTO app.e VALUES (1, 1)"])
         .await?;
     bench.settle(&run).await?;
+
     ensure!(
         bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE made > '2020-01-01'").await? == 2,
         "an old clock"
@@ -306,6 +332,7 @@ async fn a_ddl_leaves_nothing_of_its_session(bench: Bench) -> Result<()> {
         bench.number_on_target("SELECT COUNT(*) FROM app.e WHERE v = 'ĂŠ'").await? == 1,
         "another text"
     );
+
     run.drain().await
 }
 
@@ -325,15 +352,18 @@ async fn a_failure_is_shown_and_a_kill_ends_the_run_while_a_ddl_works(bench: Ben
         ])
         .await?;
     bench.settle(&run).await?;
+
     let mut holder = bench.target.session().await?;
     holder.query_drop("LOCK TABLES app.t READ").await?;
     bench.on_source(&["ALTER TABLE app.t ADD COLUMN c INT"]).await?;
+
     let limit = Duration::from_secs(60);
     wait::until("the DDL to wait", limit, || async {
         let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '/* dm:%'";
         Ok((bench.number_on_target(sql).await? == 1).then_some(()))
     })
     .await?;
+
     // the connection to the source breaks, and the binlog after the DDL is gone
     bench.on_source(&["RESET MASTER"]).await?;
     let reader = "SELECT MAX(id) FROM information_schema.processlist WHERE command = 'Binlog Dump'";
@@ -344,9 +374,11 @@ async fn a_failure_is_shown_and_a_kill_ends_the_run_while_a_ddl_works(bench: Ben
     })
     .await?;
     ensure!(!run.ended.is_finished(), "the DDL is not given up for a failure");
+
     let end = run.kill().await?;
     ensure!(matches!(end, UnitEnd::Failed(_)), "{end:#?}");
     holder.query_drop("UNLOCK TABLES").await?;
+
     Ok(())
 }
 
@@ -375,6 +407,7 @@ async fn names_change_places_in_one_statement(bench: Bench) -> Result<()> {
             "INSERT INTO t (id, a, b) VALUES (3, 1001, 2000)",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     let n_parts = "SELECT COUNT(*) FROM information_schema.statistics \
                    WHERE table_schema = 'app' AND index_name = ";
@@ -386,15 +419,18 @@ async fn names_change_places_in_one_statement(bench: Bench) -> Result<()> {
         bench.number_on_target(&format!("{n_parts} 'PRIMARY'")).await? == 2,
         "the new primary key is there"
     );
+
     // the column was renamed already, so the statement has nothing to do
     bench.on_target(&["ALTER TABLE app.t RENAME COLUMN c TO d"]).await?;
     bench.on_source(&["ALTER TABLE app.t RENAME COLUMN c TO d"]).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // another column has this name, which is an error
     bench.on_target(&["ALTER TABLE app.t ADD COLUMN e INT"]).await?;
     bench.on_source(&["ALTER TABLE app.t RENAME COLUMN d TO e"]).await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");
+
     Ok(())
 }
 
@@ -408,6 +444,7 @@ async fn timestamps_stay_when_zones_differ(kind: ServerKind) -> Result<()> {
     let zone = |name: &str| (kind, ServerOptions::default().with_time_zone(name));
     let bench = Bench::start_both(zone("Asia/Tokyo"), zone("America/New_York")).await?;
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -419,10 +456,12 @@ async fn timestamps_stay_when_zones_differ(kind: ServerKind) -> Result<()> {
              ADD COLUMN old TIMESTAMP DEFAULT '2020-01-01 00:00:00'",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     let moved = "SELECT COUNT(*) FROM app.t WHERE made = '2020-07-01 03:00:00' \
                  AND old = '2019-12-31 15:00:00'";
     ensure!(bench.number_on_target(moved).await? == 1);
+
     run.drain().await
 }
 
@@ -432,6 +471,7 @@ async fn a_zone_that_the_target_does_not_know_stops_what_needs_it(kind: ServerKi
     let source = ServerOptions::default().with_time_zone("Europe/Berlin");
     let bench = Bench::start_both((kind, source), (kind, ServerOptions::default())).await?;
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "SET time_zone = 'SYSTEM'",
@@ -441,15 +481,18 @@ async fn a_zone_that_the_target_does_not_know_stops_what_needs_it(kind: ServerKi
             "ALTER TABLE app.t ADD INDEX (made), ADD COLUMN now DATETIME DEFAULT CURRENT_TIMESTAMP",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     bench
         .on_source(&["SET time_zone = 'SYSTEM'", "ALTER TABLE app.t MODIFY made TIMESTAMP NULL"])
         .await?;
+
     let failure = run.failure().await?;
     ensure!(
         failure.report.code == 60035 && failure.report.workaround.contains("tzinfo"),
         "{failure:#?}"
     );
+
     bench
         .on_target(&[
             "INSERT INTO mysql.time_zone (Time_zone_id, Use_leap_seconds) VALUES (1, 'N')",
@@ -461,11 +504,13 @@ async fn a_zone_that_the_target_does_not_know_stops_what_needs_it(kind: ServerKi
              Transition_type_id) VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     let moved =
         "SELECT COUNT(*) FROM app.t WHERE made IN ('2020-07-01 10:00:00', '2020-12-01 11:00:00')";
     ensure!(bench.number_on_target(moved).await? == 2);
+
     run.drain().await
 }
 
@@ -480,6 +525,7 @@ async fn a_timestamp_that_says_little_means_what_it_meant(
     };
     let bench = Bench::start_both(option(in_source), option(in_target)).await?;
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -493,15 +539,18 @@ async fn a_timestamp_that_says_little_means_what_it_meant(
             "INSERT INTO app.u VALUES (2, NULL, NULL)",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     let columns = "SELECT CAST(GROUP_CONCAT(CONCAT_WS(' ', table_name, column_name, is_nullable, \
                    column_default, extra) ORDER BY table_name, ordinal_position) AS CHAR) \
                    FROM information_schema.columns WHERE table_schema = 'app'";
+
     let mut there = bench.source.session().await?;
     let mut here = bench.target.session().await?;
     let there: Option<String> = there.query_first(columns).await?;
     let here: Option<String> = here.query_first(columns).await?;
     ensure!(there.is_some() && there == here, "{there:#?}\n{here:#?}");
+
     run.drain().await
 }
 

@@ -28,6 +28,7 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = pair.target.port();
         pair.target_port = Some(listener.local_addr()?.port());
+
         let proxy = Arc::new(Self::default());
         let shared = Arc::clone(&proxy);
         tokio::spawn(async move {
@@ -35,6 +36,7 @@ impl Proxy {
                 tokio::spawn(Arc::clone(&shared).relay(client, port));
             }
         });
+
         Ok(proxy)
     }
 
@@ -49,6 +51,7 @@ impl Proxy {
                 let n_bytes = from_client.read(&mut buffer).await?;
                 ensure!(n_bytes > 0, "closed");
                 to_server.write_all(&buffer[..n_bytes]).await?;
+
                 let mut texts = self.strand_after.lock().unwrap();
                 if texts
                     .get(n_seen)
@@ -62,11 +65,13 @@ impl Proxy {
                 }
             }
         };
+
         tokio::select! {
             () = self.strand_all.notified() => {}
             stranded = requests => stranded?,
             _closed = tokio::io::copy(&mut from_server, &mut to_client) => return Ok(()),
         }
+
         std::future::pending().await
     }
 }
@@ -81,6 +86,7 @@ async fn replicate(pair: &Pair) -> Result<Run> {
     ])
     .await?;
     pair.settle(&run).await?;
+
     Ok(run)
 }
 
@@ -93,6 +99,7 @@ async fn a_proxy_that_strands_all_connections_ends_the_run() -> Result<()> {
     pair.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
     let report = run.failure().await?.report;
     ensure!((report.code, report.retry) == (60810, Retry::Backoff), "{report:?}");
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -102,6 +109,7 @@ async fn a_stranded_applier_is_replaced(target: Version) -> Result<()> {
     let mut pair = Pair::start(MARIADB, target, true).await?;
     let proxy = Proxy::before_target(&mut pair).await?;
     let run = replicate(&pair).await?;
+
     for (sql, texts) in [
         ("INSERT INTO app.t VALUES (770011)", vec!["770011"]),
         ("INSERT INTO app.t VALUES (770012)", vec!["770012", "COMMIT"]),
@@ -112,6 +120,7 @@ async fn a_stranded_applier_is_replaced(target: Version) -> Result<()> {
         pair.settle_same(&run, &["app"]).await?;
         ensure!(proxy.strand_after.lock().unwrap().is_empty(), "nothing was stranded at {sql}");
     }
+
     run.drain().await
 }
 
@@ -137,6 +146,7 @@ async fn a_long_statement_is_left_alone() -> Result<()> {
     .await?;
     pair.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
     pair.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -144,17 +154,20 @@ async fn innodb_read_only_is_retried(version: Version) -> Result<()> {
     let mut pair = Pair::start(MARIADB, version, true).await?;
     replicate(&pair).await?.drain().await?;
     pair.target.stop().await?;
+
     let options = ServerOptions::default()
         .with_gtid(false)
         .with("--innodb-read-only")
         .with("--init-file=/dev/null");
     let read_only = Server::start_from(version, options, &pair.target.dir().join("data")).await?;
     pair.target_port = Some(read_only.port());
+
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(
         report.retry == Retry::Backoff && report.workaround.contains("read-only"),
         "{report:?}"
     );
+
     Ok(())
 }
 

@@ -57,6 +57,7 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // many transactions change few rows, so that batches and appliers conflict
     let mut statements = vec!["USE app".to_owned()];
     for n in 0..600 {
@@ -72,10 +73,12 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
             ),
         });
     }
+
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
     bench.on_source(&statements).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     bench.same(&["app"]).await
 }
 
@@ -108,6 +111,7 @@ async fn large_rollbacks_leave_nothing(bench: Bench) -> Result<()> {
             "COMMIT",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

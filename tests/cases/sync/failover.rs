@@ -31,6 +31,7 @@ async fn write(server: &Server, from: u32, to: u32) -> Result<()> {
         conn.query_drop(format!("UPDATE app.t SET v = v + 1 WHERE id IN ({id}, {})", id / 2))
             .await?;
     }
+
     conn.disconnect().await?;
     Ok(())
 }
@@ -40,18 +41,22 @@ async fn a_replica_takes_over_while_replication_runs(mut bench: Bench) -> Result
     let mut replica = replica_of(&bench).await?;
     let address = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(address.port());
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 300).await?;
+
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     address.switch(replica.port());
     std::mem::swap(&mut bench.source, &mut replica);
     write(&bench.source, 300, 500).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // and a new owner continues on the new server
     run.kill().await?;
     write(&bench.source, 500, 550).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -69,25 +74,30 @@ async fn a_replica_takes_over_from_a_committed_above_set_with_holes(
 ) -> Result<()> {
     let mut replica = replica_of(&bench).await?;
     bench.syncer = "worker-count: 4, batch: 10".to_owned();
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
+
     // another client locks a row, so that one applier waits while the others continue
     let mut stranger = bench.target.root().await?;
     stranger.query_drop("BEGIN").await?;
     stranger.query_drop("SELECT * FROM app.t WHERE id = 3 FOR UPDATE").await?;
     bench.on_source(&["UPDATE app.t SET v = 100 WHERE id = 3"]).await?;
+
     let mut conn = bench.source.session().await?;
     for id in 1000..1200 {
         conn.query_drop(format!("INSERT INTO app.t VALUES ({id}, 1)")).await?;
     }
+
     conn.disconnect().await?;
     wait::until("an applier goes on", Duration::from_secs(30), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE id >= 1000").await? >= 100)
             .then_some(()))
     })
     .await?;
+
     run.kill().await?;
     stranger.disconnect().await?;
     ensure!(
@@ -99,11 +109,13 @@ async fn a_replica_takes_over_from_a_committed_above_set_with_holes(
             > 0,
         "transactions above the watermark are committed"
     );
+
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
     replica.kill();
     write(&bench.source, 2000, 2050).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -122,18 +134,21 @@ async fn a_replica_with_several_domains_takes_over() -> Result<()> {
     let mut replica = replica_of(&bench).await?;
     let address = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(address.port());
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     bench.on_source(&["CREATE TABLE app.t2 (id INT PRIMARY KEY, v INT)"]).await?;
     domains(&bench.source, 0, 150).await?;
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
+
     address.switch(replica.port());
     std::mem::swap(&mut bench.source, &mut replica);
     domains(&bench.source, 150, 300).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.kill().await?;
     domains(&bench.source, 300, 350).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -147,11 +162,13 @@ async fn several_domains_with_holes_are_not_taken_from_another_server() -> Resul
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let mut replica = replica_of(&bench).await?;
     bench.syncer = "worker-count: 4, batch: 10".to_owned();
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     bench.on_source(&["CREATE TABLE app.t2 (id INT PRIMARY KEY, v INT)"]).await?;
     domains(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
+
     let mut stranger = bench.target.root().await?;
     stranger.query_drop("BEGIN").await?;
     stranger.query_drop("SELECT * FROM app.t WHERE id = 3 FOR UPDATE").await?;
@@ -162,23 +179,28 @@ async fn several_domains_with_holes_are_not_taken_from_another_server() -> Resul
             .then_some(()))
     })
     .await?;
+
     run.kill().await?;
     stranger.disconnect().await?;
     let held = bench
         .number_on_target("SELECT SUM(LENGTH(committed_above)) FROM dm_meta.dm_applier_progress")
         .await?;
     ensure!(held > 0, "transactions above the watermark are committed");
+
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
+
     let n_rows = "SELECT (SELECT COUNT(*) FROM app.t) + (SELECT COUNT(*) FROM app.t2)";
     let before = bench.number_on_target(n_rows).await?;
     let report = bench.spawn().await?.failure().await?.report;
     ensure!(report.code == 60027 && report.workaround.contains("old server"), "{report:?}");
     ensure!(bench.number_on_target(n_rows).await? == before, "nothing of it was written");
+
     std::mem::swap(&mut bench.source, &mut replica);
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -213,6 +235,7 @@ async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() 
         write_as(server, [2, id, number], &format!("INSERT INTO app.t VALUES ({id} + {number}, 1)"))
             .await
     };
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     in_both_domains(&bench.source, 77, 900_000).await?;
@@ -222,20 +245,24 @@ async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() 
         view.detached.iter().any(|it| it.state == DetachedState::Suspended)
     })
     .await?;
+
     in_both_domains(&bench.source, 78, 500).await?;
     wait::until("the other table goes on", Duration::from_secs(30), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 2).then_some(()))
     })
     .await?;
+
     run.drain().await?;
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
     in_both_domains(&bench.source, 3, 7).await?;
+
     let run = bench.begin().await?;
     command(&run, "bag", TableAction::Resume).await?;
     run.until("bag is back", |view| view.detached.is_empty()).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -244,15 +271,18 @@ async fn domains(server: &Server, from: u32, to: u32) -> Result<()> {
     let writer = |domain: u32, table: &'static str| async move {
         let mut conn = server.session().await?;
         conn.query_drop(format!("SET SESSION gtid_domain_id = {domain}")).await?;
+
         for id in from..to {
             conn.query_drop(format!("INSERT INTO app.{table} VALUES ({id}, 1)")).await?;
             conn.query_drop(format!("UPDATE app.{table} SET v = v + 1 WHERE id = {}", id / 2))
                 .await?;
         }
+
         conn.disconnect().await?;
         anyhow::Ok(())
     };
     tokio::try_join!(writer(1, "t"), writer(2, "t2"))?;
+
     Ok(())
 }
 
@@ -264,28 +294,33 @@ async fn a_replica_that_lacks_transactions_is_refused_until_it_has_them(
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 20).await?;
+
     caught_up(&bench.source, &replica).await?;
     replica.execute(&["STOP REPLICA"]).await?;
     write(&bench.source, 20, 40).await?;
     bench.settle(&run).await?;
     run.drain().await?;
     bench.source_port = Some(replica.port());
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60032, "{:?}", failure.report);
     ensure!(
         failure.report.message.contains("does not have")
             && failure.report.workaround.contains("caught up")
     );
+
     replica.execute(&["START REPLICA"]).await?;
     caught_up(&bench.source, &replica).await?;
     write(&bench.source, 40, 60).await?;
     caught_up(&bench.source, &replica).await?;
+
     let run = bench.begin().await?;
     wait::until("all rows", Duration::from_secs(30), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 60).then_some(()))
     })
     .await?;
     run.drain().await?;
+
     bench.same(&["app"]).await
 }
 
@@ -301,6 +336,7 @@ async fn a_source_whose_history_was_reset_is_refused(bench: Bench) -> Result<()>
     write(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let reset = match bench.source.kind() {
         ServerKind::MariaDb => "RESET MASTER",
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
@@ -308,6 +344,7 @@ async fn a_source_whose_history_was_reset_is_refused(bench: Bench) -> Result<()>
     bench.on_source(&[reset]).await?;
     write(&bench.source, 100, 103).await?;
     let failure = bench.spawn().await?.failure().await?;
+
     // MySQL keeps its UUID, so the creation time of the binlog file is noticed first
     ensure!([60032, 60033].contains(&failure.report.code), "{:?}", failure.report);
     ensure!(failure.report.workaround.contains("--start-time"), "{:?}", failure.report);
@@ -315,6 +352,7 @@ async fn a_source_whose_history_was_reset_is_refused(bench: Bench) -> Result<()>
         bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
         "nothing of it was written"
     );
+
     Ok(())
 }
 
@@ -330,14 +368,17 @@ async fn a_stranger_in_the_place_of_the_source_is_refused(mut bench: Bench) -> R
     write(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let mut options = ServerOptions::default().with_server_id(9);
     if bench.source.kind() == ServerKind::MariaDb {
         options = options.with("--gtid-domain-id=5");
     }
+
     let stranger = Server::start(bench.source.kind(), options).await?;
     stranger.execute(&TABLES).await?;
     write(&stranger, 500, 600).await?;
     bench.source_port = Some(stranger.port());
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(
         failure.report.code == 60032 && !failure.report.workaround.is_empty(),
@@ -348,6 +389,7 @@ async fn a_stranger_in_the_place_of_the_source_is_refused(mut bench: Bench) -> R
         bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
         "nothing of it was written"
     );
+
     Ok(())
 }
 
@@ -364,15 +406,18 @@ async fn binlogs_that_were_reset_and_grew_again_are_refused(bench: Bench) -> Res
     write(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let reset = match bench.source.kind() {
         ServerKind::MariaDb => "RESET MASTER",
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
     };
+
     // the creation time of a binlog file has a precision of one second
     wait_a_second_of_the_server(&bench).await?;
     bench.on_source(&[reset, "DROP DATABASE app"]).await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 60).await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60033, "{:?}", failure.report);
     ensure!(failure.report.workaround.contains("--start-time"), "{:?}", failure.report);
@@ -380,6 +425,7 @@ async fn binlogs_that_were_reset_and_grew_again_are_refused(bench: Bench) -> Res
         bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
         "nothing of it was written"
     );
+
     Ok(())
 }
 
@@ -402,24 +448,29 @@ on_pairs!(binlogs_that_were_reset_and_grew_again_are_refused:
 async fn a_reset_between_two_connections_is_refused(mut bench: Bench) -> Result<()> {
     let address = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(address.port());
+
     let reset = match bench.source.kind() {
         ServerKind::MariaDb => "RESET MASTER",
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
     };
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 20).await?;
     bench.settle(&run).await?;
     wait_a_second_of_the_server(&bench).await?;
+
     // Nothing listens at this port.
     address.switch(1);
     bench.on_source(&["DROP DATABASE app", reset]).await?;
     bench.on_source(&TABLES).await?;
     write(&bench.source, 0, 40).await?;
     address.switch(bench.source.port());
+
     let failure = run.failure().await?;
     ensure!(failure.report.code == 60033, "{:?}", failure.report);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20);
+
     Ok(())
 }
 

@@ -22,6 +22,7 @@ const ROTATE: [&str; 4] = ["FLUSH BINARY LOGS"; 4];
 async fn make(bench: &mut Bench) -> Result<()> {
     bench.mode = "all";
     bench.on_source(&["CREATE DATABASE app"]).await?;
+
     for table in [
         "hot (id INT PRIMARY KEY, v INT)",
         "cold (id INT PRIMARY KEY, v INT)",
@@ -29,6 +30,7 @@ async fn make(bench: &mut Bench) -> Result<()> {
     ] {
         bench.on_source(&[&format!("CREATE TABLE app.{table}")]).await?;
     }
+
     bench
         .on_source(&[
             "INSERT INTO app.cold VALUES (1, 1), (2, 2)",
@@ -60,24 +62,30 @@ async fn a_replica_takes_over_from_the_server_that_was_copied(mut bench: Bench) 
     make(&mut bench).await?;
     let mut replica = replica_of(&bench).await?;
     bench.on_source(&ROTATE).await?;
+
     let address = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(address.port());
+
     let run = bench.begin().await?;
     touch(&bench, "hot", 1).await?;
     until_same(&bench).await?;
+
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     address.switch(replica.port());
     std::mem::swap(&mut bench.source, &mut replica);
+
     // first with the run that has made the copy itself
     touch(&bench, "cold", 10).await?;
     touch(&bench, "hot", 10).await?;
     until_same(&bench).await?;
     run.kill().await?;
+
     // then with a run that has read the copy's positions from the target
     for table in ["cold", "hot", "bag"] {
         touch(&bench, table, 20).await?;
     }
+
     let run = bench.begin().await?;
     until_same(&bench).await?;
     run.drain().await
@@ -97,13 +105,16 @@ async fn copy_half(bench: &Bench) -> Result<()> {
              WHERE i < 199) SELECT a.i * 200 + b.i + 1, 0 FROM d a, d b",
         ])
         .await?;
+
     // another client has inserted a row that blocks the last ten thousand
     bench
         .on_target(&["CREATE DATABASE app", "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)"])
         .await?;
+
     let mut stranger = bench.target.root().await?;
     stranger.query_drop("BEGIN").await?;
     stranger.query_drop("INSERT INTO app.big VALUES (35000, 0)").await?;
+
     let run = bench.spawn().await?;
     wait::until("half of the table, and all others", LIMIT, || async {
         ensure!(!run.ended.is_finished(), "the run ended");
@@ -114,8 +125,10 @@ async fn copy_half(bench: &Bench) -> Result<()> {
         Ok((bench.number_on_target(sql).await.unwrap_or(0) == 1).then_some(()))
     })
     .await?;
+
     run.kill().await?;
     stranger.query_drop("ROLLBACK").await?;
+
     Ok(stranger.disconnect().await?)
 }
 
@@ -129,9 +142,11 @@ async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Resul
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
+
     // in a table that was copied completely, and in both parts of the other one
     bench.on_source(&["UPDATE app.big SET v = 1 WHERE id IN (5, 39000)"]).await?;
     touch(&bench, "bag", 5).await?;
+
     let run = bench.begin().await?;
     let n_servers = "SELECT COUNT(DISTINCT snap_server) FROM dm_meta.dm_snapshot_chunk";
     ensure!(
@@ -139,9 +154,11 @@ async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Resul
         "the copy went on, and did not begin again"
     );
     until_same(&bench).await?;
+
     bench.on_source(&["UPDATE app.big SET v = v + 1 WHERE id IN (5, 39000)"]).await?;
     touch(&bench, "bag", 6).await?;
     until_same(&bench).await?;
+
     run.drain().await
 }
 
@@ -162,13 +179,16 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     write_as(&bench.source, [0, 77, 900_000], "INSERT INTO app.cold VALUES (4, 4)").await?;
     write_as(&bench.source, [0, 78, 1], "ALTER TABLE app.cold ADD UNIQUE (v)").await?;
     caught_up(&bench.source, &replica).await?;
+
     // This row is not covered, so it must arrive through the copy alone.
     let last_of_copy = "INSERT INTO app.big VALUES (50000, 1)";
     write_as(&replica, [0, 78, 2], last_of_copy).await?;
+
     // The target refuses the ALTER for now.
     bench.on_target(&["INSERT INTO app.cold VALUES (3, 1)"]).await?;
     bench.source_port = Some(replica.port());
     let report = bench.spawn().await?.failure().await?.report;
+
     // The ALTER may fail before a progress row has the INSERT below its watermark.
     let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_gtid LIKE \
                    '0-77-900000%' OR committed_above_gtid LIKE '0-77-900000%'";
@@ -176,10 +196,12 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
         bench.number_on_target(n_there).await? > 0,
         "replication stands between the snapshots: {report:?}"
     );
+
     bench.on_target(&["DELETE FROM app.cold WHERE id = 3"]).await?;
     bench.source_port = None;
     write_as(&bench.source, [0, 78, 2], last_of_copy).await?;
     write_as(&bench.source, [0, 79, 1], "INSERT INTO app.big VALUES (50001, 1)").await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -190,28 +212,34 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
 async fn a_start_time_after_a_reset_leaves_the_copy_behind(mut bench: Bench) -> Result<()> {
     make(&mut bench).await?;
     bench.on_source(&ROTATE).await?;
+
     let run = bench.begin().await?;
     touch(&bench, "hot", 1).await?;
     until_same(&bench).await?;
     run.drain().await?;
+
     let reset = match bench.source.kind() {
         ServerKind::MariaDb => "RESET MASTER",
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
     };
     bench.on_source(&[reset]).await?;
+
     let mut conn = bench.source.session().await?;
     let begun_at: String =
         conn.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("a time")?;
     conn.disconnect().await?;
     touch(&bench, "cold", 10).await?;
     bench.start_time = Some(format!("{begun_at}Z"));
+
     let run = bench.begin().await?;
     until_same(&bench).await?;
     run.drain().await?;
     bench.start_time = None;
+
     for table in ["cold", "hot", "bag"] {
         touch(&bench, table, 20).await?;
     }
+
     let run = bench.begin().await?;
     until_same(&bench).await?;
     run.drain().await
@@ -229,6 +257,7 @@ async fn a_copy_without_locks_waits_for_transactions_that_are_only_in_the_binlog
     let mut bench =
         Bench::start_with(ServerKind::MySql, ServerOptions::default(), ServerKind::MySql).await?;
     make(&mut bench).await?;
+
     let mut root = bench.source.root().await?;
     for sql in [
         "REVOKE RELOAD, LOCK TABLES ON *.* FROM 'dm'@'%'",
@@ -239,24 +268,29 @@ async fn a_copy_without_locks_waits_for_transactions_that_are_only_in_the_binlog
     ] {
         root.query_drop(sql).await.with_context(|| sql.to_owned())?;
     }
+
     let mut writer = bench.source.session().await?;
     let written =
         tokio::spawn(
             async move { writer.query_drop("INSERT INTO app.cold VALUES (100, 1)").await },
         );
+
     wait::until("a transaction that waits", LIMIT, || async {
         Ok((status(&bench, "Rpl_semi_sync_source_wait_sessions").await? > 0).then_some(()))
     })
     .await?;
+
     let run = bench.spawn().await?;
     wait::until("the copy looks for its snapshot position", LIMIT, || async {
         Ok((status(&bench, "Com_show_%_log_status").await? >= 3).then_some(()))
     })
     .await?;
+
     root.query_drop("SET GLOBAL rpl_semi_sync_source_enabled = OFF").await?;
     root.disconnect().await?;
     written.await??;
     until_same(&bench).await?;
+
     run.drain().await
 }
 

@@ -15,6 +15,7 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [shop]}}".to_owned();
     bench.on_target(&["CREATE DATABASE canary", "CREATE TABLE canary.hit (id INT)"]).await?;
+
     let mut conn = bench.source.session().await?;
     conn.query_drop(format!(
         "CREATE DATABASE outside; CREATE TABLE outside.a (id INT); CREATE DATABASE shop; USE shop; \
@@ -23,6 +24,7 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
          INSERT INTO mine VALUES (1, 1)"
     ))
     .await?;
+
     let run = bench.begin().await?;
     for sql in [
         &format!("ALTER TABLE mine ADD a CHAR(1) CHECK (a --\x7f\n/*! */ <> 'x\n) {HIT}')"),
@@ -37,6 +39,7 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     ] {
         conn.query_drop(sql).await?;
     }
+
     conn.query_drop("SET NAMES latin1").await?;
     conn.query_drop(&b"ALTER TABLE mine ADD f INT --\xa0, DROP COLUMN v\n NULL"[..]).await?;
     conn.query_drop("SET NAMES big5, sql_mode = ''").await?;
@@ -50,6 +53,7 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     ensure!(failure.contains("60023"), "{failure}");
     assert_eq!(bench.number_on_target("SELECT v FROM shop.mine").await?, 1);
     assert_eq!(bench.number_on_target("SELECT COUNT(*) FROM canary.hit").await?, 0);
+
     Ok(())
 }
 
@@ -76,17 +80,20 @@ async fn a_merge_table_cannot_empty_another_table_of_the_target() -> Result<()> 
         "CREATE TABLE other.secret (id INT) ENGINE=MyISAM",
         "INSERT INTO other.secret VALUES (1)",
     ];
+
     let mut bench = Bench::start(Version::MARIADB_10_11, Version::MARIADB_10_11, true).await?;
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [shop]}}".to_owned();
     bench.on_target(&SECRET).await?;
     bench.source.execute(&SECRET).await?;
+
     let run = bench.begin().await?;
     let create = "CREATE TABLE shop.m (id INT) ENGINE=MERGE UNION=(other.secret)";
     bench
         .source
         .execute(&["CREATE DATABASE shop", create, "TRUNCATE shop.m", "DROP TABLE shop.m"])
         .await?;
+
     let failure = format!("{:?}", run.failure().await?);
     ensure!(failure.contains("60503"), "{failure}");
 
@@ -97,8 +104,10 @@ async fn a_merge_table_cannot_empty_another_table_of_the_target() -> Result<()> 
         .source
         .execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["shop"]).await?;
     assert_eq!(bench.number_on_target("SELECT COUNT(*) FROM other.secret").await?, 1);
+
     Ok(())
 }

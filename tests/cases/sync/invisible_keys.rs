@@ -6,6 +6,7 @@ use crate::sync::{fixture::Bench, on_pairs};
 
 async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
     const HIDE: &str = "SET GLOBAL show_gipk_in_create_table_and_information_schema = OFF";
+
     bench.mode = "all";
     bench
         .on_target(&[
@@ -15,6 +16,7 @@ async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
             HIDE,
         ])
         .await?;
+
     bench
         .on_source(&[
             HIDE,
@@ -28,6 +30,7 @@ async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
             "DELETE FROM app.hidden WHERE v = 0",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -35,6 +38,7 @@ async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
             "CREATE TABLE app.keyless (v INT)",
         ])
         .await?;
+
     for table in ["copied", "hidden", "dumped", "t", "keyless"] {
         bench
             .on_source(&[
@@ -44,9 +48,11 @@ async fn generated_keys_are_the_sources(mut bench: Bench) -> Result<()> {
             ])
             .await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT my_row_id FROM app.hidden WHERE v = 3").await? == 2);
     ensure!(bench.on_target(&["SELECT my_row_id FROM app.keyless"]).await.is_err());
+
     run.drain().await
 }
 
@@ -80,6 +86,7 @@ async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
     bench.on_source(&tables).await?;
     bench.on_target(&tables).await?;
     bench.begin().await?.drain().await?;
+
     for metadata in ["full", "minimal"] {
         bench
             .on_source(&[
@@ -93,8 +100,10 @@ async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
             write_with_row_id(&bench, &table).await?;
         }
     }
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // An ordinary column that the task does not know must not pass for a row id.
     bench
         .on_source(&[
@@ -106,6 +115,7 @@ async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
     bench.on_source(&["INSERT INTO app.t VALUES (1, 2)"]).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 36027 && report.to_string().contains("`x`"), "{report}");
+
     Ok(())
 }
 

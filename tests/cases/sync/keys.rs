@@ -112,6 +112,7 @@ async fn one_statement(conn: &mut mysql_async::Conn, dice: &mut StdRng) -> Resul
     let name = table.name;
     let id = dice.random_range(0..16);
     let other = dice.random_range(0..16);
+
     let value = (table.values)(dice);
     let n = dice.random_range(0..3);
     let sql = match dice.random_range(0..10) {
@@ -123,6 +124,7 @@ async fn one_statement(conn: &mut mysql_async::Conn, dice: &mut StdRng) -> Resul
         // many rows move at once, beginning with the last one
         _ => format!("UPDATE {name} SET id = id + 1 WHERE id >= {id} ORDER BY id DESC"),
     };
+
     may_collide(conn, &sql).await
 }
 
@@ -130,6 +132,7 @@ async fn random_transactions(bench: &Bench, seed: u64, n: usize) -> Result<()> {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
+
     for _ in 0..n {
         let n_statements = if dice.random_range(0..3) == 0 { dice.random_range(2..6) } else { 1 };
         conn.query_drop("BEGIN").await?;
@@ -138,7 +141,9 @@ async fn random_transactions(bench: &Bench, seed: u64, n: usize) -> Result<()> {
         }
         conn.query_drop("COMMIT").await?;
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -149,9 +154,11 @@ async fn begin_in_parallel(bench: &Bench) -> Result<Run> {
     let mut lock = bench.target.session().await?;
     let tables: Vec<String> = lock.query("SHOW TABLES FROM app").await?;
     lock.query_drop(format!("LOCK TABLES app.{} READ", tables.join(" READ, app."))).await?;
+
     let run = bench.begin().await?;
     run.until("appliers run in parallel", |view| view.n_appliers_busy > 1).await?;
     lock.disconnect().await?;
+
     Ok(run)
 }
 
@@ -162,14 +169,17 @@ async fn unique_keys_of_every_kind_keep_their_order(mut bench: Bench) -> Result<
     for Keyed { name, column, .. } in &TABLES {
         creates.push(format!("CREATE TABLE app.{name} (id INT PRIMARY KEY, n INT, u {column})"));
     }
+
     bench.on_source(&creates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     random_transactions(&bench, 1, 300).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     // a backlog, so that batches are full and all appliers have connections
     random_transactions(&bench, 2, 3000).await?;
     let run = begin_in_parallel(&bench).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -185,6 +195,7 @@ on_pairs!(unique_keys_of_every_kind_keep_their_order:
 async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MySql, ServerKind::MySql, true).await?;
     bench.syncer = "worker-count: 8, batch: 40".to_owned();
+
     let run = bench.begin().await?;
     let mut creates = vec!["CREATE DATABASE app".to_owned(), "USE app".to_owned()];
     let collations = [
@@ -200,12 +211,15 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
              UNIQUE KEY (u))"
         ));
     }
+
     bench.on_source(&creates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let mut dice = StdRng::seed_from_u64(3);
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
+
     for _ in 0..1500 {
         let table = dice.random_range(0..collations.len());
         let id = dice.random_range(0..16);
@@ -217,9 +231,11 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
         };
         may_collide(&mut conn, &sql).await?;
     }
+
     conn.disconnect().await?;
     let run = begin_in_parallel(&bench).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -228,6 +244,7 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
 async fn a_column_older_than_its_tables_collation_keeps_its_order(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8, batch: 10".to_owned();
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -237,9 +254,11 @@ async fn a_column_older_than_its_tables_collation_keeps_its_order(mut bench: Ben
         .await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let mut dice = StdRng::seed_from_u64(4);
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
+
     for n in 0..1500 {
         let k = ascii(&mut dice);
         let sql = match dice.random_range(0..3) {
@@ -249,9 +268,11 @@ async fn a_column_older_than_its_tables_collation_keeps_its_order(mut bench: Ben
         };
         may_collide(&mut conn, &sql).await?;
     }
+
     conn.disconnect().await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -273,8 +294,10 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
              (SELECT 0 n UNION SELECT 1 UNION SELECT 2 UNION SELECT 3) b) q",
         ])
         .await?;
+
     bench.settle(&run).await?;
     run.drain().await?;
+
     let mut statements = vec!["USE app".to_owned()];
     for n in 0..400 {
         let a = n % 20;
@@ -283,6 +306,7 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
         if a == b || b == c || a == c {
             continue;
         }
+
         let moves = match n % 4 {
             // two rows exchange a unique value, with NULL as an intermediate step
             0 => vec![
@@ -322,15 +346,18 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
                 format!("UPDATE t SET id = {a} WHERE id = 100 + {a}"),
             ],
         };
+
         // in one transaction, or each step in its own
         let as_one = n % 3 != 0;
         statements.extend(as_one.then(|| "BEGIN".to_owned()));
         statements.extend(moves);
         statements.extend(as_one.then(|| "COMMIT".to_owned()));
     }
+
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -364,12 +391,15 @@ async fn colliding_shards_in_safe_mode_let_the_later_change_win(mut bench: Bench
     bench.sections = MERGED.to_owned();
     bench.syncer = "worker-count: 8, batch: 20, safe-mode: true".to_owned();
     shards(&bench).await?;
+
     let run = bench.begin().await?;
     run.drain().await?;
+
     let mut dice = StdRng::seed_from_u64(5);
     let mut merged: BTreeMap<u64, u64> = BTreeMap::new();
     let mut shards: [BTreeMap<u64, u64>; 2] = Default::default();
     let mut statements = Vec::new();
+
     for n in 0..1500_u64 {
         let shard = dice.random_range(0..2);
         let table = ["shard_1.t1", "shard_2.t2"][shard];
@@ -392,9 +422,11 @@ async fn colliding_shards_in_safe_mode_let_the_later_change_win(mut bench: Bench
             }
         }
     }
+
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
+
     let mut conn = bench.target.session().await?;
     let found: Vec<(u64, u64)> = conn.query("SELECT id, v FROM app.t ORDER BY id").await?;
     conn.disconnect().await?;
@@ -402,6 +434,7 @@ async fn colliding_shards_in_safe_mode_let_the_later_change_win(mut bench: Bench
         found == merged.iter().map(|(id, v)| (*id, *v)).collect::<Vec<_>>(),
         "{found:?}, not {merged:?}"
     );
+
     run.drain().await
 }
 
@@ -416,13 +449,16 @@ async fn colliding_shards_stop_with_the_duplicate_key(mut bench: Bench) -> Resul
     bench.instance = "route-rules: [r]".to_owned();
     bench.sections = MERGED.to_owned();
     shards(&bench).await?;
+
     let run = bench.begin().await?;
     bench.on_source(&["INSERT INTO shard_1.t1 VALUES (1, 1), (2, 2)"]).await?;
     bench.settle(&run).await?;
+
     // In one batch with the next row, it would be rolled back with it.
     bench.on_source(&["INSERT INTO shard_2.t2 VALUES (3, 3)"]).await?;
     bench.settle(&run).await?;
     bench.on_source(&["INSERT INTO shard_2.t2 VALUES (1, 10)"]).await?;
+
     let failure = run.failure().await?;
     let report = format!("{:?}", failure.report);
     ensure!(
@@ -433,11 +469,13 @@ async fn colliding_shards_stop_with_the_duplicate_key(mut bench: Bench) -> Resul
         bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 6,
         "what came before is there"
     );
+
     // the workaround: with safe mode, the later change wins
     bench.syncer = "worker-count: 4, safe-mode: true".to_owned();
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 15);
+
     run.drain().await
 }
 
@@ -465,6 +503,7 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
              CURRENT_TIMESTAMP, twice INT GENERATED ALWAYS AS (u * 2) STORED, UNIQUE KEY (u))",
         ])
         .await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE IF NOT EXISTS app",
@@ -476,14 +515,17 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
             "CREATE TABLE app.more_columns (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) NULL)",
         ])
         .await?;
+
     bench.settle(&run).await?;
     run.drain().await?;
+
     let mut statements = vec!["USE app".to_owned()];
     let mut dice = StdRng::seed_from_u64(9);
     for table in ["more_keys", "fewer_keys", "other_key", "more_columns"] {
         for id in 0..12 {
             statements.push(format!("INSERT INTO {table} VALUES ({id}, {}, 's{id}')", id + 100));
         }
+
         for n in 0..200 {
             let a = dice.random_range(0..12);
             let b = dice.random_range(0..12);
@@ -509,15 +551,18 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
             }
         }
     }
+
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let filled = "SELECT COUNT(*) FROM app.more_columns WHERE more = 7 AND made IS NOT NULL \
                   AND (u IS NULL OR twice = u * 2)";
     ensure!(
         bench.number_on_target(filled).await? == 12,
         "columns of the target alone have their defaults"
     );
+
     // an update keeps the values of columns that only the target has
     bench.on_target(&["UPDATE app.more_columns SET more = 8"]).await?;
     bench
@@ -530,6 +575,7 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
     ensure!(
         bench.number_on_target("SELECT COUNT(*) FROM app.more_columns WHERE more = 8").await? == 12
     );
+
     run.drain().await
 }
 
@@ -552,6 +598,7 @@ async fn a_target_with_fewer_columns_is_refused_with_a_workaround(bench: Bench) 
             "INSERT INTO app.t VALUES (1, 1)",
         ])
         .await?;
+
     let failure = run.failure().await?;
     ensure!(
         failure.report.code == 36027 && failure.report.workaround.contains("resume"),
@@ -562,19 +609,24 @@ async fn a_target_with_fewer_columns_is_refused_with_a_workaround(bench: Bench) 
         bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 1,
         "what came before is there"
     );
+
     bench.on_target(&["ALTER TABLE app.t ADD COLUMN v INT"]).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (2, 2)"]).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // the target has a column without a default value, for which the source has no value
     bench.on_target(&["ALTER TABLE app.t ADD COLUMN must INT NOT NULL"]).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (3, 3)"]).await?;
+
     let failure = run.failure().await?;
     let text = format!("{:?}", failure.report);
     ensure!(text.contains("must") && !failure.report.workaround.is_empty(), "{text}");
+
     bench.on_target(&["ALTER TABLE app.t ALTER COLUMN must SET DEFAULT 1"]).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -605,6 +657,7 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
     let mut dice = StdRng::seed_from_u64(seed);
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
+
     for _ in 0..n {
         let table = ["a", "b", "c", "d"][dice.random_range(0..4)];
         let id = dice.random_range(0..9);
@@ -617,6 +670,7 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
             (4, _) => format!("DELETE FROM {table} WHERE id = {id}"),
             _ => format!("UPDATE {table} SET id = {other} WHERE id = {id}"),
         };
+
         match conn.query_drop(&sql).await {
             // the source refuses it because of a duplicate key or a missing parent
             Err(mysql_async::Error::Server(error))
@@ -624,7 +678,9 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
             done => done?,
         }
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -634,20 +690,24 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
     bench.syncer = "worker-count: 8".to_owned();
     let run = bench.begin().await?;
     bench.on_source(&FK_GROUP).await?;
+
     // if the target does not check foreign keys, replication makes these changes
     a_fk_group_quarrels(&bench, 0, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await.context("without checks")?;
     run.drain().await?;
     bench.session = "foreign_key_checks: 1".to_owned();
+
     let run = bench.begin().await?;
     a_fk_group_quarrels(&bench, 1, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await.context("with checks")?;
     run.drain().await?;
+
     // a backlog, so that many changes share a transaction
     a_fk_group_quarrels(&bench, 2, 2000, ALL_KINDS).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("a backlog")?;
     run.drain().await?;
+
     // in safe mode, a parent is replaced without deleting its children, and a new value of its own
     // key does not change them
     bench.syncer = "worker-count: 8, safe-mode: true".to_owned();
@@ -659,8 +719,10 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
             "INSERT INTO app.c (id, b) VALUES (23, 22)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("safe mode")?;
+
     // the last DELETE must not share a statement with the first one: it removes a grandchild that
     // is inserted between them
     bench
@@ -672,6 +734,7 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
             "COMMIT",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await.context("a grandchild in safe mode")?;
     run.drain().await
 }
@@ -679,6 +742,7 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
 /// The full copy writes children before their parents.
 async fn a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Bench) -> Result<()> {
     bench.on_source(&FK_GROUP).await?;
+
     // in the order of names, the child comes first
     bench
         .on_source(&[
@@ -689,13 +753,16 @@ async fn a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Be
             "INSERT INTO app.`0` VALUES (1, 1), (2, 2)",
         ])
         .await?;
+
     a_fk_group_quarrels(&bench, 4, 400, ALL_KINDS).await?;
     bench.mode = "all";
     bench.syncer = "worker-count: 8".to_owned();
     bench.session = "foreign_key_checks: 1".to_owned();
+
     let run = bench.begin().await?;
     a_fk_group_quarrels(&bench, 5, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 

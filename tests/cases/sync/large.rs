@@ -38,6 +38,7 @@ impl Process {
             Server::start(kind, ServerOptions::default()),
             Server::start(kind, ServerOptions::default().with_server_id(2)),
         )?;
+
         let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
         let cluster = Cluster::start(folder.path(), options).await?;
         let started = Self { source, target, cluster, _folder: folder };
@@ -53,6 +54,7 @@ impl Process {
             fs::write(&path, text)?;
             Ok(path.display().to_string())
         };
+
         let source =
             file("source.yaml", config_text::source("one", &config_text::database(from), true))?;
         let head = config_text::task_head("t", "incremental", &config_text::database(to));
@@ -63,9 +65,11 @@ impl Process {
                  syncers: {{s: {{worker-count: 4}}}}\n"
             ),
         )?;
+
         let dmctl = self.cluster.dmctl();
         dmctl.ok(&["operate-source", "create", &source]).await?;
         dmctl.ok(&["start-task", &task]).await?;
+
         wait::until("replication to run", Duration::from_secs(60), || async {
             let status = dmctl.json(&["query-status", "t"]).await?;
             let status = &status["sources"][0]["subTaskStatus"][0];
@@ -81,6 +85,7 @@ impl Process {
                 .await
                 .with_context(|| sql.chars().take(200).collect::<String>())?;
         }
+
         conn.disconnect().await?;
         Ok(())
     }
@@ -94,6 +99,7 @@ impl Process {
             .context("GTIDs of the source")?
             .to_string();
         let dmctl = self.cluster.dmctl();
+
         // a worker reports twice a second
         let pause = Duration::from_millis(250);
         let waited =
@@ -107,8 +113,10 @@ impl Process {
             let status = dmctl.run(&["query-status", "t", "--more"]).await?.stdout;
             return Err(error.context(format!("{status}\n{}", self.cluster.log_tails())));
         }
+
         let there = self.target.number("SELECT COUNT(*) FROM app.t").await?;
         ensure!(there == n_rows, "{there} of {n_rows} rows");
+
         Ok(())
     }
 
@@ -155,11 +163,13 @@ async fn one_large_transaction(
     let n_rows = n_mb * 1_000_000 / row_bytes;
     let mut process = Process::start(kind).await?;
     let begun = Instant::now();
+
     let mut statements = vec![
         "CREATE DATABASE app".to_owned(),
         "CREATE TABLE app.t (id INT PRIMARY KEY, v LONGTEXT)".to_owned(),
     ];
     statements.push("USE app".to_owned());
+
     let compress = "SET SESSION binlog_transaction_compression = ON".to_owned();
     if is_compressed {
         statements.push(compress.clone());
@@ -167,6 +177,7 @@ async fn one_large_transaction(
     if kind == ServerKind::MySql {
         statements.push(format!("SET SESSION cte_max_recursion_depth = {}", n_rows + 1));
     }
+
     statements.push(format!(
         "INSERT INTO app.t SELECT n, CONCAT(LPAD(n, 32, '0'), REPEAT(CHAR(97 + n % 26), {})) \
          FROM ({}) numbers",
@@ -174,8 +185,10 @@ async fn one_large_transaction(
         numbers(kind, n_rows)
     ));
     process.at_source(&statements).await?;
+
     let written = begun.elapsed();
     process.until_rows(n_rows).await?;
+
     let peak = process.peak_mb()?;
     let seconds = (begun.elapsed() - written).as_secs_f64();
     eprintln!(
@@ -183,6 +196,7 @@ async fn one_large_transaction(
          written in {written:.1?}, in the target {seconds:.1} s later, the worker's peak {peak} MB"
     );
     process.same_sums("SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM app.t").await?;
+
     // changes all rows once more; each event contains the old and the new row
     let mut statements = vec!["UPDATE app.t SET v = CONCAT('x', v)".to_owned()];
     if is_compressed {
@@ -190,10 +204,12 @@ async fn one_large_transaction(
     }
     process.at_source(&statements).await?;
     process.until_rows(n_rows).await?;
+
     let peak = process.peak_mb()?;
     eprintln!("{kind:?}: the same rows updated in one transaction, the worker's peak {peak} MB");
     process.same_sums("SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM app.t").await?;
     ensure!(peak < (300 + n_mb / 5).min(512), "the worker held {peak} MB");
+
     Ok(())
 }
 
@@ -228,13 +244,16 @@ async fn many_small_transactions_pass() -> Result<()> {
                 .to_owned(),
         ])
         .await?;
+
     process.cluster.dmctl().ok(&["pause-task", "t"]).await?;
     let begun = Instant::now();
     process.at_source(&[format!("CALL mysql.fill({n_rows})")]).await?;
+
     let written = begun.elapsed();
     let begun = Instant::now();
     process.cluster.dmctl().ok(&["resume-task", "t"]).await?;
     process.until_rows(n_rows).await?;
+
     let peak = process.peak_mb()?;
     let seconds = begun.elapsed().as_secs_f64();
     eprintln!(
@@ -244,6 +263,7 @@ async fn many_small_transactions_pass() -> Result<()> {
     );
     process.same_sums("SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM app.t").await?;
     ensure!(peak < 300, "the worker held {peak} MB");
+
     Ok(())
 }
 
@@ -265,6 +285,7 @@ async fn a_compressed_transaction_arrives() -> Result<()> {
             "INSERT INTO app.t VALUES (0, 'after')",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -281,6 +302,7 @@ async fn rotated_and_stored(bench: &Bench) -> Result<String> {
         Ok((bench.number_on_target(&there).await? > 0).then_some(()))
     })
     .await?;
+
     Ok(file)
 }
 
@@ -298,6 +320,7 @@ async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(
 ) -> Result<()> {
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -309,25 +332,31 @@ async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(
         .await?;
     bench.on_source(&["INSERT INTO app.t VALUES (1)"]).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let n_written = "SELECT COALESCE(SUM(row_version), 0) FROM dm_meta.dm_applier_progress";
     let before = bench.number_on_target(n_written).await?;
+
     // first all changes are filtered, then there are none; each time the owner ends as in a crash,
     // without writing anything
     let noise: Vec<String> =
         (0..300).map(|n| format!("INSERT INTO noise.n VALUES ({n})")).collect();
     bench.on_source(&noise.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
     bench.source.purge_binlogs_to(&file).await?;
+
     let run = begin_streaming(&bench).await?;
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
     bench.source.purge_binlogs_to(&file).await?;
     let n_idle = bench.number_on_target(n_written).await? - before;
     ensure!(n_idle < 60, "{n_idle} writes for nothing");
+
     let oldest = first_log(&bench).await?;
     ensure!(oldest == bench.source_end().await?.position.file, "only {oldest} is left");
     bench.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -51,9 +51,11 @@ async fn sum_becomes(bench: &Bench, run: &Run, expected: u64) -> Result<()> {
         Ok((is_there || run.ended.is_finished()).then_some(()))
     })
     .await?;
+
     bench.settle(run).await?;
     let sum = bench.number_on_target("SELECT COALESCE(SUM(n), 0) FROM app.t").await?;
     ensure!(sum == expected, "the sum is {sum}, not {expected}");
+
     Ok(())
 }
 

@@ -14,6 +14,7 @@ const ENDS: [&str; 3] = [
     "DROP TABLE IF EXISTS old",
     "DROP DATABASE {s}; CREATE DATABASE {s}; USE {s}",
 ];
+
 const BEGINNINGS: [&str; 3] =
     ["CREATE TABLE", "CREATE TABLE IF NOT EXISTS", "DROP TABLE IF EXISTS {new}; CREATE TABLE"];
 
@@ -36,6 +37,7 @@ impl Succession {
             beginning,
             new: TableName::new(format!("s{n}x{schema}"), "new"),
         };
+
         (first..).zip(kinds).map(one).collect()
     }
 
@@ -97,6 +99,7 @@ async fn compare(bench: &Bench, all: &[Succession]) -> Result<()> {
                 .await;
         same.with_context(|| it.history())?;
     }
+
     Ok(())
 }
 
@@ -111,6 +114,7 @@ async fn load(bench: &Bench, all: &[Succession]) -> Result<()> {
             ])
             .await?;
     }
+
     Ok(())
 }
 
@@ -121,6 +125,7 @@ async fn a_restarted_task_knows_which_tables_there_were(mut bench: Bench) -> Res
         let all = Succession::all(100 * way);
         bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
         bench.mode = mode;
+
         set_routes(
             &mut bench,
             &all,
@@ -128,19 +133,23 @@ async fn a_restarted_task_knows_which_tables_there_were(mut bench: Bench) -> Res
         );
         bench.instance += ", block-allow-list: b";
         play(&bench, &all, Succession::before).await?;
+
         if mode == "incremental" {
             load(&bench, &all).await?;
             bench.instance += &meta(&bench).await?;
         }
+
         let run = bench.begin().await?;
         bench.settle(&run).await?;
         run.drain().await?;
         play(&bench, &all, Succession::history).await?;
+
         let run = bench.begin().await?;
         bench.settle(&run).await?;
         run.drain().await?;
         compare(&bench, &all).await.with_context(|| format!("{mode} {more}"))?;
     }
+
     Ok(())
 }
 
@@ -152,6 +161,7 @@ pub(crate) async fn meta(bench: &Bench) -> Result<String> {
     let end = bench.source_end().await?;
     let position = end.position;
     let gtid = end.gtid.map(|it| it.to_string()).unwrap_or_default();
+
     Ok(format!(
         ", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}",
         position.file, position.offset
@@ -167,6 +177,7 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
         Succession::all(0).into_iter().partition(Succession::is_plain);
     let mut all = plain;
     let n_plain = all.len();
+
     all.extend(
         doubtful
             .into_iter()
@@ -174,6 +185,7 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
             .take(1),
     );
     all.extend(Succession::all(100).into_iter().filter(|it| it.beginning == BEGINNINGS[1]).take(1));
+
     // These really share their targets, although the source does not have the second table any
     // more.
     let shared = Vec::from_iter(Succession::all(200).into_iter().take(3));
@@ -182,17 +194,20 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
     set_routes(&mut bench, &all, "");
     play(&bench, &all, Succession::before).await?;
     load(&bench, &all).await?;
+
     script(
         &bench,
         "CREATE TABLE s200x.b (v INT); CREATE TABLE s201x.b (v INT); CREATE TABLE s202x.b (v INT)",
     )
     .await?;
     bench.instance += &meta(&bench).await?;
+
     let own = &all[..n_own];
     play(&bench, own, Succession::history).await?;
     if bench.source.kind() != dm_tests::ServerKind::MariaDb {
         bench.on_source(&["SET GLOBAL binlog_transaction_compression = ON"]).await?;
     }
+
     script(
         &bench,
         "TRUNCATE s200x.old; DROP TABLE s200x.b; TRUNCATE s201x.old; \
@@ -211,6 +226,7 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
                     && failure.report.message.contains(&it.new.to_string()),
                 "{failure:?}"
             );
+
             let id = operators.len() as u64 + 1;
             let position = failure.ddl_at.context("no position")?;
             let kind =
@@ -218,15 +234,18 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
             operators.push(Operator { id, kind, position });
         }
     }
+
     let run = bench.begin_with(operators).await?;
     bench.settle(&run).await?;
     run.drain().await?;
     compare(&bench, own).await?;
+
     for Succession { n, .. } in &all[n_own..] {
         let sum =
             bench.number_on_target(&format!("SELECT COALESCE(SUM(v), 0) FROM far.t{n}")).await?;
         ensure!(sum == 1, "the merged table far.t{n} was emptied");
     }
+
     Ok(())
 }
 
@@ -243,6 +262,7 @@ async fn merge(bench: &mut Bench, names: &[&str], more: &str) -> Result<()> {
              target-table: {it}}}"
         )
     };
+
     bench.sections =
         format!("{more}\nroutes: {{{}}}", Vec::from_iter(names.iter().map(route)).join(", "));
     bench.instance = format!("route-rules: [{}]", names.join(", "));
@@ -264,6 +284,7 @@ async fn has_rows(bench: &Bench, expected: &[(&str, u64)]) -> Result<()> {
             bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await?,
         ));
     }
+
     ensure!(found == expected, "{found:?} instead of {expected:?}");
     Ok(())
 }
@@ -279,6 +300,7 @@ async fn shards_that_are_created_later_meet_at_the_lock(mut bench: Bench) -> Res
     )
     .await?;
     replicate(&bench, Vec::new()).await?;
+
     has_rows(&bench, &[("t WHERE v = id", 2)]).await
 }
 
@@ -292,17 +314,20 @@ async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     let only = ", do-tables: [{db-name: app, tbl-name: t_1}]";
     let sections = |tables| format!("block-allow-list: {{b: {{do-dbs: [app]{tables}}}}}{routes}");
     (bench.mode, bench.sections) = ("all", sections(only));
+
     bench.instance += ", block-allow-list: b";
     script(&bench, "CREATE TABLE app.t_1 SELECT 1 AS v; CREATE TABLE app.t_2 SELECT 2 AS v")
         .await?;
     replicate(&bench, Vec::new()).await?;
     bench.sections = sections("");
+
     let run = bench.begin().await?;
     run.command(TableName::new("app", "t_2"), TableAction::Add).await?;
     run.until("the copy is over", |view| {
         view.detached.iter().all(|it| it.reason.contains("has failed"))
     })
     .await?;
+
     run.drain().await?;
     has_rows(&bench, &[("t", 2)]).await
 }
@@ -318,10 +343,12 @@ async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench)
         .await?;
     replicate(&bench, Vec::new()).await?;
     bench.on_target(&["INSERT INTO app.t VALUES (7)"]).await?;
+
     let run = bench.begin().await?;
     run.command(TableName::new("app", "t_2"), TableAction::Copy).await?;
     run.until("the table is back", |view| view.detached.is_empty()).await?;
     run.drain().await?;
+
     has_rows(&bench, &[("t", 1)]).await
 }
 
@@ -342,6 +369,7 @@ async fn a_cascade_spares_a_shard_that_is_created_later(mut bench: Bench) -> Res
          DELETE FROM p",
     )
     .await?;
+
     replicate(&bench, Vec::new()).await?;
     has_rows(&bench, &[("t", 1)]).await
 }
@@ -354,6 +382,7 @@ on_pairs!(
 async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
     bench.instance += &meta(&bench).await?;
+
     let child = "(id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)";
     let history = format!(
         "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2); \
@@ -362,6 +391,7 @@ async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
     );
     script(&bench, &history).await?;
     replicate(&bench, Vec::new()).await?;
+
     has_rows(&bench, &[("t", 0)]).await
 }
 
@@ -372,6 +402,7 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
     let names = ["online", "staged", "old"];
     merge(&mut bench, &names, "online-ddl: true\nblock-allow-list: {b: {do-dbs: [app]}}").await?;
     (bench.mode, bench.instance) = ("all", format!("{}, block-allow-list: b", bench.instance));
+
     for (name, n) in names.iter().flat_map(|name| [(name, 1), (name, 2)]) {
         bench
             .on_source(&[&format!(
@@ -379,6 +410,7 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
             )])
             .await?;
     }
+
     script(&bench, "CREATE DATABASE stage; CREATE TABLE stage.new SELECT 2 AS id").await?;
     replicate(&bench, Vec::new()).await?;
     script(
@@ -388,6 +420,7 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
          RENAME TABLE staged_2 TO stage.old, stage.new TO staged_2; ALTER TABLE old_2 COMMENT 'x'",
     )
     .await?;
+
     let mut operators = Vec::new();
     for id in 1..=3 {
         let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
@@ -397,11 +430,13 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
             position: failure.ddl_at.context("no position")?,
         });
     }
+
     replicate(&bench, operators).await?;
     script(&bench, "TRUNCATE app.online_1; TRUNCATE app.staged_1").await?;
     replicate(&bench, Vec::new()).await?;
     script(&bench, "TRUNCATE app.old_1").await?;
     replicate(&bench, Vec::new()).await?;
+
     has_rows(&bench, &names.map(|name| (name, 2))).await
 }
 
@@ -418,13 +453,16 @@ async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
     replicate(&bench, Vec::new()).await?;
     script(&bench, "RENAME TABLE app.c TO app.d; INSERT INTO app.p VALUES (1)").await?;
     replicate(&bench, Vec::new()).await?;
+
     let run = bench.begin().await?;
     run.command(TableName::new("app", "p"), TableAction::Suspend).await?;
     run.until("the parent is detached", |view| !view.detached.is_empty()).await?;
+
     let detached = Vec::from_iter(
         run.view().sync().iter().flat_map(|view| &view.detached).map(|it| it.table.table.clone()),
     );
     ensure!(detached == ["d", "p"], "{detached:?}");
+
     run.drain().await
 }
 
@@ -436,15 +474,18 @@ async fn gtids_are_enough_to_find_the_tables(mut bench: Bench) -> Result<()> {
     let routes = bench.instance.clone();
     let history = "USE app; CREATE TABLE t_1 (v INT); INSERT INTO t_1 VALUES (1); DROP TABLE t_1; \
                    CREATE TABLE t_2 (v INT)";
+
     for (position, is_behind) in
         [("", false), ("", true), ("binlog-name: other.000900, binlog-pos: 4, ", true)]
     {
         bench.on_target(&["DROP DATABASE IF EXISTS dm_meta", "DROP TABLE IF EXISTS app.t"]).await?;
         script(&bench, "DROP TABLE IF EXISTS app.t_2").await?;
+
         let gtid = bench.source_end().await?.gtid.context("no GTIDs")?;
         bench.instance = format!("{routes}, meta: {{{position}binlog-gtid: '{gtid}'}}");
         let run = if is_behind { None } else { Some(bench.begin().await?) };
         script(&bench, history).await?;
+
         let run = if let Some(run) = run { run } else { bench.begin().await? };
         let sql = "SELECT COUNT(*) FROM dm_meta.dm_table_structure \
                    WHERE src_table = 't_2' AND from_sequence_number = 0";
@@ -453,10 +494,12 @@ async fn gtids_are_enough_to_find_the_tables(mut bench: Bench) -> Result<()> {
             "t_2 counts from the start on: {}",
             bench.instance
         );
+
         bench.settle(&run).await?;
         run.drain().await?;
         has_rows(&bench, &[("t", 0)]).await?;
     }
+
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use rand::{prelude::*, rngs::StdRng};
 const FRAGMENTS: &[u8] = b",2|,3| |\n|\r|--|-- |--\x7f|--\x01|-4|#|/*|*/|*/|/**/|/*!|/*!40000|/\
                            *!400005|/*!80000 |/*!99999|/*!100000 |/*M!|/*M!999999|/*T!|/*T![a]|/*+|\
                            '|,'|\"|,\"|`|\\|\\'|\0|\x88|\xa0|\xb3|\xe4\xb8\xad";
+
 const ENCLOSURES: [(&str, &str); 8] = [
     ("", ""),
     ("/*", "*/"),
@@ -26,6 +27,7 @@ const ENCLOSURES: [(&str, &str); 8] = [
     (" \"", "\""),
     ("--", "\n"),
 ];
+
 /// `?` stands for every byte.
 const BYTE_PATTERNS: [&[u8]; 6] =
     [b"--?,2\n,3", b"?,2", b",'?\\',2 #'", b",'\\?\\',2 #'", b",'\xe0?\\',2 #'", b" `?`,2 #`"];
@@ -55,6 +57,7 @@ fn generated(rng: &mut StdRng) -> Vec<u8> {
         }
         text.extend(close.bytes());
     }
+
     text
 }
 
@@ -64,22 +67,26 @@ async fn lexer_agrees_with(version: Version) -> Result<()> {
     let mut target = server.session().await?;
     let flavor = dm_mysql::facts(&mut source).await?.flavor;
     let version = ParseContext::version_number(&server.text("SELECT VERSION()").await?);
+
     let sql = "SELECT character_set_name, id FROM information_schema.collations WHERE is_default = \
                'Yes' AND character_set_name NOT IN ('ucs2', 'utf16', 'utf16le', 'utf32')";
     let charsets: Vec<(String, u16)> = source.query(sql).await?;
     let mut rng = StdRng::seed_from_u64(28);
     let mut n_compared = 0;
     let mut differences = Vec::new();
+
     for (charset, collation) in charsets {
         for mode in ["", "ANSI_QUOTES,NO_BACKSLASH_ESCAPES"] {
             source.query_drop(format!("SET NAMES {charset}, sql_mode = '{mode}'")).await?;
             target.query_drop(format!("SET NAMES utf8mb4, sql_mode = '{mode}'")).await?;
+
             let context = ParseContext {
                 sql_mode: SqlMode::parse(mode),
                 flavor,
                 version,
                 ..ParseContext::default()
             };
+
             let mut texts: Vec<Vec<u8>> = (0..500).map(|_| generated(&mut rng)).collect();
             for pattern in BYTE_PATTERNS.iter().filter(|_| mode.is_empty()) {
                 let with = |byte| {
@@ -90,11 +97,14 @@ async fn lexer_agrees_with(version: Version) -> Result<()> {
                 };
                 texts.extend((0..=b' ').chain(0x7f..=0xff).map(with));
             }
+
             for text in texts {
                 let sql = [b"SELECT 1 ", &text[..], b" ,9"].concat();
+
                 // DM stops at a text that it cannot decode.
                 let (decoded, None) = decode(&sql, Some(collation), &context) else { continue };
                 let Some(expected) = values(&mut source, &sql).await? else { continue };
+
                 let forwarded = without_comments(&decoded, &context).unwrap_or_default();
                 let tokens = lex(&forwarded, &ParseContext { version: None, ..context })
                     .unwrap_or_default()
@@ -102,6 +112,7 @@ async fn lexer_agrees_with(version: Version) -> Result<()> {
                 let n_values =
                     1 + tokens.iter().filter(|it| it.kind == TokenKind::Symbol(',')).count();
                 n_compared += 1;
+
                 if n_values != expected.len()
                     || values(&mut target, forwarded.as_bytes()).await? != Some(expected)
                 {
@@ -113,6 +124,7 @@ async fn lexer_agrees_with(version: Version) -> Result<()> {
             }
         }
     }
+
     ensure!(
         differences.is_empty(),
         "{} of {n_compared} differ:\n{}",
@@ -120,6 +132,7 @@ async fn lexer_agrees_with(version: Version) -> Result<()> {
         differences.join("\n")
     );
     ensure!(n_compared > 10_000, "only {n_compared} texts were compared");
+
     Ok(())
 }
 

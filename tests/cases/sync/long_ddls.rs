@@ -74,15 +74,18 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
     )
     .await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     let n_before = n_alters(&bench.target).await?;
     script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
+
     let insert = |id| {
         format!(
             "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); \
              INSERT INTO other VALUES ({id}); COMMIT"
         )
     };
+
     script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench.target, "app.other", 50).await?;
     until_waiting(&run, &["a", "child"], "(ALTER TABLE a ADD UNIQUE (v))").await?;
@@ -90,6 +93,7 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
         view.running_ddls.iter().any(|it| it.contains("metadata lock"))
     })
     .await?;
+
     script(
         &bench,
         "INSERT INTO child VALUES (1), (50); DELETE FROM a WHERE id > 1; UPDATE a SET big = ''; \
@@ -98,9 +102,11 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
     )
     .await?;
     until_rows(&bench.target, "app.other", 51).await?;
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(n_alters(&bench.target).await? == n_before + 1, "the DDL was begun again");
+
     run.drain().await
 }
 
@@ -113,6 +119,7 @@ on_pairs!(rows_that_fill_the_memory_wait_alone:
 async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();
     let run = bench.begin().await?;
+
     script(
         &bench,
         &["a", "b", "c", "other"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "),
@@ -120,15 +127,18 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
     .await?;
     bench.settle(&run).await?;
     bench.on_target(&["INSERT INTO app.b VALUES (0), (0)"]).await?;
+
     let mut a = reader(&bench, "app.a").await?;
     let mut b = reader(&bench, "app.b").await?;
     let mut c = reader(&bench, "app.c").await?;
     let n_before = n_alters(&bench.target).await?;
+
     script(
         &bench,
         "ALTER TABLE a ADD w INT; ALTER TABLE b ADD UNIQUE (v); ALTER TABLE c ENGINE = InnoDB",
     )
     .await?;
+
     script(
         &bench,
         &["a", "b", "c", "other"].map(|it| format!("INSERT INTO {it} (v) VALUES (1)")).join("; "),
@@ -140,6 +150,7 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
     c.query_drop("ROLLBACK").await?;
     until_waiting(&run, &["a", "b"], "ADD w INT").await?;
     until_rows(&bench.target, "app.c", 1).await?;
+
     b.query_drop("ROLLBACK").await?;
     let report = run.failure().await?.report;
     ensure!(
@@ -150,10 +161,12 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
 
     bench.on_target(&["DELETE FROM app.b"]).await?;
     bench.begin().await?.abort().await;
+
     let run = bench.begin().await?;
     until_waiting(&run, &["a"], "ADD w INT").await?;
     run.abort().await;
     a.query_drop("ROLLBACK").await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -168,6 +181,7 @@ async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
     script(&bench, &["a", "b", "c"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "))
         .await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     script(
         &bench,
@@ -175,6 +189,7 @@ async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
          CREATE TABLE more.t LIKE c",
     )
     .await?;
+
     script(
         &bench,
         "RENAME TABLE c TO b; ALTER TABLE b ADD w INT; INSERT INTO b VALUES (1, 2); \
@@ -186,10 +201,12 @@ async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
     run.until("no table has left", |view| view.detached.is_empty() && view.running_ddls.len() == 1)
         .await?;
     run.abort().await;
+
     let run = bench.begin().await?;
     script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (3)").await?;
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app", "more"]).await?;
+
     run.drain().await
 }
 
@@ -203,16 +220,20 @@ async fn a_routed_table_is_created_beside_a_blocked_ddl(mut bench: Bench) -> Res
                       target-table: new}}"
         .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
+
     let run = bench.begin().await?;
     script(&bench, "CREATE DATABASE more; CREATE TABLE more.a (v INT)").await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "more.a").await?;
     script(&bench, "ALTER TABLE more.a ADD w INT").await?;
     run.until("the ALTER runs", |view| !view.running_ddls.is_empty()).await?;
+
     script(&bench, "CREATE TABLE new (v INT); INSERT INTO new VALUES (1)").await?;
     until_rows(&bench.target, "more.new", 1).await?;
     reader.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
+
     run.drain().await
 }
 
@@ -230,9 +251,11 @@ async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result
     script(&bench, &["p", "q", "b", "other"].map(create).join("; ")).await?;
     script(&bench, &format!("CREATE TABLE a (id INT PRIMARY KEY, {})", key("f", "p"))).await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     script(&bench, "ALTER TABLE a ADD w INT; INSERT INTO other VALUES (1)").await?;
     until_waiting(&run, &["a", "p"], "ADD w INT").await?;
+
     let steps = [
         "ALTER TABLE a DROP FOREIGN KEY f".to_owned(),
         format!("CREATE TABLE c (id INT, {})", key("f", "q")),
@@ -243,11 +266,14 @@ async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result
     script(&bench, &steps.join("; ")).await?;
     until_rows(&bench.target, "app.other", 2).await?;
     until_waiting(&run, &["a", "b", "c", "old", "p", "q"], "ADD w INT").await?;
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let keys = "information_schema.referential_constraints \
                 WHERE (table_name, referenced_table_name) IN (('b', 'p'), ('c', 'q'))";
     until_rows(&bench.target, keys, 2).await?;
+
     run.drain().await
 }
 
@@ -263,6 +289,7 @@ async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Resul
                       target-table: out}}"
         .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
+
     let run = bench.begin().await?;
     script(&bench, &["a", "b", "`out`"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "))
         .await?;
@@ -272,8 +299,10 @@ async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Resul
     )
     .await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     let n_before = n_alters(&bench.target).await?;
+
     script(
         &bench,
         "ALTER TABLE a ADD w INT; INSERT INTO a VALUES (1, 2); RENAME TABLE a TO more.saved",
@@ -282,22 +311,27 @@ async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Resul
     script(&bench, "INSERT INTO b VALUES (3); DROP DATABASE app; INSERT INTO more.t VALUES (1)")
         .await?;
     until_rows(&bench.target, "more.t", 1).await?;
+
     let fill = |table, n| format!("CREATE TABLE {table} (n INT); INSERT INTO {table} VALUES ({n})");
     script(&bench, &[fill("a", 4), fill("gone", 5), "DROP DATABASE app".to_owned()].join("; "))
         .await?;
     run.abort().await;
     script(&bench, &[fill("b", 6), fill("`out`", 7), fill("new", 8)].join("; ")).await?;
+
     let run = bench.begin().await?;
     script(&bench, "ALTER TABLE more.t ADD w INT; INSERT INTO more.t VALUES (2, 2)").await?;
     until_rows(&bench.target, "more.t", 2).await?;
     until_waiting(&run, &["", "a", "b", "gone", "new", "out", "saved"], "ADD w INT").await?;
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
     until_rows(&bench.target, "far.out WHERE n = 7", 1).await?;
+
     // The takeover may have sent the blocked one again.
     ensure!(n_alters(&bench.target).await? <= n_before + 3, "a DDL was begun again");
     script(&bench, "DROP TABLE `out`").await?;
     bench.settle_same(&run, &["app", "more"]).await?;
+
     run.drain().await
 }
 
@@ -314,8 +348,10 @@ async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -
          target-table: t}}"
             .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
+
     let run = bench.begin().await?;
     script(&bench, "CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
+
     let drops = ["DROP DATABASE app", "DROP DATABASE app", "DROP DATABASE app", "DROP TABLE out1"];
     for (n, (drop, new)) in
         (1..).zip(drops.into_iter().zip(["app.out2", "more.out2", "app.out2", "app.out2"]))
@@ -323,6 +359,7 @@ async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -
         script(&bench, "CREATE TABLE out1 (v INT); INSERT INTO out1 VALUES (1), (2)").await?;
         bench.settle(&run).await?;
         let mut reader = reader(&bench, "far.t").await?;
+
         script(
             &bench,
             &format!("ALTER TABLE out1 ADD w INT; INSERT INTO more.t VALUES (1); {drop}"),
@@ -332,12 +369,14 @@ async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -
             .await?;
         script(&bench, "INSERT INTO more.t VALUES (2)").await?;
         until_rows(&bench.target, "more.t", 2 * n).await?;
+
         reader.query_drop("ROLLBACK").await?;
         bench.settle(&run).await?;
         let sum = bench.number_on_target("SELECT SUM(v) FROM far.t").await?;
         ensure!(sum == 3, "after {drop} and {new}, the sum is {sum}");
         script(&bench, &format!("DROP TABLE {new}")).await?;
     }
+
     run.drain().await
 }
 
@@ -357,6 +396,7 @@ async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
     )
     .await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     script(
         &bench,
@@ -364,6 +404,7 @@ async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
          INSERT INTO b VALUES (1)",
     )
     .await?;
+
     script(
         &bench,
         "CREATE TABLE new (v TEXT); INSERT INTO new VALUES ('x'); INSERT INTO b VALUES (2)",
@@ -371,19 +412,23 @@ async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
     .await?;
     until_waiting(&run, &["", "a", "new"], "ADD w INT").await?;
     run.abort().await;
+
     let run = bench.begin().await?;
     let waits =
         |it: &DetachedTable| it.table.table == "a" && it.state == DetachedState::WaitingForDdl;
     run.until("`a` waits again", |view| view.detached.iter().any(waits)).await?;
+
     script(&bench, "INSERT INTO b VALUES (3)").await?;
     timeout(LIMIT, until_rows(&bench.target, "app.b", 3)).await??;
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // The main stream knows the charset that the catch-up stream has set.
     script(&bench, "CREATE TABLE late (v TEXT)").await?;
     let columns =
         "information_schema.columns WHERE table_schema = 'app' AND character_set_name = 'latin1'";
     until_rows(&bench.target, columns, 2).await?;
+
     run.drain().await
 }
 
@@ -402,6 +447,7 @@ async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Benc
     .await?;
     bench.settle(&run).await?;
     crate::sync::suspended::command(&run, "a", TableAction::Suspend).await?;
+
     script(
         &bench,
         "ALTER TABLE a CONVERT TO CHARACTER SET DEFAULT; INSERT INTO a VALUES (_utf8mb4 X'C3A4'); \
@@ -410,9 +456,11 @@ async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Benc
     )
     .await?;
     until_rows(&bench.target, "app.other", 1).await?;
+
     crate::sync::suspended::command(&run, "a", TableAction::Resume).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.a WHERE HEX(v) = 'C3A4'").await? == 1);
+
     run.drain().await
 }
 
@@ -427,11 +475,14 @@ async fn the_ddl_of_a_merged_table_passes_three_blocked_ones() -> Result<()> {
         group.on(shard, "CREATE TABLE x_# (id INT); CREATE TABLE y_# (id INT)").await?;
         group.settle().await?;
     }
+
     let mut reader = group.target.connect().await?;
     reader.query_drop("BEGIN; SELECT * FROM app.orders, app.log, app.x").await?;
+
     let alter = |name| format!("ALTER TABLE {name}_# ADD c INT");
     group.on((0, 0), &["orders", "log", "x"].map(alter).join("; ")).await?;
     group.runs[0].until("three are blocked", |view| view.running_ddls.len() == 3).await?;
+
     group.on((0, 0), &alter("y")).await?;
     until_rows(
         &group.target,
@@ -439,11 +490,13 @@ async fn the_ddl_of_a_merged_table_passes_three_blocked_ones() -> Result<()> {
         1,
     )
     .await?;
+
     group.fail_over(0).await?;
     reader.query_drop("ROLLBACK").await?;
     for shard in group.shards().into_iter().skip(1) {
         group.on(shard, &["orders", "log", "x", "y"].map(alter).join("; ")).await?;
     }
+
     group.write().await?;
     group.finish().await
 }
@@ -461,17 +514,21 @@ async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
             view.running_ddls.iter().any(|it| it.contains("metadata lock"))
         })
         .await?;
+
     group.write().await?;
     until_rows(&group.target, "app.log", 8).await?;
     until_waiting(&group.runs[1], &["orders_0", "orders_1"], "ADD").await?;
+
     group.fail_over(1).await?;
     group.write().await?;
     until_rows(&group.target, "app.log", 12).await?;
     until_waiting(&group.runs[1], &["orders_0", "orders_1"], "ADD").await?;
+
     reader.query_drop("ROLLBACK").await?;
     for shard in group.shards().into_iter().skip(1) {
         group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
     }
+
     group.finish().await
 }
 
@@ -482,6 +539,7 @@ async fn with_shards(bench: &mut Bench) -> Result<()> {
                       table-pattern: 't_*', target-schema: app, target-table: t, \
                       extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
         .to_owned();
+
     let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     let shard = |name| format!("CREATE TABLE app.{name} (id INT PRIMARY KEY, v INT)");
     bench.on_source(&[schema, &shard("t_a"), &shard("t_b")]).await?;
@@ -518,16 +576,19 @@ async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) ->
     )
     .await?;
     bench.settle(&run).await?;
+
     let mut locker = locker(&bench, "app.t WHERE id = 2").await?;
     script(&bench, "TRUNCATE t_a; INSERT INTO t_b VALUES (2, 1)").await?;
     script(&bench, "BEGIN; INSERT INTO t_a VALUES (1, 1); INSERT INTO other VALUES (1); COMMIT")
         .await?;
     let first = step_id(&bench).await?;
+
     // It needs the transaction before it, so the shard has to leave.
     script(&bench, "UPDATE other SET id = 0").await?;
     until_rows(&bench.target, "app.other WHERE id = 0", 1).await?;
     script(&bench, "INSERT INTO other VALUES (2)").await?;
     until_rows(&bench.target, "app.other", 2).await?;
+
     let kill = format!("`KILL {}`", locker.id());
     run.until(&kill, |view| {
         view.running_ddls.iter().any(|it| it.contains("row lock") && it.contains(&kill))
@@ -543,8 +604,10 @@ async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) ->
         view.running_ddls.iter().any(|it| it.contains("row lock"))
     })
     .await?;
+
     locker.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
+
     let rows: Vec<String> = bench
         .target
         .root()
@@ -552,6 +615,7 @@ async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) ->
         .query("SELECT CONCAT(id, shard, v) FROM app.t ORDER BY id")
         .await?;
     ensure!(rows == ["1a1", "2b1", "3b0"], "{rows:?}");
+
     run.drain().await
 }
 
@@ -575,6 +639,7 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = server.port();
     let own = listener.local_addr()?.port();
+
     tokio::spawn(async move {
         while let (Ok((mut client, _)), Ok(mut server)) =
             (listener.accept().await, TcpStream::connect(("127.0.0.1", port)).await)
@@ -592,6 +657,7 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
             });
         }
     });
+
     Ok(own)
 }
 
@@ -602,6 +668,7 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
     let instance = bench.instance.clone();
     let sections = bench.sections.clone();
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+
     let mut lost = Vec::new();
     for (n, way) in (1..).zip([
         WorkaroundKind::Skip,
@@ -612,9 +679,11 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
         let locked = 10 * n;
         let later = 1000 + n;
         (bench.instance, bench.sections) = (instance.clone(), sections.clone());
+
         let mut run = bench.begin().await?;
         script(&bench, &format!("INSERT INTO t_a VALUES ({locked}, 0)")).await?;
         bench.settle(&run).await?;
+
         let mut locker = locker(&bench, &format!("app.t WHERE id = {locked}")).await?;
         let position = bench.source_end().await?.position;
         bench.on_source(&["TRUNCATE app.t_a"]).await?;
@@ -622,6 +691,7 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
             view.running_ddls.iter().any(|it| it.contains("row lock"))
         })
         .await?;
+
         let mut operators = Vec::new();
         match way {
             WorkaroundKind::Skip => {
@@ -641,6 +711,7 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
                 crate::sync::suspended::command(&run, "t_a", TableAction::Copy).await?
             }
         }
+
         script(&bench, &format!("INSERT INTO t_a VALUES ({later}, 0)")).await?;
         let row = format!("app.t WHERE id = {later}");
         if way != WorkaroundKind::Copy {
@@ -648,16 +719,20 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
             run = bench.begin_with(operators).await?;
             until_rows(&bench.target, &row, 1).await.with_context(|| format!("{way:?}"))?;
         }
+
         locker.query_drop("ROLLBACK").await?;
         until_rows(&bench.target, "information_schema.processlist WHERE info LIKE '/* dm:%'", 0)
             .await?;
         bench.settle(&run).await?;
+
         let n_rows =
             bench.number_on_target(&format!("SELECT COUNT(*) FROM {row} FOR UPDATE")).await?;
         lost.extend((n_rows != 1).then_some(way));
         run.drain().await?;
     }
+
     ensure!(lost.is_empty(), "{lost:?}");
+
     Ok(())
 }
 
@@ -672,13 +747,16 @@ async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()>
     script(&bench, "CREATE TABLE a (v INT); CREATE TABLE b (v INT); INSERT INTO b VALUES (1)")
         .await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     bench.on_source(&["ALTER TABLE app.a ADD w INT"]).await?;
     run.until("the DDL is shown", |view| !view.running_ddls.is_empty()).await?;
+
     run.abort().await;
     bench.on_source(&["ALTER TABLE app.a DROP w", "DO SLEEP(1.1)"]).await?;
     bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
     bench.on_source(&["TRUNCATE app.b", "INSERT INTO app.a VALUES (2)"]).await?;
+
     let run = bench.spawn().await?;
     let ended = match bench.target.version() {
         // Its job cannot end before the reader does.
@@ -686,6 +764,7 @@ async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()>
         _ => "dm_meta.dm_task_fact WHERE start_time IS NOT NULL",
     };
     until_rows(&bench.target, ended, 1).await?;
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
     let n_columns = "SELECT COUNT(*) FROM information_schema.columns \
@@ -694,6 +773,7 @@ async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()>
         bench.number_on_target(n_columns).await? == 1,
         "the ALTER from before the start time has run"
     );
+
     run.drain().await
 }
 
@@ -707,11 +787,13 @@ async fn failover_during_a_step(bench: &mut Bench, renumbers: bool) -> Result<(C
     let mut replica = replica_of(bench).await?;
     with_shards(bench).await?;
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+
     let run = bench.begin().await?;
     script(bench, "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0)")
         .await?;
     bench.settle(&run).await?;
     caught_up(&bench.source, &replica).await?;
+
     if renumbers {
         let mut conn = replica.root().await?;
         if replica.kind() == ServerKind::MariaDb {
@@ -719,17 +801,20 @@ async fn failover_during_a_step(bench: &mut Bench, renumbers: bool) -> Result<(C
         }
         conn.query_drop("INSERT INTO app.other VALUES (1)").await?;
     }
+
     let locker = locker(bench, "app.t WHERE id = 2").await?;
     bench.on_source(&["TRUNCATE app.t_a"]).await?;
     run.until("the step is blocked", |view| {
         view.running_ddls.iter().any(|it| it.contains("row lock"))
     })
     .await?;
+
     run.abort().await;
     bench.on_source(&["INSERT INTO app.t_a VALUES (1000, 0)"]).await?;
     until_rows(&replica, "app.t_a WHERE id = 1000", 1).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
+
     Ok((locker, replica))
 }
 
@@ -742,10 +827,12 @@ async fn a_step_is_adopted_after_a_failover(mut bench: Bench) -> Result<()> {
     })
     .await?;
     ensure!(step_id(&bench).await? == first, "the step was begun again");
+
     locker.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
     until_rows(&bench.target, "app.t WHERE id = 1000", 1).await?;
     until_rows(&bench.target, "app.t", 1).await?;
+
     run.drain().await
 }
 
@@ -761,6 +848,7 @@ async fn a_failover_that_renumbers_a_running_step_stops(mut bench: Bench) -> Res
         let report = bench.spawn().await?.failure().await?.report;
         ensure!(report.code == 60027, "{report:?}");
     }
+
     // The workaround: the old server until the step is over.
     std::mem::swap(&mut bench.source, &mut old);
     let run = bench.begin().await?;
@@ -768,9 +856,11 @@ async fn a_failover_that_renumbers_a_running_step_stops(mut bench: Bench) -> Res
     bench.settle(&run).await?;
     run.drain().await?;
     std::mem::swap(&mut bench.source, &mut old);
+
     let run = bench.begin().await?;
     until_rows(&bench.target, "app.other, app.t WHERE t.id = 1000", 1).await?;
     until_rows(&bench.target, "app.t", 1).await?;
+
     run.drain().await
 }
 
@@ -790,8 +880,10 @@ async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result
     .await?;
     script(&bench, "INSERT INTO a (id, v) VALUES (-2, 0), (-1, 0)").await?;
     bench.settle(&run).await?;
+
     let mut locker = locker(&bench, "app.a WHERE id = -1").await?;
     script(&bench, "ALTER IGNORE TABLE a ADD UNIQUE (v)").await?;
+
     let first = step_id(&bench).await?;
     let insert = |id| {
         format!(
@@ -799,10 +891,12 @@ async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result
              INSERT INTO other VALUES ({id}); COMMIT"
         )
     };
+
     script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench.target, "app.other", 50).await?;
     until_waiting(&run, &["a"], "ADD UNIQUE (v)").await?;
     ensure!(step_id(&bench).await? == first, "the step was begun again");
+
     locker.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -822,31 +916,37 @@ async fn a_lock_that_waits_for_a_swapped_parent_says_so(mut bench: Bench) -> Res
     let create = "CREATE TABLE p (id INT PRIMARY KEY)";
     script(&bench, &[create, &key("t_a"), "RENAME TABLE p TO old", create, &key("t_b")].join("; "))
         .await?;
+
     run.until("the status names the way out", |view| {
         view.detached
             .iter()
             .any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
     })
     .await?;
+
     script(
         &bench,
         "INSERT INTO p VALUES (1); INSERT INTO t_a VALUES (1, NULL); INSERT INTO t_b VALUES (2, 1)",
     )
     .await?;
+
     let unlock = || {
         run.leader.with(|locks| {
             locks.unlock(&TableName::new("app", "t"), &Unlock::Execute { member: None })
         })
     };
+
     wait::until("the unlock", LIMIT, || async { Ok(unlock().ok()) }).await?;
     run.until(
         "only the shard is detached",
         |view| matches!(&view.detached[..], [it] if it.state == DetachedState::NeedsCopy),
     )
     .await?;
+
     crate::sync::suspended::command(&run, "t_b", TableAction::Copy).await?;
     bench.settle(&run).await?;
     until_rows(&bench.target, "app.t, app.p", 2).await?;
+
     run.drain().await
 }
 
@@ -864,6 +964,7 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
     };
     let replace = |old| format!("RENAME TABLE p TO {old}; {}", create("p"));
     script(&bench, &["p", "b", "c", "other"].map(create).join("; ")).await?;
+
     for (n, (detached, first, second)) in
         (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))])
     {
@@ -873,6 +974,7 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
         until_rows(&bench.target, "app.other", n).await?;
         crate::sync::suspended::command(&run, detached, TableAction::Resume).await?;
     }
+
     // The first shard is two keys ahead when the second one begins, and the parent is renamed
     // before the lock decides.
     let keys = |shard| {
@@ -881,14 +983,17 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
              ALTER TABLE {shard} ADD FOREIGN KEY (id) REFERENCES p (id)"
         )
     };
+
     bench.settle(&run).await?;
     script(&bench, &[keys("t_a"), keys("t_b"), replace("p3")].join("; ")).await?;
     bench.settle(&run).await?;
+
     let sql = "SELECT CONCAT(table_name, '>', referenced_table_name) \
                FROM information_schema.referential_constraints WHERE constraint_schema = 'app' \
                ORDER BY 1";
     let found: Vec<String> = bench.target.root().await?.query(sql).await?;
     ensure!(found == ["b>p1", "c>p3", "t>p3", "t>p3"], "{found:?}");
+
     run.drain().await
 }
 

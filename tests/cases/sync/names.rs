@@ -18,6 +18,7 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
              REFERENCES ORDERS (id))",
         ])
         .await?;
+
     let mut statements = vec!["USE app".to_owned()];
     for n in 0..60 {
         statements.push(format!("INSERT INTO orders VALUES ({n}, {n}), ({}, {n})", n + 1));
@@ -26,6 +27,7 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
         statements.push("DELETE FROM items".to_owned());
         statements.push(format!("ALTER TABLE Orders ADD c{n} INT DEFAULT {n}"));
         statements.push(format!("UPDATE ORDERS SET c{n} = 7"));
+
         statements.push(format!("ALTER TABLE oRders DROP c{n}"));
         statements.push("DELETE FROM Orders".to_owned());
         statements.push(format!("CREATE TABLE Day{n} LIKE ORDERS"));
@@ -33,6 +35,7 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
         statements.push(format!("TRUNCATE DAY{n}"));
         statements.push(format!("INSERT INTO Day{n} VALUES (1, 2)"));
     }
+
     statements.extend(
         ["RENAME TABLE Day1 TO Today", "INSERT INTO TODAY VALUES (2, 2)"].map(str::to_owned),
     );
@@ -40,6 +43,7 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     bench.on_source(&["DROP DATABASE aPP"]).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 

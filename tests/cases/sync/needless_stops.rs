@@ -23,6 +23,7 @@ async fn spirit_keeps_the_old_table(bench: Bench) -> Result<()> {
             "DROP TABLE _t_chkpnt, _t_old_20260102_030405",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 7);
     run.drain().await
@@ -41,6 +42,7 @@ async fn create_table_finds_a_view(bench: Bench) -> Result<()> {
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     // The task is behind, its user cannot read views, and the target has one of them.
     bench.on_target(&["CREATE VIEW app.v AS SELECT 1 a"]).await?;
     bench
@@ -60,6 +62,7 @@ async fn create_table_finds_a_view(bench: Bench) -> Result<()> {
             "CREATE VIEW was_table AS SELECT * FROM renamed",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -79,10 +82,12 @@ async fn keyless_rows_have_codes_without_unicode(bench: Bench) -> Result<()> {
             "DELETE FROM app.t WHERE v = 1",
         ])
         .await?;
+
     bench.settle(&run).await?;
     let rows =
         bench.target.text("SELECT GROUP_CONCAT(HEX(g), ':', v ORDER BY HEX(g)) FROM app.t").await?;
     ensure!(rows == "41:2,A55C:2,A55C41:2", "{rows}");
+
     run.drain().await
 }
 
@@ -107,6 +112,7 @@ async fn defaults_use_sequences() -> Result<()> {
                 "INSERT INTO copied (v) VALUES (1), (2)",
             ])
             .await?;
+
         let run = bench.begin().await?;
         bench
             .on_source(&[
@@ -121,10 +127,12 @@ async fn defaults_use_sequences() -> Result<()> {
                 "INSERT INTO t VALUES ()",
             ])
             .await?;
+
         bench.settle(&run).await?;
         contents::same((&bench.source, "app"), (&bench.target, target)).await?;
         run.drain().await?;
         bench.on_target(&[&format!("INSERT INTO {target}.t VALUES ()")]).await?;
     }
+
     Ok(())
 }

@@ -33,9 +33,11 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, "CREATE TABLE t (a INT); CREATE TABLE x (a INT); CREATE TABLE gone (a INT)")
         .await?;
+
     for table in ["t", "x", "gone"] {
         insert_in_two_sessions(source, table).await?;
     }
+
     script(
         source,
         "CREATE TABLE m (k VARCHAR(9) PRIMARY KEY) ENGINE=MyISAM; \
@@ -54,6 +56,7 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
          ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE x"
     );
     script(source, &ddls).await?;
+
     let repair = async {
         let run = bench.begin().await?;
         until_reason(&run, "p", "has computed values").await?;
@@ -62,6 +65,7 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
         until_reason(&run, "u", "has computed values").await?;
         run.until("all tables are checked", |view| view.detached.is_empty()).await.map(|()| run)
     };
+
     let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";
     let run = while_writing(source, writes, Box::pin(repair)).await?;
     bench.settle_same(&run, &["app"]).await?;
@@ -69,6 +73,7 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
         target.number("SELECT COUNT(*) FROM dm_meta.dm_table_check").await? == 0,
         "a check is left"
     );
+
     run.drain().await
 }
 
@@ -82,16 +87,19 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
     let source = &bench.source;
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, "CREATE TABLE p (a INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)").await?;
+
     for table in ["equal", "copied", "accepted"] {
         let create = format!(
             "CREATE TABLE {table} (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE)"
         );
         script(source, &create).await?;
+
         if table == "equal" {
             script(source, "INSERT INTO equal VALUES (2), (1)").await?;
         } else {
             insert_in_two_sessions(source, table).await?;
         }
+
         script(source, &format!("ALTER TABLE {table} {ADD_ID}")).await?;
         if table != "equal" {
             until_reason(&run, table, "60715").await?;
@@ -101,10 +109,12 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
             .await?;
             command(&run, table, if table == "copied" { Copy } else { Resume }).await?;
         }
+
         if table != "accepted" {
             bench.settle_same(&run, &["app"]).await?;
         }
     }
+
     script(source, "INSERT INTO accepted (a) VALUES (1)").await?;
     bench.settle(&run).await?;
     let sql = "SELECT SUM(a * id) FROM app.accepted";
@@ -112,6 +122,7 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
         (source.number(sql).await?, bench.target.number(sql).await?) == (8, 7),
         "the table was copied"
     );
+
     run.drain().await
 }
 
@@ -124,6 +135,7 @@ async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Resu
     let source = &bench.source;
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app"]).await?;
+
     for (table, in_target, key, reason, n_rows) in [
         (
             "more_rows",
@@ -144,19 +156,23 @@ async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Resu
             &format!("ALTER TABLE {table} ADD id INT AUTO_INCREMENT, ADD PRIMARY KEY ({key})"),
         )
         .await?;
+
         run.until(reason, |view| {
             view.detached
                 .iter()
                 .any(|it| it.state == DetachedState::Suspended && it.reason.contains(reason))
         })
         .await?;
+
         ensure!(
             target.number(&format!("SELECT COUNT(*) FROM app.{table}")).await? == n_rows,
             "{table}"
         );
+
         command(&run, table, Copy).await?;
         bench.settle(&run).await?;
     }
+
     script(target, "ALTER TABLE more_columns DROP own").await?;
     bench.same(&["app"]).await?;
     run.drain().await
@@ -171,9 +187,11 @@ async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
     bench.instance = "filter-rules: [f]".to_owned();
     bench.sections =
         "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+
     let run = bench.begin().await?;
     let source = &bench.source;
     source.execute(&["CREATE DATABASE app"]).await?;
+
     script(
         source,
         "CREATE TABLE t (a INT PRIMARY KEY); INSERT INTO t VALUES (1), (2); \
@@ -182,6 +200,7 @@ async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
     .await?;
     script(source, "ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE").await?;
     until_reason(&run, "t", "a filter leaves out some of its rows").await?;
+
     command(&run, "t", Copy).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -199,14 +218,17 @@ async fn a_stop_before_the_comparison_ends_with_a_copy(bench: Bench) -> Result<(
     insert_in_two_sessions(source, "t").await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let ddls =
         format!("ALTER TABLE t {ADD_ID}; DELETE FROM t WHERE id = 2; ALTER TABLE t ADD UNIQUE (a)");
     script(source, &format!("INSERT INTO t VALUES (2); {ddls}")).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.raw_cause.contains("1062"), "{failure:#?}");
+
     let run = bench.spawn().await?;
     command(&run, "t", Copy).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 

@@ -26,6 +26,7 @@ async fn what_a_lenient_session_stored_arrives(mut bench: Bench) -> Result<()> {
             std::iter::once(lenient).chain(statements.iter().map(String::as_str)).collect();
         bench.on_source(&all).await
     };
+
     bench
         .on_source(&[
             lenient,
@@ -36,10 +37,12 @@ async fn what_a_lenient_session_stored_arrives(mut bench: Bench) -> Result<()> {
             "CREATE TABLE app.bag (e ENUM('a','b'), d DATE, v VARCHAR(9))",
         ])
         .await?;
+
     run_on_source(rows("1")).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE e + 0 = 0").await? == 1);
+
     run_on_source(rows("2")).await?;
     run_on_source(vec![
         "UPDATE app.t SET e = 'none', v = 'still none' WHERE id = 12".to_owned(),
@@ -50,6 +53,7 @@ async fn what_a_lenient_session_stored_arrives(mut bench: Bench) -> Result<()> {
     ])
     .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -74,12 +78,14 @@ async fn rows_that_a_constraint_came_too_late_for_arrive() -> Result<()> {
             "INSERT INTO app.t VALUES (1, -1)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     bench
         .on_source(&["SET SESSION check_constraint_checks = 0", "INSERT INTO app.t VALUES (2, -1)"])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -89,6 +95,7 @@ async fn a_narrower_column_is_an_error(mut bench: Bench) -> Result<()> {
     for server in [&bench.source, &bench.target] {
         server.execute(&["SET GLOBAL sql_mode = ''"]).await?;
     }
+
     bench.mode = "all";
     let table =
         |n: u32| format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v VARCHAR({n}))");
@@ -100,9 +107,11 @@ async fn a_narrower_column_is_an_error(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.on_target(&["CREATE DATABASE app", &table(5)]).await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60050, "{failure:#?}");
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 0);
+
     Ok(())
 }
 
@@ -120,6 +129,7 @@ async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
                       target-table: t1, extract-table: {table-regexp: 't(.*)', \
                       target-column: shard}}}"
         .to_owned();
+
     let table = |columns: &str| {
         format!("CREATE TABLE app.t1 (id INT PRIMARY KEY, e ENUM('a'), {columns}) CHARSET utf8mb4")
     };
@@ -128,14 +138,17 @@ async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
         "v VARCHAR(3) CHARSET utf8, n TINYINT NOT NULL, d DECIMAL(9,2), b BLOB, \
          ts DATETIME, shard INT",
     );
+
     let lenient = "SET SESSION sql_mode = '', time_zone = '+00:00'";
     let insert = |id: u32| {
         format!("INSERT INTO app.t1 VALUES ({id}, 'none', 'ä''中', 127, 1.5, x'00', '2020-01-01')")
     };
     bench.on_source(&[lenient, "CREATE DATABASE app", &source, &insert(1)]).await?;
     bench.on_target(&["CREATE DATABASE app", &target]).await?;
+
     let mut run = bench.begin().await?;
     bench.on_source(&[lenient, &insert(2), "UPDATE app.t1 SET n = -128 WHERE id = 1"]).await?;
+
     for (id, (column, value, wider)) in (3..).zip([
         ("v", "'😀'", "VARCHAR(3)"),
         ("v", "'long'", "VARCHAR(9)"),
@@ -143,6 +156,7 @@ async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
         ("n", "128", "INT"),
     ]) {
         bench.settle_same(&run, &["app"]).await?;
+
         let change = match id % 2 {
             0 => format!("UPDATE app.t1 SET {column} = {value} WHERE id = 1"),
             _ => format!(
@@ -150,12 +164,15 @@ async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
                 if column == "n" { "v" } else { "n" }
             ),
         };
+
         bench.on_source(&[&change]).await?;
         let report = run.failure().await?.report;
         ensure!(report.workaround.contains("MODIFY"), "{change}: {report}");
+
         bench.on_target(&[lenient, &format!("ALTER TABLE app.t1 MODIFY {column} {wider}")]).await?;
         run = bench.begin().await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT SUM(shard) FROM app.t1 WHERE e + 0 = 0").await? == 2);
     run.drain().await
@@ -174,12 +191,14 @@ async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
     let table = |charset| {
         format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v CHAR(1) CHARSET {charset})")
     };
+
     bench.on_source(&["CREATE DATABASE app", &table("utf8mb4")]).await?;
     bench.on_target(&["CREATE DATABASE app", &table("latin1")]).await?;
     bench
         .target
         .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"])
         .await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -188,9 +207,11 @@ async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let both = "SELECT COUNT(*) FROM mysql.general_log \
                 WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,''a'',%')";
     ensure!(bench.number_on_target(both).await? == 1, "the rows were not tried together first");
+
     run.drain().await
 }
 
@@ -200,6 +221,7 @@ async fn a_lenient_replace_spares_the_children() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     (bench.session, bench.syncer) =
         ("foreign_key_checks: 1".to_owned(), "safe-mode: true".to_owned());
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -212,6 +234,7 @@ async fn a_lenient_replace_spares_the_children() -> Result<()> {
             "UPDATE app.t SET e = 'b'",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -244,12 +267,14 @@ async fn needs_a_datetime(mut bench: Bench, time: &str) -> Result<()> {
             &insert(1),
         ])
         .await?;
+
     let wider = ["ALTER TABLE app.t MODIFY ts DATETIME(2) NULL"];
     let failure = bench.spawn().await?.failure().await?;
     ensure!(
         failure.report.code == 60050 && failure.report.workaround.contains("DATETIME"),
         "{failure:#?}"
     );
+
     bench.on_target(&wider).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
@@ -259,16 +284,19 @@ async fn needs_a_datetime(mut bench: Bench, time: &str) -> Result<()> {
         .on_target(&["SET SESSION sql_mode = ''", "ALTER TABLE app.t MODIFY ts TIMESTAMP(2) NULL"])
         .await?;
     bench.on_source(&["SET SESSION time_zone = '+00:00'", &insert(2)]).await?;
+
     let failure = bench.spawn().await?.failure().await?;
     ensure!(
         failure.report.code == 36027 && failure.report.workaround.contains("DATETIME"),
         "{failure:#?}"
     );
+
     bench.on_target(&wider).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     let found =
         bench.number_on_target(&format!("SELECT COUNT(*) FROM app.t WHERE ts = '{time}'")).await?;
     ensure!(found == 1, "{found} rows, and the first one was made a zero date by hand");
+
     run.drain().await
 }

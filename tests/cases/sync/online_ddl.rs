@@ -18,6 +18,7 @@ async fn create_tables(bench: &Bench, tables: &[&str]) -> Result<()> {
     bench
         .on_source(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"])
         .await?;
+
     for table in tables {
         let create = format!(
             "CREATE TABLE app.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v INT, note VARCHAR(20))"
@@ -26,6 +27,7 @@ async fn create_tables(bench: &Bench, tables: &[&str]) -> Result<()> {
             .on_source(&[&create, &format!("INSERT INTO app.{table} VALUES {}", rows.join(","))])
             .await?;
     }
+
     Ok(())
 }
 
@@ -33,6 +35,7 @@ async fn create_tables(bench: &Bench, tables: &[&str]) -> Result<()> {
 async fn same(bench: &Bench, run: &Run, schema: &str, tables: &[&str]) -> Result<()> {
     bench.settle(run).await?;
     ensure!(contents::tables(&bench.target, schema).await? == tables);
+
     for table in tables {
         contents::same_rows((&bench.source, "app"), (&bench.target, schema), table).await?;
         for list in ["columns", "statistics"] {
@@ -49,6 +52,7 @@ async fn same(bench: &Bench, run: &Run, schema: &str, tables: &[&str]) -> Result
             );
         }
     }
+
     Ok(())
 }
 
@@ -73,10 +77,12 @@ pub(crate) async fn run_pt_osc(
     ]);
     command.args(["--chunk-size=50", "--alter", alter]).args(options).kill_on_drop(true);
     command.arg(format!("h=127.0.0.1,P={},u=root,D=app,t={table}", source.port()));
+
     let output = tokio::time::timeout(LIMIT, command.output())
         .await?
         .context("run pt-online-schema-change (percona-toolkit)")?;
     ensure!(output.status.success(), "{output:?}");
+
     Ok(())
 }
 
@@ -88,6 +94,7 @@ async fn pt_osc(bench: &Bench, table: &str, alter: &str, options: &[&str]) -> Re
         is_done.store(true, Ordering::Relaxed);
         Ok(())
     };
+
     let writer = async {
         let mut conn = bench.source.session().await?;
         for id in (1..=300).cycle().take_while(|_| !is_done.load(Ordering::Relaxed)) {
@@ -96,6 +103,7 @@ async fn pt_osc(bench: &Bench, table: &str, alter: &str, options: &[&str]) -> Re
                  INSERT INTO app.{table} (v) VALUES (1), (2); DELETE FROM app.{table} \
                  WHERE id = LAST_INSERT_ID(); DO SLEEP(0.01)"
             );
+
             for sql in sql.split("; ") {
                 match conn.query_drop(sql).await {
                     // a deadlock with the tool, or the moment of the swap
@@ -105,8 +113,10 @@ async fn pt_osc(bench: &Bench, table: &str, alter: &str, options: &[&str]) -> Re
                 }
             }
         }
+
         anyhow::Ok(())
     };
+
     tokio::try_join!(tool, writer).map(drop)
 }
 
@@ -120,6 +130,7 @@ async fn pt_osc_changes_tables_under_writes(mut bench: Bench) -> Result<()> {
             "ALTER TABLE app.child ADD CONSTRAINT fk FOREIGN KEY (v) REFERENCES app.t (id)",
         ])
         .await?;
+
     let changes: [(&str, &str, &[&str]); 4] = [
         ("t", "ADD x INT", &["--alter-foreign-keys-method=drop_swap"]),
         (
@@ -130,6 +141,7 @@ async fn pt_osc_changes_tables_under_writes(mut bench: Bench) -> Result<()> {
         ("child", "DROP FOREIGN KEY __fk", &[]),
         ("t", "DROP w", &["--new-table-name=%T_next", "--no-drop-old-table"]),
     ];
+
     // The tool refuses `drop_swap` on newer servers.
     let n_refused = usize::from(bench.source.version() != Version::MYSQL_5_7);
     for (table, alter, options) in changes.into_iter().skip(n_refused) {
@@ -138,9 +150,11 @@ async fn pt_osc_changes_tables_under_writes(mut bench: Bench) -> Result<()> {
         run = bench.begin().await?;
         same(&bench, &run, "app", &["child", "t"]).await.context(alter)?;
     }
+
     let keys = "SELECT COUNT(*) FROM information_schema.referential_constraints \
                 WHERE constraint_schema = 'app'";
     ensure!(bench.number_on_target(keys).await? == 0);
+
     run.drain().await
 }
 
@@ -165,6 +179,7 @@ async fn build_ghost(bench: &Bench, table: &str, alter: &str, values: &str) -> R
              in share mode)"
         ),
     ];
+
     bench.on_source(&statements).await
 }
 
@@ -180,6 +195,7 @@ async fn cut_over(bench: &Bench, table: &str) -> Result<()> {
         &format!("rename /* gh-ost */ table {real} to {old}, `app`.`_{table}_gho` to {real}"),
         &format!("drop /* gh-ost */ table if exists `app`.`_{table}_ghc`"),
     ];
+
     bench.on_source(&statements).await
 }
 
@@ -187,6 +203,7 @@ async fn replace(bench: &Bench, run: Run, sql: &str) -> Result<Run> {
     let failure = run.failure().await?;
     ensure!(failure.report.code == 60550, "{failure:#?}");
     let position = failure.ddl_at.context("the statement's position")?;
+
     bench
         .begin_with(vec![Operator {
             id: 1,
@@ -199,6 +216,7 @@ async fn replace(bench: &Bench, run: Run, sql: &str) -> Result<Run> {
 async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
     const WRITE: &str = "UPDATE app.t SET v = v + 1 WHERE id < 5";
     const BACK: &str = "RENAME TABLE app.t TO app._t_gho, app._t_del TO app.t";
+
     bench.mode = "all";
     bench.instance = "block-allow-list: b, route-rules: [r]".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [app], do-tables: [{db-name: app, \
@@ -207,6 +225,7 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
                       trash-table-rules: ['^_(.+)_(?:ghc|del)$', '^(.+)_backup$']"
         .to_owned();
     create_tables(&bench, &["t"]).await?;
+
     build_ghost(
         &bench,
         "t",
@@ -214,6 +233,7 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
         "id, 7, v, note",
     )
     .await?;
+
     let mut run = bench.begin().await?;
     cut_over(&bench, "t").await?;
     bench.on_source(&[WRITE]).await?;
@@ -230,6 +250,7 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
         run = fail_over(&bench, run).await?;
         bench.on_source(&[&format!("alter /* gh-ost */ table {step}")]).await?;
     }
+
     bench.on_source(&[WRITE, "DROP TABLE app.t_backup"]).await?;
     same(&bench, &run, "shop", &["t"]).await.context("two steps, with a rollback and failovers")?;
 
@@ -241,6 +262,7 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
     build_ghost(&bench, "t", "ADD x INT", "*, NULL").await?;
     cut_over(&bench, "t").await?;
     bench.on_source(&["UPDATE app.t SET x = 1 WHERE id = 1", BACK, WRITE]).await?;
+
     let run = replace(&bench, run, "ALTER TABLE app.t DROP x").await?;
     same(&bench, &run, "shop", &["t"]).await.context("renamed back after a write")?;
     run.drain().await
@@ -250,20 +272,24 @@ on_pairs!(gh_ost_changes_a_routed_table: mysql_to_mariadb = (MySql, MariaDb, tru
 
 async fn an_incremental_task_begins_in_the_middle(bench: Bench) -> Result<()> {
     const TABLES: [&str; 3] = ["busy", "idle", "renamed"];
+
     create_tables(&bench, &TABLES).await?;
     let bench = Bench::between(bench.target, bench.source);
     create_tables(&bench, &TABLES).await?;
     build_ghost(&bench, "busy", "DROP note", "id, v").await?;
     build_ghost(&bench, "idle", "ADD w INT DEFAULT 7", "*, 7").await?;
     build_ghost(&bench, "renamed", "CHANGE note remark VARCHAR(20)", "*").await?;
+
     bench.begin().await?.drain().await?;
     bench
         .on_source(&["DELETE FROM app.busy WHERE id = 9", "DELETE FROM app._busy_gho WHERE id = 9"])
         .await?;
+
     for table in TABLES {
         cut_over(&bench, table).await?;
         bench.on_source(&[&format!("UPDATE app.{table} SET v = 0 WHERE id < 5")]).await?;
     }
+
     let run = replace(
         &bench,
         bench.spawn().await?,
@@ -271,6 +297,7 @@ async fn an_incremental_task_begins_in_the_middle(bench: Bench) -> Result<()> {
     )
     .await?;
     same(&bench, &run, "app", &TABLES).await?;
+
     run.drain().await
 }
 

@@ -53,6 +53,7 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
         server.execute(&["CREATE TABLE app.both_have (id INT PRIMARY KEY)"]).await?;
         server.execute(&[&fill("orders_1"), &fill("both_have")]).await?;
     }
+
     one.execute(&[
         "CREATE TABLE app.emptied (id INT PRIMARY KEY)",
         "CREATE TABLE app.changed LIKE app.emptied",
@@ -61,6 +62,7 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
         "INSERT INTO app.changed VALUES (1)",
     ])
     .await?;
+
     let first = subtask(&one, "one", &target).run(1)?;
     settle(&one, &first).await?;
     let second = subtask(&two, "two", &target).run(1)?;
@@ -80,6 +82,7 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
         "INSERT INTO app.orders_4 VALUES (7)",
     ])
     .await?;
+
     settle(&one, &first).await?;
     for (what, expected) in [
         ("COUNT(*) FROM app.emptied", 0),
@@ -101,6 +104,7 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
         "INSERT INTO app.both_have VALUES (3, 3)",
     ])
     .await?;
+
     settle(&one, &first).await?;
     ensure!(
         target.number("SELECT COUNT(*) FROM app.both_have WHERE v = 3").await? == 1,
@@ -110,6 +114,7 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
     one.execute(&["ALTER TABLE app.orders_1 ADD COLUMN v INT"]).await?;
     let failure = first.failure().await?;
     ensure!(failure.report.code == 60021, "{failure:?}");
+
     second.drain().await?;
     schemas_with_one_target(&one, &two, &target).await
 }
@@ -120,6 +125,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     let fill = |table: &str, id: u32| {
         format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT {id} AS id")
     };
+
     for (server, schema, tables) in [
         (one, "a", &["a.emptied", "a.changed", "a.unseen", "a.quiet", "a.moved"][..]),
         (two, "b", &["b.own", "b.quiet"]),
@@ -134,6 +140,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
             server.execute(&[&fill(table, 1)]).await?;
         }
     }
+
     let mut instances = String::new();
     for (server, id) in [(one, "one"), (two, "two")] {
         let end = end_of_log(server).await?.position;
@@ -143,6 +150,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
              meta: {meta}}}\n"
         );
     }
+
     let task = format!(
         "name: i\ntask-mode: incremental\nmeta-schema: dm_meta\n\
          target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
@@ -153,6 +161,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
          o: {{schema-pattern: b, table-pattern: 'own*', target-schema: ab, target-table: own}}\n",
         target.port()
     );
+
     let check = async |expected: &[(&str, u64)]| {
         for (what, expected) in expected {
             let found = target.number(&format!("SELECT {what}")).await?;
@@ -169,11 +178,13 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
         "INSERT INTO a.changed VALUES (2, 2)",
     ])
     .await?;
+
     let failure = of_task(task.clone(), one, "one").run(1)?.failure().await?;
     ensure!(
         failure.report.code == 60037 && failure.report.message.contains("source two"),
         "{failure:?}"
     );
+
     let first = of_task(task.clone(), one, "one").run(2)?;
     let second = of_task(task.clone(), two, "two").run(1)?;
     settle(one, &first).await?;
@@ -193,6 +204,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
         &fill("a.moved", 7),
     ])
     .await?;
+
     let first = of_task(task, one, "one").run(3)?;
     settle(one, &first).await?;
     check(&[
@@ -215,6 +227,7 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     settle(one, &first).await?;
     check(&[("COUNT(*) FROM ab.own WHERE v IS NULL", 0)]).await?;
     first.drain().await?;
+
     second.drain().await
 }
 
@@ -224,15 +237,18 @@ async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
         |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
     let (one, two, target) = tokio::try_join!(start(1), start(2), start(3))?;
     let mut lost = Vec::new();
+
     for is_renamed in [true, false] {
         target.execute(&["DROP DATABASE IF EXISTS app", "DROP DATABASE IF EXISTS dm_meta"]).await?;
         for (server, id) in [(&one, 1), (&two, 2)] {
             let fill = format!("CREATE TABLE app.orders_1 (id INT PRIMARY KEY) SELECT {id} AS id");
             server.execute(&["DROP DATABASE IF EXISTS app", "CREATE DATABASE app", &fill]).await?;
         }
+
         let first = subtask(&one, "one", &target).run(1)?;
         let second = subtask(&two, "two", &target).run(1)?;
         tokio::try_join!(settle(&one, &first), settle(&two, &second))?;
+
         if is_renamed {
             two.execute(&[
                 "RENAME TABLE app.orders_1 TO app.orders_old",
@@ -246,7 +262,9 @@ async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
             two.execute(&["DROP TABLE app.orders_1"]).await?;
             second.command(shard, TableAction::Copy).await?;
         }
+
         settle(&two, &second).await?;
+
         // Later transactions delete the table definitions that nobody needs.
         for sql in [
             "CREATE TABLE app.t (v INT)",
@@ -256,13 +274,17 @@ async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
             two.execute(&[sql]).await?;
             settle(&two, &second).await?;
         }
+
         one.execute(&["TRUNCATE app.orders_1"]).await?;
         settle(&one, &first).await?;
         tokio::try_join!(first.drain(), second.drain())?;
+
         if target.number("SELECT COUNT(*) FROM app.orders WHERE id = 2").await? == 0 {
             lost.push(if is_renamed { "renamed" } else { "copied" });
         }
     }
+
     ensure!(lost.is_empty(), "the row of the shard is lost: {lost:?}");
+
     Ok(())
 }

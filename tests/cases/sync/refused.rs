@@ -71,9 +71,11 @@ async fn every_refusal_of_a_server_is_told_without_values(kind: ServerKind) -> R
     let server = Server::start(kind, ServerOptions::default()).await?;
     let mut conn = server.session().await?;
     conn.query_drop("SET sql_mode = 'STRICT_TRANS_TABLES,STRICT_ALL_TABLES'").await?;
+
     for sql in TABLES {
         conn.query_drop(sql).await?;
     }
+
     for sql in [
         "INSERT INTO app.t (id, v) VALUES (31337, 'secret'), (5, 'five'), \
          (6, 'for key \\'secret\\'')",
@@ -82,18 +84,22 @@ async fn every_refusal_of_a_server_is_told_without_values(kind: ServerKind) -> R
     ] {
         conn.query_drop(sql).await?;
     }
+
     for (sql, numbers, stays) in REFUSED {
         let error =
             conn.query_drop(sql).await.err().with_context(|| format!("{sql} was not refused"))?;
         let mysql_async::Error::Server(said) = redact::server_error(error, Sent::Rows) else {
             anyhow::bail!("{sql}: the server did not speak");
         };
+
         ensure!(numbers.contains(&said.code), "{sql}: {said}");
         let shown = format!("{said} `{}`", shape(sql.as_bytes()));
         ensure!(!shown.contains("secret") && !shown.contains("31337"), "{shown}");
         ensure!(shown.contains(stays), "{stays} is lost: {shown}");
     }
+
     conn.disconnect().await?;
+
     Ok(())
 }
 
@@ -119,20 +125,25 @@ async fn a_refused_row_is_reported_by_its_position(bench: Bench) -> Result<()> {
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     bench.on_target(&["INSERT INTO app.t VALUES (7, 'secret')"]).await?;
+
     let before = bench.source_end().await?.position;
     bench.on_source(&["INSERT INTO app.t VALUES (31337, 'secret')"]).await?;
+
     let after = bench.source_end().await?.position;
     let report = run.failure().await?.report;
     let shown = report.to_string();
     ensure!(!shown.contains("secret") && !shown.contains("31337"), "{shown}");
+
     for part in
         ["[code=10006", "1062", "by_v", "INSERT INTO `app`.`t`", "transactions", "show-refused-row"]
     {
         ensure!(shown.contains(part), "{part} is missing: {shown}");
     }
+
     for position in [&before, &after] {
         ensure!(shown.contains(&position.to_string()), "{position} is missing: {shown}");
     }
+
     // if a DDL fails because of rows, the error contains its text, but not the rows
     bench.on_target(&["DELETE FROM app.t"]).await?;
     let run = bench.begin().await?;
@@ -145,11 +156,13 @@ async fn a_refused_row_is_reported_by_its_position(bench: Bench) -> Result<()> {
         .await?;
     bench.on_target(&["UPDATE app.t SET v = 'secret8'"]).await?;
     bench.on_source(&["ALTER TABLE app.t ADD UNIQUE KEY again (v)"]).await?;
+
     let shown = run.failure().await?.report.to_string();
     ensure!(
         !shown.contains("secret8") && shown.contains("1062") && shown.contains("again"),
         "{shown}"
     );
+
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use crate::sync::{
 const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
 const DIVIDE: &str =
     "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
+
 const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a INT UNIQUE, d DATETIME(2), c CHAR(4), \
                       e ENUM('x', 'y')); INSERT INTO t VALUES (-1, 1, '2021-02-03 04:05:06.70', \
                       'a', 'x'), (-2, 2, NULL, 'b', 'y'), (-3, 3, NULL, 'c', 'y')";
@@ -37,6 +38,7 @@ async fn ends_equal(bench: Bench, in_target: &str, in_source: &str) -> Result<()
     script(&bench.target, in_target).await?;
     script(&bench.source, in_source).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -67,11 +69,13 @@ async fn padded_generated_column(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(&bench.source, CREATE).await?;
+
     let alter =
         "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'; ALTER TABLE t ADD n INT AS (LENGTH(c)) STORED";
     script(&bench.source, alter).await?;
     bench.settle(&run).await?;
     until_differences(&bench.target, "state = 'open'", 3).await?;
+
     run.drain().await
 }
 
@@ -83,17 +87,20 @@ async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<(
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, CREATE).await?;
+
     let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; \
                   UPDATE t SET id = -4 WHERE id = -2; INSERT INTO t (id) VALUES (-5); \
                   SET sql_log_bin = 1; DELETE FROM t WHERE id = -5";
     script(source, writes).await?;
     until_differences(target, "state = 'open'", 3).await?;
+
     let repair = async {
         script(target, &format!("UPDATE {DIFFERENCES} SET state = 'repair-requested'")).await?;
         run.abort().await;
         let run = bench.begin().await?;
         until_differences(target, "state = 'repaired'", 3).await.map(|()| run)
     };
+
     let run = while_writing(source, "INSERT INTO t (id) VALUES (#)", Box::pin(repair)).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -103,10 +110,12 @@ async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<(
 async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
+
     let ddls = "SET sql_mode = ''; CREATE TABLE t (a INT PRIMARY KEY, b INT) ENGINE=MyISAM; INSERT \
                 INTO t VALUES (5, 1), (0, 2); ALTER TABLE t MODIFY a INT NOT NULL AUTO_INCREMENT";
     script(&bench.source, ddls).await?;
     until_reason(&run, "t", "60715").await?;
+
     command(&run, "t", TableAction::Copy).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -115,6 +124,7 @@ async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
 async fn a_foreign_key_needs_a_copy(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
+
     let ddls = "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); \
                 ALTER TABLE t ADD u UUID DEFAULT UUID()";
     script(&bench.source, &format!("{CREATE}; {ddls}")).await?;
@@ -122,6 +132,7 @@ async fn a_foreign_key_needs_a_copy(bench: Bench) -> Result<()> {
     ensure!(
         crate::sync::auto_copy::translations(&run).contains("`t`: the automatic copy is complete")
     );
+
     run.drain().await
 }
 
@@ -129,17 +140,20 @@ async fn a_filtered_table_is_reported(mut bench: Bench) -> Result<()> {
     bench.instance = "filter-rules: [f]".to_owned();
     bench.sections =
         "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
     script(&bench.source, &format!("{CREATE}; DELETE FROM t WHERE a = 3; {DIVIDE}")).await?;
     until_differences(&bench.target, "state = 'open'", 2).await?;
     bench.settle(&run).await?;
+
     run.drain().await
 }
 
 async fn shards_end_equal(mode: &'static str) -> Result<()> {
     let group = Group::start(ServerKind::MariaDb, mode, 1).await?;
     group.runs.iter().for_each(|run| run.set_peers(&[0, 1].map(|it| group.source_yaml(it))));
+
     for change in [
         "ALTER TABLE orders_# ADD d TIME(2); UPDATE orders_# SET d = '01:02:03.70'",
         "SET sql_mode = 'TIME_ROUND_FRACTIONAL'; ALTER TABLE orders_# MODIFY d TIME",
@@ -149,6 +163,7 @@ async fn shards_end_equal(mode: &'static str) -> Result<()> {
         }
         group.same().await?;
     }
+
     until_differences(&group.target, "state = 'repaired'", 2).await?;
     group.finish().await
 }
@@ -171,6 +186,7 @@ on_pairs!(truncated_fractions: mysql_to_mysql = (MySql, MySql, true));
 on_pairs!(division_precision: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(reordered_members: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(padded_generated_column: mysql_to_mysql = (MySql, MySql, true));
+
 on_pairs!(
     unlogged_writes_are_repaired_across_a_restart: mariadb_to_mariadb = (MariaDb, MariaDb, false)
 );

@@ -41,12 +41,14 @@ fn start_writer(bench: &Bench) -> Writer {
                     }
                 },
             };
+
             n += 1;
             if transaction(&mut writer, n).await.is_ok() {
                 conn = Some(writer);
                 control.count_change();
             }
         }
+
         Ok(())
     })
 }
@@ -60,6 +62,7 @@ async fn transaction(conn: &mut Conn, n: u32) -> Result<()> {
     .await?;
     conn.query_drop(format!("INSERT INTO app.bag VALUES ({}, 1), ({}, 1)", k % 7, k % 7)).await?;
     conn.query_drop(format!("INSERT INTO app.log (n) VALUES ({n})")).await?;
+
     match n % 5 {
         0 => conn.query_drop(format!("DELETE FROM app.bag WHERE a = {} LIMIT 1", k % 7)).await?,
         1 => {
@@ -73,6 +76,7 @@ async fn transaction(conn: &mut Conn, n: u32) -> Result<()> {
             .unwrap_or(()),
         _ => {}
     }
+
     conn.query_drop("COMMIT").await?;
     if n.is_multiple_of(97) {
         conn.query_drop("ALTER TABLE app.log COMMENT = 'x'").await?;
@@ -80,6 +84,7 @@ async fn transaction(conn: &mut Conn, n: u32) -> Result<()> {
             .await
             .unwrap_or(());
     }
+
     Ok(())
 }
 
@@ -92,9 +97,11 @@ async fn owners_come_and_go_under_load(bench: Bench) -> Result<()> {
     bench.on_source(&TABLES).await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     let load = start_writer(&bench);
     for round in 0..10 {
         let run = bench.begin().await?;
+
         // the test needs a random time for the end, so it sleeps
         tokio::time::sleep(moment()).await;
         match round % 3 {
@@ -110,10 +117,12 @@ async fn owners_come_and_go_under_load(bench: Bench) -> Result<()> {
             }
         }
     }
+
     load.stop().await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     bench.same(&["app"]).await
 }
 
@@ -131,42 +140,51 @@ async fn a_commit_without_an_answer_is_told_until_the_next_takeover() -> Result<
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.target_port = Some(proxy.port());
+
     let run = bench.begin().await?;
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     bench.settle(&run).await?;
     proxy.play("770011223", [Loss::Hang]);
     bench.on_source(&["INSERT INTO app.t VALUES (770011223)"]).await?;
     proxy.hung().await?;
+
     let cell = run.cell.clone();
     run.kill().await?;
     ensure!(cell.read().ownership.unsettled, "the target has a COMMIT");
+
     proxy.wake();
     wait::until("the late COMMIT", Duration::from_secs(60), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 1).then_some(()))
     })
     .await?;
+
     let run = bench.begin().await?;
     let cell = run.cell.clone();
     ensure!(!cell.read().ownership.unsettled, "the takeover has ended what was on its way");
+
     bench.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     ensure!(!cell.read().ownership.unsettled, "everything was answered");
+
     Ok(())
 }
 
 async fn servers_come_and_go_under_load(mut bench: Bench) -> Result<()> {
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.target_port = Some(proxy.port());
+
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     bench.settle(&run).await?;
+
     let load = start_writer(&bench);
     load.go_on(50).await?;
     proxy.play(
         "COMMIT",
         [Loss::Answer, Loss::Pass, Loss::Pass, Loss::Statement, Loss::Pass, Loss::Answer],
     );
+
     load.go_on(100).await?;
     bench.catch_up(&run).await?;
     kill_appliers(&bench).await?;
@@ -174,6 +192,7 @@ async fn servers_come_and_go_under_load(mut bench: Bench) -> Result<()> {
     bench.catch_up(&run).await?;
     bench.target.kill();
     bench.target.start_again().await?;
+
     load.go_on(100).await?;
     bench.catch_up(&run).await?;
     bench.source.restart().await?;
@@ -181,6 +200,7 @@ async fn servers_come_and_go_under_load(mut bench: Bench) -> Result<()> {
     load.stop().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     bench.same(&["app"]).await
 }
 
@@ -188,10 +208,12 @@ async fn kill_appliers(bench: &Bench) -> Result<()> {
     let mut conn = bench.target.root().await?;
     let ids: Vec<u64> = conn.query("SELECT conn_id FROM dm_meta.dm_fence_session").await?;
     ensure!(!ids.is_empty(), "appliers are registered");
+
     for id in ids {
         // the connection may have ended by itself
         let _gone = conn.query_drop(format!("KILL {id}")).await;
     }
+
     conn.disconnect().await?;
     Ok(())
 }
@@ -207,8 +229,10 @@ on_pairs!(servers_come_and_go_under_load:
 #[ignore = "a measurement: run it by name"]
 async fn measure_a_backlog() -> Result<()> {
     const N_ROWS: u64 = 200_000;
+
     let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let run = bench.begin().await?;
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -218,6 +242,7 @@ async fn measure_a_backlog() -> Result<()> {
     bench.settle(&run).await?;
     run.drain().await?;
     let mut conn = bench.source.connect().await?;
+
     // 10 rows in each transaction, as a busy application writes them
     conn.query_drop(
         "CREATE PROCEDURE app.fill(n INT) BEGIN DECLARE i INT DEFAULT 0; WHILE i < n DO INSERT \
@@ -228,10 +253,12 @@ async fn measure_a_backlog() -> Result<()> {
     .await?;
     conn.query_drop(format!("CALL app.fill({N_ROWS})")).await.context("fill")?;
     conn.disconnect().await?;
+
     let begun = Instant::now();
     let cpu = cpu_seconds();
     let run = bench.begin().await?;
     bench.settle(&run).await?;
+
     let seconds = begun.elapsed().as_secs_f64();
     eprintln!(
         "{:.0} rows/s, {:.2} s of {seconds:.2} s of our CPU",
@@ -239,6 +266,7 @@ async fn measure_a_backlog() -> Result<()> {
         cpu_seconds() - cpu
     );
     bench.same(&["app"]).await?;
+
     run.drain().await
 }
 
@@ -254,5 +282,6 @@ fn cpu_seconds() -> f64 {
         .take(2)
         .filter_map(|n| n.parse::<u64>().ok())
         .sum();
+
     ticks as f64 / 100.0
 }

@@ -37,6 +37,7 @@ impl Target {
         let name = format!("h{seed}n{n}x");
         let may_merge = n.is_multiple_of(2);
         let has_lock = has_lock(seed);
+
         Self {
             name,
             tables: BTreeSet::new(),
@@ -55,6 +56,7 @@ impl Target {
         let n = self.counter;
         let schema = format!("{}{}", self.name, dice.random_range(0..2));
         let name = TableName::new(schema.as_str(), format!("t{}", dice.random_range(0..2)));
+
         let mut guard = |text| if may_guard && dice.random() { text } else { "" };
         let if_exists = guard("IF EXISTS");
         let if_not_exists = guard("IF NOT EXISTS");
@@ -103,6 +105,7 @@ impl Target {
         for table in &self.tables {
             wanted.extend(from.query::<u32, _>(format!("SELECT id FROM {table}")).await?);
         }
+
         let name = &self.name;
         let is_there =
             format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = '{name}'");
@@ -110,12 +113,14 @@ impl Target {
             0 => None,
             _ => Some(to.query(format!("SELECT id FROM far.{name}")).await?.into_iter().collect()),
         };
+
         let is_right = match self.was_merged {
             true => wanted.is_subset(found.as_ref().unwrap_or(&BTreeSet::new())),
             false => found.as_ref() == Some(&wanted).filter(|_| !self.tables.is_empty()),
         };
         ensure!(is_right, "the source has {wanted:?}, and {name} has {found:?}");
         from.disconnect().await?;
+
         Ok(to.disconnect().await?)
     }
 }
@@ -133,17 +138,21 @@ async fn round(
     let mut conn = bench.source.root().await?;
     let ignores_case = conn.query_first("SELECT @@lower_case_table_names").await? == Some(1);
     conn.disconnect().await?;
+
     for target in targets {
         let mut statements = Vec::from_iter(
             (0..STATEMENTS_IN_ROUND).flat_map(|_| target.statement(dice, may_guard)),
         );
+
         // The binlog has statements as they were typed, and rows under names in lower case.
         for sql in statements.iter_mut().step_by(2).filter(|_| ignores_case) {
             *sql = sql.replace(&target.name, &target.name.to_uppercase()).replace("`t", "`T");
         }
+
         bench.on_source(&Vec::from_iter(statements.iter().map(String::as_str))).await?;
         target.history.extend(statements);
     }
+
     Ok(())
 }
 
@@ -155,9 +164,11 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
              target-table: {name}}}"
         )
     };
+
     let routes = Vec::from_iter(targets.iter().map(route));
     let names = targets.iter().map(|it| it.name.as_str());
     let shard_mode = if has_lock(seed) { "shard-mode: optimistic" } else { "" };
+
     bench.instance =
         format!("block-allow-list: b, route-rules: [{}]", Vec::from_iter(names).join(", "));
     bench.sections = format!(
@@ -165,22 +176,27 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
         routes.join(", ")
     );
     bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
+
     for Target { name, .. } in &*targets {
         bench
             .on_source(&[&format!("CREATE DATABASE {name}0"), &format!("CREATE DATABASE {name}1")])
             .await?;
     }
+
     round(bench, targets, dice, true).await?;
     bench.mode = "all";
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
+
     if seed.is_multiple_of(2) {
         // The copy stands for another tool, and an incremental task begins in the past.
         bench.on_target(&["DROP DATABASE dm_meta"]).await?;
         bench.mode = "incremental";
         bench.instance += &crate::sync::later_tables::meta(bench).await?;
     }
+
     round(bench, targets, dice, false).await?;
     let mut run = bench.begin().await?;
     for _ in 0..N_ROUNDS {
@@ -196,11 +212,13 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
                 suspended.push(table);
             }
         }
+
         let stops_before = dice.random();
         let stops_after = dice.random();
         targets.iter_mut().for_each(|it| {
             it.history.push(format!("-- stopped: {stops_before}, killed: {stops_after}"))
         });
+
         if stops_before {
             run.drain().await?;
             round(bench, targets, dice, true).await?;
@@ -208,21 +226,27 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
         } else {
             round(bench, targets, dice, true).await?;
         }
+
         let end = bench.source_end().await?.position;
         run.until("the main stream has read all", |view| view.source.position >= end).await?;
+
         if stops_after {
             run.abort().await;
             run = bench.begin().await?;
         }
+
         for table in suspended {
             run.command(table, TableAction::Resume).await?;
         }
+
         bench.settle(&run).await?;
         run.until("all tables are back", |view| view.detached.is_empty()).await?;
     }
+
     for target in &*targets {
         target.compare(bench).await?;
     }
+
     run.drain().await
 }
 
@@ -238,6 +262,7 @@ async fn play_seeds(mut bench: Bench, n_seeds: u64) -> Result<()> {
             || Vec::from_iter(targets.iter().map(|it| it.history.join("\n"))).join("\n\n");
         outcome.with_context(|| format!("seed {seed}:\n{}", histories()))?;
     }
+
     Ok(())
 }
 

@@ -18,6 +18,7 @@ filters:
   f: {schema-pattern: "plain", table-pattern: "*", events: ["truncate table", "drop table", "delete"], action: Ignore}
 "#
     .to_owned();
+
     bench
         .on_source(&[
             "CREATE DATABASE shop_01",
@@ -34,6 +35,7 @@ filters:
             "CREATE TABLE plain.t (a INT PRIMARY KEY)",
         ])
         .await?;
+
     bench
         .on_target(&[
             "CREATE DATABASE shop",
@@ -44,6 +46,7 @@ filters:
             "CREATE TABLE kept.t (a INT PRIMARY KEY)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -66,6 +69,7 @@ filters:
             "DROP TABLE plain.u",
         ])
         .await?;
+
     bench.settle(&run).await?;
     let orders = "SELECT COUNT(*) FROM shop.orders WHERE (c_source, c_schema, c_table, id, \
                   v) IN (('one','01','1',2,'b'), ('one','01','2',9,'c'), ('one','01','2',2,'d'), \
@@ -75,6 +79,7 @@ filters:
     ensure!(bench.number_on_target("SELECT SUM(id) FROM shop.users").await? == 3);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM kept.t").await? == 3);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM kept.u").await? == 1);
+
     let schemas = "SELECT COUNT(*) FROM information_schema.schemata \
                    WHERE schema_name IN ('other', 'plain', 'shop_01')";
     ensure!(bench.number_on_target(schemas).await? == 0);
@@ -84,6 +89,7 @@ filters:
     bench.on_source(&["ALTER TABLE shop_01.users ADD COLUMN n INT"]).await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");
+
     Ok(())
 }
 

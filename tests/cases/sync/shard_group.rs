@@ -56,11 +56,13 @@ impl Group {
             n_shards,
             next: AtomicU64::new(1),
         };
+
         for source in &group.sources {
             source
                 .execute(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"])
                 .await?;
         }
+
         for shard in group.shards() {
             group
                 .on(
@@ -70,9 +72,11 @@ impl Group {
                 )
                 .await?;
         }
+
         group.write().await?;
         group.runs = vec![group.run(0)?, group.run(1)?];
         group.same().await?;
+
         Ok(group)
     }
 
@@ -88,6 +92,7 @@ impl Group {
                  target-table: {name}}}"
             )
         };
+
         let instance = |n| {
             format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log, x, y]}}")
         };
@@ -101,6 +106,7 @@ impl Group {
             instance(1),
             ["orders", "log", "x", "y"].map(route).join(", "),
         );
+
         Subtask::new(task, self.source_yaml(source)).run(self.next_number())
     }
 
@@ -133,6 +139,7 @@ impl Group {
                  INSERT INTO log_{shard} (id) VALUES ({id}); "
             )
         };
+
         for source in 0..2 {
             self.on(
                 (source, 0),
@@ -140,6 +147,7 @@ impl Group {
             )
             .await?;
         }
+
         Ok(())
     }
 
@@ -190,6 +198,7 @@ impl Group {
                     expected.extend(rows(source, table).await?);
                 }
             }
+
             expected.sort();
             let found = rows(&self.target, name).await?;
             let first = expected.iter().zip(&found).find(|(expected, found)| expected != found);
@@ -200,6 +209,7 @@ impl Group {
                 expected.len()
             );
         }
+
         Ok(())
     }
 
@@ -223,8 +233,10 @@ async fn rows(server: &Server, table: &str) -> Result<Vec<Vec<String>>> {
         values.sort();
         values
     };
+
     let mut rows =
         server.session().await?.query_map(format!("SELECT * FROM app.{table}"), named).await?;
     rows.sort();
+
     Ok(rows)
 }

@@ -34,6 +34,7 @@ async fn arrival(target: &mut Conn, id: u64) -> Result<Instant> {
         ensure!(since.elapsed() < LIMIT, "row {id} does not arrive");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     Ok(Instant::now())
 }
 
@@ -47,6 +48,7 @@ async fn speed(target: &mut Conn, ids: &[u64]) -> Result<f64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
     const ALTER: &str = "ALTER TABLE orders_# RENAME COLUMN note TO remark";
+
     let wait =
         Duration::from_secs(std::env::var("DM_WAIT_SECONDS").map_or(Ok(1), |text| text.parse())?);
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 4).await?;
@@ -54,29 +56,36 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
     let mut target = group.target.connect().await?;
     let others = group.shards().split_off(1);
     group.on((0, 0), ALTER).await?;
+
     let begun = Instant::now();
     let mut rounds = tokio::time::interval(ROUND);
     let mut waiting = Vec::new();
     let mut longest = Duration::ZERO;
+
     while waiting.is_empty() || begun.elapsed() < wait {
         rounds.tick().await;
         waiting.push(insert(&group, &mut sources[0], 0, ROWS).await?);
+
         let mut written = Vec::new();
         for (source, shard) in &others {
             written.push((insert(&group, &mut sources[*source], *shard, 1).await?, Instant::now()));
         }
+
         for (id, at) in written {
             longest = longest.max(arrival(&mut target, id).await? - at);
         }
     }
+
     let early = group
         .target
         .number(&format!("SELECT COUNT(*) FROM app.orders WHERE id = {}", waiting[0]))
         .await?;
     ensure!(early == 0, "the shard did not wait");
+
     for shard in others {
         group.on(shard, ALTER).await?;
     }
+
     let catching_up = speed(&mut target, &waiting).await?;
     group.settle().await?;
 
@@ -96,10 +105,12 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
                 insert(&group, &mut sources[0], shard, 1).await?;
             }
         }
+
         group.runs.insert(0, group.run(0)?);
         let main = speed(&mut target, &waiting).await? * (ROWS + n_shards - 1) as f64 / ROWS as f64;
         println!("main stream on {binlog}: {main:.0} rows/s, ratio {:.2}", catching_up / main);
         group.settle().await?;
     }
+
     group.finish().await
 }

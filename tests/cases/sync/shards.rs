@@ -32,6 +32,7 @@ async fn roll_out(kind: ServerKind, mode: &'static str) -> Result<()> {
             group.same().await?;
         }
     }
+
     until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_table_stream", 0).await?;
     ensure!(group.runs[0].leader.with(|locks| locks.list()).is_empty(), "a lock is left");
     group.finish().await
@@ -60,6 +61,7 @@ async fn all_kinds_of_ddl_are_rolled_out_optimistically() -> Result<()> {
 async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<()> {
     const KEYS: &str = "SELECT COUNT(*) FROM information_schema.statistics \
                         WHERE table_schema = 'app' AND table_name = 'orders' AND column_name = 'p'";
+
     for mode in ["pessimistic", "optimistic"] {
         let group = Group::start(ServerKind::MariaDb, mode, 2).await?;
         for (alter, condition) in [
@@ -77,15 +79,18 @@ async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<(
             until_number(&group, &format!("{KEYS} AND {condition}"), 1).await?;
             until_number(&group, KEYS, 1).await?;
         }
+
         for shard in group.shards() {
             group.on(shard, "ALTER TABLE orders_# DROP FOREIGN KEY orders_#_ibfk_1").await?;
             group.write().await?;
         }
+
         group.same().await?;
         until_number(&group, "SELECT COUNT(*) FROM information_schema.referential_constraints", 0)
             .await?;
         group.finish().await?;
     }
+
     Ok(())
 }
 
@@ -93,6 +98,7 @@ async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<(
 async fn without_a_leader_only_the_altered_shard_waits() -> Result<()> {
     let group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
     group.runs[0].leader.set_reachable(false);
+
     // A column that the other shards have no value for.
     let alter = "ALTER TABLE orders_# ADD c INT NOT NULL";
     group.on((0, 0), alter).await?;
@@ -101,10 +107,12 @@ async fn without_a_leader_only_the_altered_shard_waits() -> Result<()> {
     group.until_detached(0, "orders_0", DetachedState::WaitingForLock).await?;
     group.runs[0].leader.with(|locks| locks.forget_reports());
     group.runs[0].leader.set_reachable(true);
+
     for shard in group.shards().into_iter().skip(1) {
         group.write().await?;
         group.on(shard, alter).await?;
     }
+
     group.finish().await
 }
 
@@ -113,21 +121,25 @@ async fn a_running_ddl_of_a_merged_table_is_adopted() -> Result<()> {
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 1).await?;
     let mut reader = group.target.connect().await?;
     reader.query_drop("BEGIN; SELECT * FROM app.orders").await?;
+
     for shard in group.shards() {
         // A second run would undo the first.
         group
             .on(shard, "ALTER TABLE orders_# RENAME COLUMN v TO note, RENAME COLUMN note TO v")
             .await?;
     }
+
     until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_ddl_intent WHERE state = 'sent'", 1)
         .await?;
     for source in 0..2 {
         group.fail_over(source).await?;
     }
+
     group.on((0, 0), "INSERT INTO log_# VALUES (0)").await?;
     until_number(&group, "SELECT COUNT(*) FROM app.log", 3).await?;
     reader.query_drop("ROLLBACK").await?;
     group.write().await?;
+
     group.finish().await
 }
 
@@ -138,6 +150,7 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
                           INSERT INTO _orders_#_gho SELECT *, 3 FROM orders_#; \
                           RENAME TABLE orders_# TO _orders_#_del, _orders_#_gho TO orders_#; \
                           DROP TABLE _orders_#_del";
+
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 2).await?;
     for (at, shard) in group.shards().into_iter().enumerate() {
         group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
@@ -146,9 +159,11 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
             "XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); \
              XA END 'x'"
         );
+
         group.on(shard, &format!("{xa}; XA PREPARE 'x'; XA COMMIT 'x'")).await?;
         group.on(shard, GH_OST).await?;
         group.write().await?;
+
         if at == 0 {
             group
                 .on(
@@ -161,13 +176,16 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
             group.fail_over(0).await?;
         }
     }
+
     group.same().await?;
+
     // A new shard joins through the lock. When it is dropped, nobody waits for it any more.
     group.on((1, 8), "CREATE TABLE log_# (id INT); INSERT INTO log_# VALUES (8)").await?;
     group.same().await?;
     for shard in group.shards() {
         group.on(shard, "ALTER TABLE log_# ADD w INT").await?;
     }
+
     group.until_detached(1, "log_1", DetachedState::WaitingForLock).await?;
     group.on((1, 8), "DELETE FROM log_#; DROP TABLE log_#").await?;
     group.finish().await
@@ -181,11 +199,13 @@ async fn pt_osc_on_each_shard_is_one_ddl_for_the_lock() -> Result<()> {
         run_pt_osc(&group.sources[source], &table, "CHANGE note remark VARCHAR(20)", &[]).await?;
         group.on((source, shard), "UPDATE orders_# SET remark = id").await?;
         group.write().await?;
+
         if at < 3 {
             group.until_detached(source, &table, DetachedState::WaitingForLock).await?;
             group.fail_over(source).await?;
         }
     }
+
     group.same().await?;
     ensure!(dm_tests::contents::tables(&group.target, "app").await? == ["log", "orders"]);
     group.finish().await
@@ -198,15 +218,18 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
     group.same().await?;
     group.runs[0].leader.set_reachable(false);
     group.on((0, 0), "ALTER TABLE orders_0 ADD KEY k (v)").await?;
+
     // Row -2 passes through the waiting shard and stays in another one. Row -1 leaves the waiting
     // shard.
     let moves = "INSERT INTO orders_0 (id) VALUES (-2); DELETE FROM orders_0 WHERE id < 0; \
                  INSERT INTO orders_1 (id, v) VALUES (-2, 2)";
     group.on((0, 0), moves).await?;
     until_number(&group, "SELECT COUNT(*) FROM app.orders WHERE id = -2", 1).await?;
+
     group.on((0, 0), "INSERT INTO orders_1 (id, v) VALUES (-1, 1)").await?;
     group.until_detached(0, "orders_1", DetachedState::Suspended).await?;
     group.runs[0].leader.set_reachable(true);
+
     group.finish().await
 }
 
@@ -219,6 +242,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
                       table-pattern: 't_*', target-schema: app, target-table: t, \
                       extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
         .to_owned();
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -232,6 +256,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
             "CREATE TABLE app.t (id INT, v INT, shard CHAR(1), PRIMARY KEY (id, shard))",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -243,6 +268,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
         view.detached.iter().any(|it| it.reason.contains("1 of 2"))
     })
     .await?;
+
     bench
         .on_source(&[
             "INSERT INTO app.t_b VALUES (1, 10)",
@@ -253,6 +279,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
         .await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(w) FROM app.t").await? == 110);
+
     run.drain().await
 }
 
@@ -264,6 +291,7 @@ async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()>
     let child = "CREATE TABLE test.child (v INT, FOREIGN KEY (v) REFERENCES app.orders (v))";
     let jobs = "SELECT COUNT(*) FROM mysql.tidb_ddl_history \
                 WHERE job_meta LIKE '%ALTER TABLE `app`.`orders`%'";
+
     for (clauses, n_jobs) in [
         ("ADD KEY k0 (v)", 1),
         ("DROP KEY k0, ADD KEY k1 (v, id)", 2),
@@ -272,12 +300,15 @@ async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()>
         if n_jobs == 5 {
             group.target.execute(&[child]).await?;
         }
+
         for shard in group.shards() {
             group.on(shard, &format!("ALTER TABLE orders_# {clauses}")).await?;
         }
+
         group.same().await?;
         until_number(&group, jobs, n_jobs).await?;
     }
+
     group.finish().await
 }
 
@@ -289,6 +320,7 @@ async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
     let keys = "SELECT GROUP_CONCAT(index_name, ':', non_unique, ':', column_name \
                 ORDER BY index_name, seq_in_index) FROM information_schema.statistics \
                 WHERE table_name = 'orders' AND index_name <> 'PRIMARY'";
+
     for (clauses, wanted) in [
         ("ADD KEY (v), ADD KEY (note)", "note:1:note,v:1:v"),
         ("ADD w INT, DROP KEY v, ADD UNIQUE (v, id)", "note:1:note,v:0:v,v:0:id"),
@@ -299,6 +331,7 @@ async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
         for shard in group.shards() {
             group.on(shard, &format!("ALTER TABLE orders_# {clauses}")).await?;
         }
+
         until_number(&group, "SELECT COUNT(*) FROM mysql.tidb_ddl_job", 1).await?;
         group.fail_over(0).await?;
         group.fail_over(1).await?;
@@ -307,8 +340,10 @@ async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
         group.same().await?;
         until_number(&group, &format!("SELECT ({keys}) <=> '{wanted}'"), 1).await?;
     }
+
     let changed = "SELECT COUNT(*) FROM information_schema.columns WHERE table_name = 'orders' \
                    AND collation_name = 'utf8mb4_general_ci'";
     until_number(&group, changed, 1).await?;
+
     group.finish().await
 }

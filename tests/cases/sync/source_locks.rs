@@ -27,6 +27,7 @@ async fn start(source: Version, consistency: &str) -> Result<Pair> {
         "INSERT INTO app.t VALUES (1)",
     ])
     .await?;
+
     Ok(pair)
 }
 
@@ -102,14 +103,17 @@ async fn n_executed(pair: &Pair, counter: &str) -> Result<u64> {
 /// In the table without a key, a view at a wrong position loses or repeats rows.
 async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()> {
     let pair = start(source, "auto").await?;
+
     // Each commit stays in the binlog for a while before it is visible.
     pair.source.execute_as_root(&["SET GLOBAL binlog_group_commit_sync_delay = 5000"]).await?;
     start_long_select(&pair).await?;
+
     let n_locks = async || {
         anyhow::Ok(
             n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?,
         )
     };
+
     let n_before = n_locks().await?;
     let is_done = Cell::new(false);
     let mut conn = pair.source.session().await?;
@@ -123,9 +127,11 @@ async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()>
         }
         anyhow::Ok(())
     };
+
     let (run, ()) =
         tokio::try_join!(async { pair.begin().await.inspect(|_| is_done.set(true)) }, write)?;
     assert_eq!(n_locks().await?, n_before);
+
     finish(&pair, run).await
 }
 
@@ -144,14 +150,17 @@ async fn mysql_8_4_is_not_locked_if_its_writer_pauses() -> Result<()> {
 async fn mysql_that_always_commits_is_paused_without_errors() -> Result<()> {
     let pair = start(Version::MYSQL_8_4, "auto").await?;
     pair.on_source(&["CREATE TABLE app.u (v INT)"]).await?;
+
     // This session counts as a commit in progress, until DM pauses the writes.
     let mut committer = pair.source.root().await?;
     committer.query_drop("SET gtid_next = 'ANONYMOUS'").await?;
+
     let commit = async {
         until_statement(&pair, "FLUSH TABLES").await?;
         anyhow::Ok(committer.disconnect().await?)
     };
     start_long_select(&pair).await?;
+
     let n_before = n_executed(&pair, "Com_lock_tables").await?;
     let is_done = Cell::new(false);
     let write = async |first: &str, second: &str| {
@@ -163,11 +172,14 @@ async fn mysql_that_always_commits_is_paused_without_errors() -> Result<()> {
             conn.query_drop(format!("INSERT INTO app.{second} VALUES (5)")).await?;
             conn.query_drop("COMMIT").await?;
         }
+
         anyhow::Ok(())
     };
+
     let begin = async { pair.begin().await.inspect(|_| is_done.set(true)) };
     let (run, (), (), ()) = tokio::try_join!(begin, commit, write("t", "u"), write("u", "t"))?;
     assert_eq!(n_executed(&pair, "Com_lock_tables").await?, n_before);
+
     finish(&pair, run).await
 }
 
@@ -178,9 +190,11 @@ async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Re
     let mut pair = start(Version::MYSQL_8_4, "auto").await?;
     pair.instance += ", block-allow-list: only";
     pair.sections += "\nblock-allow-list: {only: {do-dbs: [app]}}";
+
     // An old InnoDB transaction would postpone the lock.
     pair.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (v INT) ENGINE = MyISAM"])
         .await?;
+
     let semi_sync = [
         "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
         "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, \
@@ -188,9 +202,11 @@ async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Re
     ];
     pair.source.execute_as_root(&semi_sync).await?;
     start_long_select(&pair).await?;
+
     let mut writer = pair.source.session().await?;
     let written =
         tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
+
     let until_counted = async |counter: &str| {
         wait::until(counter, LIMIT, || async {
             Ok((n_executed(&pair, counter).await? > 0).then_some(()))
@@ -198,28 +214,34 @@ async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Re
         .await
     };
     until_counted("Rpl_semi_sync_source_wait_sessions").await?;
+
     let run = pair.spawn().await?;
     until_counted("Com_unlock_tables").await?;
+
     // After a flush, this would wait for the long SELECT.
     pair.source
         .execute_as_root(&["SET SESSION lock_wait_timeout = 1", "SELECT 1 FROM app.t"])
         .await?;
     pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
     written.await??;
+
     finish(&pair, run).await
 }
 
 async fn table_locks_give_way_behind_a_transaction(source: Version) -> Result<()> {
     let pair = start(source, "lock").await?;
+
     // The table that is written is locked first, while the request waits for the other.
     pair.on_source(&["CREATE TABLE app.u (v INT)"]).await?;
     let mut open = pair.source.root().await?;
     open.query_drop("BEGIN; INSERT INTO app.u VALUES (3)").await?;
+
     let run = pair.spawn().await?;
     until_statement(&pair, "LOCK TABLES").await?;
     write(&pair).await?;
     until_blocked_on(&run, &format!("connection {} (transaction", open.id())).await?;
     open.query_drop("COMMIT").await?;
+
     finish(&pair, run).await
 }
 

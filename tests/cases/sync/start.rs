@@ -18,8 +18,10 @@ async fn a_start_time_is_used_once(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.t VALUES (2)",
         ])
         .await?;
+
     let mut conn = bench.source.connect().await?;
     conn.query_drop("SELECT SLEEP(2)").await?;
+
     let moment: String = conn.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("a time")?;
     conn.disconnect().await?;
     bench
@@ -30,17 +32,20 @@ async fn a_start_time_is_used_once(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.start_time = Some(moment);
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(run.view().consumed.start_time);
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 7);
     run.kill().await?;
+
     // the leader does not know yet that the start time was used; if the run used it again, rows
     // would arrive twice
     bench.on_source(&["INSERT INTO app.t VALUES (5)"]).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 12);
+
     run.drain().await
 }
 
@@ -60,11 +65,13 @@ async fn the_same_start_time_counts_again_after_a_stop() -> Result<()> {
     bench.on_source(&["SELECT SLEEP(2)"]).await?;
     bench.start_time = Some(bench.source.text("SELECT CAST(NOW() AS CHAR)").await?);
     bench.on_source(&["INSERT INTO app.t VALUES (1), (2)"]).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     bench.on_target(&["DELETE FROM app.t"]).await?;
     bench.created += 1;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -77,18 +84,22 @@ async fn a_start_time_has_the_offset_of_its_season(kind: ServerKind) -> Result<(
     let table = ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"];
     bench.on_source(&table).await?;
     bench.on_target(&table).await?;
+
     for (month, day) in [(1, "2036-01-15"), (7, "2036-07-15")] {
         for (id, time) in [(month * 100, "11:30:00"), (month, "12:30:00")] {
             let then = format!("SET SESSION timestamp = UNIX_TIMESTAMP('{day} {time}')");
             let insert = format!("INSERT INTO app.t VALUES ({id})");
             bench.on_source(&["SET SESSION time_zone = 'SYSTEM'", &then, &insert]).await?;
         }
+
         (bench.start_time, bench.created) = (Some(format!("{day} 12:00:00")), bench.created + 1);
         let run = bench.begin().await?;
         bench.settle(&run).await?;
         run.drain().await?;
     }
+
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 1 + 7);
+
     Ok(())
 }
 
@@ -118,6 +129,7 @@ async fn a_start_time_stands_in_for_an_empty_meta() -> Result<()> {
     bench.instance = "meta: {binlog-name: '', binlog-pos: 0, binlog-gtid: ''}".to_owned();
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 20011, "{failure:#?}");
+
     bench.start_time = Some("2020-01-01 00:00:00".to_owned());
     bench
         .on_source(&[
@@ -126,6 +138,7 @@ async fn a_start_time_stands_in_for_an_empty_meta() -> Result<()> {
             "INSERT INTO app.t VALUES (1)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -142,6 +155,7 @@ async fn purged_binlogs_are_named(mut bench: Bench) -> Result<()> {
             format!("meta: {{binlog-gtid: '{uuid}:1'}}")
         }
     };
+
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -151,9 +165,11 @@ async fn purged_binlogs_are_named(mut bench: Bench) -> Result<()> {
             "FLUSH BINARY LOGS",
         ])
         .await?;
+
     bench.source.purge_binlogs_to(&bench.source_end().await?.position.file).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.retry == Retry::Never && failure.report.code == 36069, "{failure:#?}");
+
     Ok(())
 }
 
@@ -175,8 +191,10 @@ async fn rows_without_all_values_are_refused(bench: Bench) -> Result<()> {
             "UPDATE app.t SET v = 2",
         ])
         .await?;
+
     let failure = run.failure().await?;
     ensure!(failure.report.code == 11126, "{failure:#?}");
+
     Ok(())
 }
 
@@ -191,17 +209,20 @@ async fn another_server_at_the_address_is_refused() -> Result<()> {
     let options = ServerOptions::default().with_gtid(false);
     let mut bench = Bench::start_with(ServerKind::MySql, options, ServerKind::MariaDb).await?;
     bench.gtid = false;
+
     let run = bench.begin().await?;
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (a INT)"]).await?;
     bench.settle(&run).await?;
     run.drain().await?;
     ensure!(bench.target.number("SELECT COUNT(*) FROM dm_meta.dm_applier_progress").await? > 0);
+
     bench.source.stop().await?;
     let auto = bench.source.dir().join("data").join("auto.cnf");
     std::fs::write(&auto, "[auto]\nserver-uuid=11111111-2222-3333-4444-555555555555\n")?;
     bench.source.start_again().await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60026, "{failure:#?}");
+
     Ok(())
 }
 
@@ -219,8 +240,10 @@ async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result
             "INSERT INTO app.old VALUES (1)",
         ])
         .await?;
+
     let mut run = bench.begin().await?;
     bench.on_source(&[plain, "INSERT INTO app.altered VALUES (1)"]).await?;
+
     let mut left_out = Vec::new();
     for (table, sql) in [
         ("old", "DELETE FROM app.old"),
@@ -232,12 +255,14 @@ async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result
         bench.on_source(&[sql]).await?;
         let report = run.failure().await.context(sql)?.report;
         ensure!(report.code == 60057 && report.message.contains(table), "{sql}: {report}");
+
         left_out.push(format!("{{db-name: app, tbl-name: {table}}}"));
         bench.instance = "block-allow-list: b".to_owned();
         bench.sections =
             format!("block-allow-list: {{b: {{ignore-tables: [{}]}}}}", left_out.join(", "));
         run = bench.begin().await?;
     }
+
     bench.settle(&run).await?;
     run.drain().await?;
 
@@ -245,5 +270,6 @@ async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result
     (bench.mode, bench.instance, bench.sections) = ("all", String::new(), String::new());
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60057, "{failure:#?}");
+
     Ok(())
 }

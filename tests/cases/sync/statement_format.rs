@@ -52,6 +52,7 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
     bench.begin().await?.drain().await?;
     let file = bench.source.dir().join("rows.txt");
     std::fs::write(&file, "7\n")?;
+
     let load = |table| format!("LOAD DATA INFILE '{}' INTO TABLE {table} (id)", file.display());
     let harmless = [
         "/* job */ INSERT INTO inbox SELECT id FROM app.t",
@@ -63,15 +64,18 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
         "DROP TABLE scratch",
         "INSERT INTO parent VALUES (1)",
     ];
+
     log_statements(&bench, &harmless).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // The task has looked up the triggers of this table already.
     let trigger =
         "CREATE TRIGGER late AFTER INSERT ON inbox FOR EACH ROW UPDATE app.t SET v = v + 1";
     log_statements(&bench, &[trigger, "INSERT INTO inbox VALUES (2)"]).await?;
     let mut failure = run.failure().await?;
     ensure!(failure.report.message.contains("`app`.`t` through `ops`.`inbox`"), "{failure:#?}");
+
     let harmful: [(&[&str], &str); 7] = [
         (&["UPDATE inbox SET id = 3"], "`app`.`t` through `ops`.`bump`"),
         (&["INSERT INTO log VALUES (writes())"], "`app`.`t` through `ops`.`bump`"),
@@ -81,13 +85,16 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
         (&[&load("app.t")], "it changes `app`.`t`"),
         (&["INSERT INTO inbox VALUES (4)", "DROP TRIGGER late"], "removed since"),
     ];
+
     for (id, (statements, why)) in (1..).zip(harmful) {
         log_statements(&bench, statements).await?;
+
         let skip = Operator {
             id,
             kind: OperatorKind::Skip,
             position: failure.ddl_at.context("a position")?,
         };
+
         failure = bench
             .spawn_with(vec![skip])
             .await?
@@ -99,6 +106,7 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
             "{statements:?}: {failure:#?}"
         );
     }
+
     Ok(())
 }
 
@@ -109,6 +117,7 @@ on_pairs!(statements_are_traced:
 
 async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result<()> {
     prepare(&mut bench).await?;
+
     let grants = [
         "REVOKE ALL PRIVILEGES, GRANT OPTION FROM dm",
         "GRANT RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO dm",
@@ -116,12 +125,14 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
         "GRANT SELECT ON percona.* TO dm",
     ];
     bench.source.execute_as_root(&grants).await?;
+
     let run = bench.begin().await?;
     let prefix = if bench.source.kind() == ServerKind::MariaDb {
         "SET STATEMENT max_statement_time=60 FOR"
     } else {
         ""
     };
+
     let tools = [
         &format!(
             "{prefix} INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) \
@@ -137,9 +148,11 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
          INDEX(`PRIMARY`) WHERE ((`id` >= '1')) AND ((`id` <= '9')) /*checksum chunk*/",
         "DELETE FROM `percona`.`checksums` WHERE db = 'app'",
     ];
+
     log_statements(&bench, &tools).await?;
     let report = run.failure().await?.report;
     ensure!(report.workaround.contains("Leave the database `percona` out"), "{report}");
+
     bench.sections = bench.sections.replace("[ops]", "[ops, percona]");
     bench.created += 1;
 
@@ -148,6 +161,7 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
     } else {
         "SHOW_ROUTINE ON *.*"
     };
+
     for (sql, privileges) in [
         ("INSERT INTO inbox SELECT id FROM app.t", "TRIGGER ON `ops`.*"),
         ("INSERT INTO of_log SELECT id FROM app.t", "SELECT, SHOW VIEW ON `ops`.*"),
@@ -159,6 +173,7 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
         ensure!(report.code == 60840 && report.message.ends_with(&grant), "{report}");
         bench.source.execute_as_root(&[&grant]).await?;
     }
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -49,6 +49,7 @@ async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
          CREATE TABLE c (id INT, v INT); CREATE TABLE other (id INT)",
     )
     .await?;
+
     bench.settle(&run).await?;
     bench
         .on_target(&[
@@ -58,15 +59,18 @@ async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     script(&bench, "ALTER TABLE b ADD UNIQUE KEY u (id); INSERT INTO c VALUES (1, 1)").await?;
+
     let transaction = |id| {
         format!(
             "BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); \
              INSERT INTO b VALUES ({id}); COMMIT"
         )
     };
+
     script(&bench, &(1..=300).map(transaction).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench, "other", 300).await?;
     run.abort().await;
+
     let run = bench.begin().await?;
     bench
         .on_target(&[
@@ -75,10 +79,12 @@ async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
             "ALTER TABLE app.c ADD v INT",
         ])
         .await?;
+
     for (table, reason) in [("a", "1062"), ("b", "ADD UNIQUE"), ("c", "36027")] {
         until_suspended(&run, table, reason).await?;
         command(&run, table, TableAction::Resume).await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -103,10 +109,12 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
          XA PREPARE 'x'",
     )
     .await?;
+
     bench.settle(&run).await?;
     for table in ["child", "a"] {
         command(&run, table, TableAction::Suspend).await?;
     }
+
     bench.on_source(&["XA COMMIT 'x'"]).await?;
     script(
         &bench,
@@ -116,9 +124,11 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     )
     .await?;
     until_rows(&bench, "other", 2).await?;
+
     // MySQL 9.7 logs what a cascade changes, so there the parent need not wait for its child.
     let parent_waits = bench.source.version() != dm_tests::Version::MYSQL_9_7;
     until_rows(&bench, "parent", if parent_waits { 2 } else { 1 }).await?;
+
     // `b` is ready, but the RENAME needs `a`. The parent is ready, too.
     let held = [("b", "a"), ("x", "a"), ("parent", "child")];
     for (table, partner) in &held[..if parent_waits { 3 } else { 2 }] {
@@ -129,10 +139,12 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
         })
         .await?;
     }
+
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }
     bench.settle_same(&run, &["app"]).await?;
+
     // The main stream has the table definitions that the catch-up stream has left.
     script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent")
         .await?;
@@ -146,9 +158,11 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
         run.abort().await;
         run = bench.begin().await?;
         until_suspended(&run, "", "`a` is detached: an operator").await?;
+
         command(&run, "a", workaround).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
+
     run.drain().await
 }
 
@@ -167,20 +181,25 @@ async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(
         .await?;
     script(&bench, "CREATE DATABASE kept; CREATE TABLE kept.t (id INT)").await?;
     bench.settle(&run).await?;
+
     let mut reader = reader(&bench, "app.a").await?;
     bench.on_source(&["DROP DATABASE app", "INSERT INTO kept.t VALUES (1)"]).await?;
+
     let sql = "SELECT COUNT(*) FROM kept.t";
     wait::until(sql, LIMIT, || async {
         Ok((bench.number_on_target(sql).await? == 1).then_some(()))
     })
     .await?;
+
     for table in ["a", "b", "c"] {
         command(&run, table, TableAction::Suspend).await?;
     }
+
     for table in ["a", "b", "c"] {
         until_suspended(&run, "", &format!("`{table}` is detached: an operator")).await?;
         command(&run, table, TableAction::Resume).await?;
     }
+
     reader.query_drop("ROLLBACK").await?;
     script(&bench, "CREATE TABLE c (n INT); INSERT INTO c VALUES (2)").await?;
     bench.settle_same(&run, &["app", "kept"]).await?;
@@ -189,9 +208,11 @@ async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(
     script(&bench, "DROP DATABASE app").await?;
     script(&bench, "CREATE TABLE d (n INT); INSERT INTO d VALUES (3)").await?;
     until_suspended(&run, "d", "`c` is detached: an operator").await?;
+
     command(&run, "", TableAction::Copy).await?;
     command(&run, "c", TableAction::Resume).await?;
     bench.settle_same(&run, &["app", "kept"]).await?;
+
     run.drain().await
 }
 

@@ -75,6 +75,7 @@ pub(crate) async fn while_writing<T>(
         }
         anyhow::Ok(())
     };
+
     let work = async { work.await.inspect(|_| is_done.store(true, Ordering::Relaxed)) };
     Ok(tokio::try_join!(writer, work)?.1)
 }
@@ -95,6 +96,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     let source = &bench.source;
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app"]).await?;
+
     script(
         source,
         "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v INT, old INT); \
@@ -102,6 +104,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     )
     .await?;
     bench.settle(&run).await?;
+
     script(
         target,
         "ALTER TABLE t ADD KEY mine (v); INSERT INTO t VALUES (-1, 0, 0), (-2, 0, 0); \
@@ -110,6 +113,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     .await?;
     script(source, &format!("ALTER TABLE t ADD UNIQUE KEY u (old); {}", fill("t"))).await?;
     until_reason(&run, "t", "ADD UNIQUE").await?;
+
     script(
         source,
         "ALTER TABLE t CHANGE old new VARCHAR(9); FLUSH BINARY LOGS; INSERT INTO other VALUES (1)",
@@ -117,6 +121,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     .await?;
     until_number(target, "SELECT COUNT(*) FROM app.other", 1).await?;
     purge(source).await?;
+
     let writes = "BEGIN; INSERT INTO t VALUES (#, 0, 'n#'); DELETE FROM t WHERE id = # % 1000; \
                   INSERT INTO log VALUES (#); INSERT INTO other VALUES (#); COMMIT";
     let copies = async {
@@ -125,11 +130,13 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
             view.detached.iter().all(|it| !it.reason.contains("waits for its copy"))
         })
         .await?;
+
         command(&run, "log", Copy).await?;
         run.abort().await;
         let run = bench.begin().await?;
         until_back(&run).await.map(|()| run)
     };
+
     let run = while_writing(source, writes, Box::pin(copies)).await?;
     bench.settle_same(&run, &["app"]).await?;
     script(target, "ALTER TABLE t DROP KEY mine; ALTER TABLE t DROP KEY u").await?;
@@ -145,6 +152,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
         command(&run, "log", Copy).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
+
     run.drain().await
 }
 
@@ -160,6 +168,7 @@ async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> R
     let parts = |end: u32| {
         format!("PARTITION a VALUES LESS THAN ({end}), PARTITION b VALUES LESS THAN MAXVALUE")
     };
+
     source.execute(&["CREATE DATABASE app"]).await?;
     script(
         source,
@@ -171,6 +180,7 @@ async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> R
     .await?;
     bench.settle(&run).await?;
     script(target, "ALTER TABLE t ADD KEY mine (v)").await?;
+
     for change in [
         format!("REORGANIZE PARTITION a, b INTO ({})", parts(4)),
         format!("PARTITION BY RANGE (id) ({})", parts(3)),
@@ -181,11 +191,13 @@ async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> R
             &format!("ALTER TABLE t {change}; REPLACE INTO t (id) VALUES (1), (2), (3), (4)"),
         )
         .await?;
+
         command(&run, "t", Copy).await?;
         until_back(&run).await?;
         script(source, "ALTER TABLE t TRUNCATE PARTITION a").await?;
         bench.settle_same(&run, &["app"]).await?;
     }
+
     script(target, "ALTER TABLE t DROP KEY mine").await?;
     run.drain().await
 }
@@ -197,12 +209,14 @@ on_pairs!(a_copy_brings_the_partitions_that_the_source_has_now:
 
 async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app"]).await?;
+
     let child = |name| {
         format!(
             "CREATE TABLE {name} (id INT, FOREIGN KEY (id) REFERENCES parent (id) \
              ON DELETE CASCADE)"
         )
     };
+
     let tables = format!(
         "CREATE TABLE parent (id INT PRIMARY KEY); {}; {}; CREATE TABLE new_b (id INT)",
         child("child"),
@@ -213,6 +227,7 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
         &format!("{tables}; INSERT INTO parent VALUES (1); INSERT INTO new_a VALUES (1)"),
     )
     .await?;
+
     (bench.mode, bench.instance) = ("all", "block-allow-list: b".to_owned());
     bench.sections = "block-allow-list: {b: {do-dbs: [app], ignore-tables: [{db-name: app, \
                       tbl-name: \"new_*\"}]}}"
@@ -220,9 +235,11 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
     bench.begin().await?.drain().await?;
     script(&bench.target, "CREATE TABLE new_b (id INT); INSERT INTO new_b VALUES (1)").await?;
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
+
     let run = bench.begin().await?;
     command(&run, "new_b", Add).await?;
     command(&run, "new_a", Add).await?;
+
     let writes = "INSERT INTO parent VALUES (#); INSERT INTO child VALUES (#); \
                   INSERT INTO new_a VALUES (#); DELETE FROM parent WHERE id = # - 3 AND id % 2 = 0";
     let copies = async {
@@ -231,12 +248,15 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
             bench.number_on_target("SELECT COUNT(*) FROM app.new_b").await? == 1,
             "rows were deleted unasked"
         );
+
         command(&run, "new_b", Copy).await?;
         until_back(&run).await?;
         script(&bench.target, "DELETE FROM new_a WHERE id = 1").await?;
         command(&run, "child", Copy).await?;
+
         until_back(&run).await
     };
+
     while_writing(&bench.source, writes, Box::pin(copies)).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -250,24 +270,29 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     for server in [&bench.source, &bench.target] {
         server.execute(&["CREATE DATABASE app"]).await?;
     }
+
     script(&bench.target, "CREATE TABLE m (id INT, v INT, shard VARCHAR(9))").await?;
     let tables = "CREATE TABLE u_1 (id INT PRIMARY KEY, v INT); CREATE TABLE u_2 LIKE u_1; \
                   CREATE TABLE m_1 (id INT, v INT); CREATE TABLE m_2 LIKE m_1; \
                   INSERT INTO m_1 VALUES (1, 1); INSERT INTO m_2 VALUES (1, 1)";
+
     // In a nearly empty target a DELETE would scan all rows, and meet the lock below too early.
     script(
         &bench.source,
         &format!("{tables}; {}; INSERT INTO u_1 SELECT -id, v FROM u_2", fill("u_2")),
     )
     .await?;
+
     let routes = "routes: {u: {schema-pattern: app, table-pattern: \"u_*\", target-schema: app, \
                   target-table: u}, m: {schema-pattern: app, table-pattern: \"m_*\", \
                   target-schema: app, target-table: m, extract-table: {table-regexp: \"m_(.*)\", \
                   target-column: shard}}}\nblock-allow-list: {b: {do-dbs: [app]";
+
     (bench.mode, bench.instance) = ("all", "block-allow-list: b, route-rules: [u, m]".to_owned());
     bench.sections = format!("{routes}, ignore-tables: [{{db-name: app, tbl-name: u_2}}]}}}}");
     bench.begin().await?.drain().await?;
     bench.sections = format!("{routes}}}}}");
+
     let mut run = bench.begin().await?;
     let source = &bench.source;
     let target = &bench.target;
@@ -290,11 +315,13 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         let lock = hold(target, lock).await?;
         command(&run, "u_2", action).await?;
         until_reason(&run, "u_2", "10000 of").await?;
+
         run.abort().await;
         lock.disconnect().await?;
         script(source, changes).await?;
         run = bench.begin().await?;
         bench.settle(&run).await?;
+
         same(
             &bench,
             "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2",
@@ -314,6 +341,7 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         Box::pin(copy),
     )
     .await?;
+
     bench.settle(&run).await?;
     same(
         &bench,
@@ -321,6 +349,7 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         "SELECT * FROM app.m",
     )
     .await?;
+
     run.drain().await
 }
 
@@ -336,6 +365,7 @@ async fn same(bench: &Bench, in_source: &str, in_target: &str) -> Result<()> {
         "{in_target}: {:?}",
         expected.iter().zip(&found).find(|(one, other)| one != other)
     );
+
     Ok(())
 }
 
@@ -346,12 +376,14 @@ async fn shards_that_were_marked_for_copy_are_copied_when_they_fit() -> Result<(
     group.on((0, 0), "INSERT INTO orders_0 VALUES (-1, 0, 'moves'), (-2, 0, 'goes')").await?;
     group.on((1, 0), rename).await?;
     until_reason(&group.runs[1], "orders_0", "1 of 2").await?;
+
     let late = Unlock::TableGone(Shard {
         source: SourceId::parse("s0")?,
         table: TableName::new("app", "orders_0"),
     });
     group.runs[0].leader.with(|locks| locks.unlock(&TableName::new("app", "orders"), &late))?;
     until_back(&group.runs[1]).await?;
+
     group
         .on(
             (0, 0),
@@ -366,29 +398,35 @@ async fn shards_that_were_marked_for_copy_are_copied_when_they_fit() -> Result<(
              INSERT INTO orders_1 VALUES (-4, 0, 'new')",
         )
         .await?;
+
     command(&group.runs[0], "orders_0", Copy).await?;
     for table in ["orders_0", "orders_1"] {
         until_reason(&group.runs[0], table, "when its definition fits").await?;
     }
+
     for shard in [0, 1] {
         group.write().await?;
         group.fail_over(0).await?;
         group.on((0, shard), rename).await?;
     }
+
     for _ in 0..20 {
         group.write().await?;
     }
     group.same().await?;
+
     // They are members again.
     for shard in [(1, 0), (0, 0), (0, 1)] {
         group.on(shard, "ALTER TABLE orders_# CHANGE remark text VARCHAR(20)").await?;
         group.write().await?;
     }
+
     group.same().await?;
     Box::pin(refusals_have_a_workaround(&group)).await?;
     for run in group.runs {
         run.drain().await?;
     }
+
     Ok(())
 }
 
@@ -403,6 +441,7 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
     for run in [one, two] {
         command(run, "orders_0", Suspend).await?;
     }
+
     group.on((0, 0), "TRUNCATE orders_0").await?;
     group
         .on(
@@ -412,15 +451,18 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
         .await?;
     until_number(&group.target, "SELECT COUNT(*) FROM app.log WHERE id = -1", 1).await?;
     purge(&group.sources[1]).await?;
+
     for run in [one, two] {
         command(run, "orders_0", Copy).await?;
         until_reason(run, "orders_0", "60710").await?;
     }
+
     let shards =
         [(one, "orders_0"), (two, "orders_0"), (one, "orders_1"), (one, "log_0"), (two, "log_0")];
     for (run, table) in shards {
         command(run, table, Suspend).await?;
     }
+
     script(&group.target, "DELETE FROM orders; DELETE FROM log").await?;
     for (run, table) in shards {
         group.write().await?;
@@ -428,5 +470,6 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
         run.until("it is back", |view| view.detached.iter().all(|it| it.table.table != table))
             .await?;
     }
+
     group.same().await
 }

@@ -56,6 +56,7 @@ async fn every_type_keeps_its_value(bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app", BOTH]).await?;
     bench.on_source(&ROWS).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     // updates and deletes must find rows with these values, by a key and by all columns
     bench
         .on_source(&[
@@ -66,12 +67,15 @@ async fn every_type_keeps_its_value(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let keyless = BOTH.replace("app.types (id INT PRIMARY KEY", "app.bag (id INT");
     bench.on_source(&[&keyless]).await?;
+
     for row in &ROWS {
         let row = row.replace("app.types", "app.bag");
         bench.on_source(&[&row, &row]).await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     bench
         .on_source(&[
@@ -84,9 +88,11 @@ async fn every_type_keeps_its_value(bench: Bench) -> Result<()> {
             "DELETE FROM app.bag WHERE id = 6 LIMIT 1",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     own_types(&bench).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -95,6 +101,7 @@ async fn own_types(bench: &Bench) -> Result<()> {
     if bench.source.kind() != bench.target.kind() {
         return Ok(());
     }
+
     match bench.source.kind() {
         ServerKind::MariaDb => {
             bench

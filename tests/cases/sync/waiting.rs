@@ -34,6 +34,7 @@ async fn only_what_depends_on_a_ddl_waits_for_it(bench: Bench) -> Result<()> {
             "INSERT INTO app.other VALUES (1, 1)",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     let mut reader = reader(&bench, "app.altered").await?;
     bench
@@ -51,14 +52,17 @@ async fn only_what_depends_on_a_ddl_waits_for_it(bench: Bench) -> Result<()> {
             "INSERT INTO app.other VALUES (4, 4)",
         ])
         .await?;
+
     let others = "SELECT COALESCE(GROUP_CONCAT(id ORDER BY id), '') = '1,2,4' FROM app.other";
     wait::until("rows of the other table", LIMIT, || async {
         Ok((bench.number_on_target(others).await? == 1).then_some(()))
     })
     .await?;
+
     let altered = "SELECT COUNT(*) FROM information_schema.columns \
                    WHERE table_schema = 'app' AND column_name = 'w'";
     ensure!(bench.number_on_target(altered).await? == 0, "the ALTER did not wait");
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -75,11 +79,13 @@ on_pairs!(only_what_depends_on_a_ddl_waits_for_it:
 /// variable, the ALTER waits for one second, and the lag is only printed.
 async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     const N_TABLES: usize = 200;
+
     let measured = std::env::var("DM_DDL_SECONDS")
         .ok()
         .map(|text| text.parse().context("DM_DDL_SECONDS"))
         .transpose()?;
     let run = bench.begin().await?;
+
     let mut statements = vec![
         "CREATE DATABASE app".to_owned(),
         "CREATE TABLE app.altered (id INT PRIMARY KEY)".to_owned(),
@@ -88,8 +94,10 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     statements.extend((0..N_TABLES).map(|n| format!("CREATE TABLE app.t{n} (id INT PRIMARY KEY)")));
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     bench.settle_same(&run, &["app"]).await?;
+
     let mut reader = reader(&bench, "app.altered").await?;
     bench.on_source(&["ALTER TABLE app.altered ADD COLUMN w INT"]).await?;
+
     let count = (0..N_TABLES)
         .map(|n| format!("SELECT id FROM app.t{n}"))
         .collect::<Vec<_>>()
@@ -98,6 +106,7 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     let mut source = bench.source.connect().await?;
     let mut target = bench.target.connect().await?;
     let begun = Instant::now();
+
     let mut longest = Duration::ZERO;
     let mut round = 0;
     while round == 0 || begun.elapsed() < Duration::from_secs(measured.unwrap_or(1)) {
@@ -108,6 +117,7 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
         for insert in inserts {
             source.query_drop(insert).await?;
         }
+
         let written = Instant::now();
         let wanted = round * N_TABLES as u64;
         while target.query_first::<u64, _>(&count).await? != Some(wanted) {
@@ -115,11 +125,13 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
         }
         longest = longest.max(written.elapsed());
     }
+
     println!(
         "{N_TABLES} tables, {round} rounds in {:?} beside an ALTER: longest lag {longest:?}",
         begun.elapsed()
     );
     ensure!(measured.is_none() || longest < Duration::from_secs(1), "the lag was {longest:?}");
+
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -146,8 +158,10 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.keyless VALUES (3)",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -157,6 +171,7 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     let passed = GtidSet::parse(Flavor::MariaDb, "0-77-900000")?;
     ensure!(
         schema::has_executed(&mut bench.source.session().await?, &passed).await?,
@@ -177,10 +192,12 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
             insert,
         ])
         .await?;
+
     bench.start_time = Some("2033-05-18 03:33:20Z".to_owned());
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
+
     bench
         .on_source(&[
             "SET SESSION timestamp = 2000000010, server_id = 78, gtid_seq_no = 505",
@@ -189,6 +206,7 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
         .await?;
     (bench.start_time, bench.created) =
         (Some("2033-05-18 03:33:30Z".to_owned()), bench.created + 1);
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -205,6 +223,7 @@ async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
         format!("SET SESSION server_id = {server}, gtid_seq_no = {number}")
     };
     let insert = "INSERT INTO app.keyless VALUES (1)";
+
     bench
         .on_source(&[
             "SET GLOBAL gtid_strict_mode = OFF",
@@ -213,12 +232,14 @@ async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.on_source(&[&numbered(77, 900_000), insert]).await?;
+
     let run = bench.begin().await?;
     bench.on_source(&[&numbered(78, 500), insert]).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     bench.on_target(&["UPDATE dm_meta.dm_snapshot_chunk SET snap_server = 'former'"]).await?;
     bench.on_source(&[&numbered(78, 501), insert]).await?;
+
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
@@ -229,11 +250,13 @@ async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
         .on_target(&["UPDATE dm_meta.dm_applier_progress SET low_watermark_gtid = '0-78-502', \
                       row_crc = NULL"])
         .await?;
+
     let report = bench.spawn().await?.failure().await?.report;
     ensure!(
         report.code == 36069 && format!("{report:?}").contains("missing the GTID 0-78-502"),
         "{report:?}"
     );
+
     Ok(())
 }
 
@@ -261,6 +284,7 @@ async fn rolled_back_rows_do_not_come(bench: Bench) -> Result<()> {
             "COMMIT",
         ])
         .await?;
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

@@ -75,6 +75,7 @@ async fn an_alter_runs_as_it_was_written(bench: Bench) -> Result<()> {
         statements.push(format!("INSERT INTO t{at} ({own}) VALUES (1)"));
         statements.push(format!("ALTER TABLE t{at} {change}"));
     }
+
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -100,10 +101,12 @@ async fn charsets_are_the_sources(bench: Bench) -> Result<()> {
             "INSERT INTO there.t VALUES (1, 'ж')",
         ])
         .await?;
+
     bench.settle_same(&run, &["app", "there"]).await?;
     let sql = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' \
                AND collation_name = 'latin1_bin'";
     ensure!(bench.number_on_target(sql).await? == 1);
+
     run.drain().await
 }
 
@@ -121,23 +124,28 @@ async fn a_skipped_change_does_not_stop_later_rows(bench: Bench) -> Result<()> {
         .await?;
     bench.settle(&run).await?;
     bench.on_target(&["INSERT INTO app.t VALUES (100, 1), (101, 1)"]).await?;
+
     bench
         .on_source(&[
             "ALTER TABLE app.t ADD w INT NOT NULL, ADD UNIQUE KEY (v)",
             "INSERT INTO app.t VALUES (1, 10, 5)",
         ])
         .await?;
+
     let failure = run.failure().await?;
     let Some(position) = failure.ddl_at else { anyhow::bail!("no position: {failure:#?}") };
     let run =
         bench.begin_with(vec![Operator { id: 1, kind: OperatorKind::Skip, position }]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT v FROM app.t WHERE id = 1").await? == 10);
+
     run.kill().await?;
     bench.on_source(&["INSERT INTO app.t VALUES (2, 20, 5)"]).await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT v FROM app.t WHERE id = 2").await? == 20);
+
     run.drain().await
 }
 
@@ -157,6 +165,7 @@ async fn renames_run_as_one_statement(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.a (id INT PRIMARY KEY)"]).await?;
+
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -171,9 +180,11 @@ async fn renames_run_as_one_statement(bench: Bench) -> Result<()> {
             "INSERT INTO app.c VALUES (4)",
         ])
         .await?;
+
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.a").await? == 5);
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.c").await? == 5);
+
     run.drain().await
 }
 
@@ -197,6 +208,7 @@ async fn references_follow_routes(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.child VALUES (1, 1)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     bench
@@ -204,9 +216,11 @@ async fn references_follow_routes(mut bench: Bench) -> Result<()> {
                       REFERENCES app.parent (id))"])
         .await?;
     bench.settle(&run).await?;
+
     let sql = "SELECT COUNT(*) FROM information_schema.referential_constraints \
                WHERE constraint_schema = 'app_new' AND unique_constraint_schema = 'app_new'";
     ensure!(bench.number_on_target(sql).await? == 2);
+
     run.drain().await
 }
 
@@ -225,13 +239,16 @@ async fn sequences_are_copied(mut bench: Bench) -> Result<()> {
             "INSERT INTO app.t (v) VALUES (1), (2)",
         ])
         .await?;
+
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT NEXTVAL(app.s)").await? == 102);
+
     bench.on_source(&["INSERT INTO app.t (v) VALUES (3)", "CREATE SEQUENCE app.later"]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 303);
     ensure!(bench.number_on_target("SELECT NEXTVAL(app.later)").await? == 1);
+
     run.drain().await
 }
 

@@ -39,6 +39,7 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
         ])
         .await?;
     bench.on_source(&["INSERT INTO app.t VALUES (1, 'a', NULL), (2, 'b', NULL)"]).await?;
+
     let change = [
         "UPDATE app.t SET v = 'changed' WHERE id = 1",
         "INSERT INTO app.t VALUES (10, 'ten', REPEAT(x'00ff27', 500000))",
@@ -50,6 +51,7 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
         &["DELETE FROM app.t WHERE id = 2", "INSERT INTO app.t VALUES (20, 'twenty', '')"],
     )
     .await?;
+
     bench.on_source(&["INSERT INTO app.t VALUES (3, 'c', NULL)"]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target(ROWS).await? == 3, "rows before their COMMIT");
@@ -58,6 +60,7 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
         view.prepared == ["X'6669727374',X'',1", "X'676976656e207570',X'',1"]
     })
     .await?;
+
     // another owner, which reads the binlog from a place after PREPARE
     run.drain().await?;
     let run = bench.begin().await?;
@@ -66,11 +69,13 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
     decide(&bench, "XA ROLLBACK 'given up'").await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target(STORED).await? == 0, "events stay behind");
+
     // like applications with a transaction manager; one name is used several times
     for id in 100..130 {
         prepare(&bench, "first", &[&format!("INSERT INTO app.t VALUES ({id}, 'x', NULL)")]).await?;
         decide(&bench, "XA COMMIT 'first'").await?;
     }
+
     bench
         .on_source(&[
             "XA START 'one phase'",
@@ -80,6 +85,7 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -98,8 +104,10 @@ async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     prepare(&bench, "before", &["INSERT INTO app.t VALUES (1)"]).await?;
     bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+
     let oldest_kept = bench.source_end().await?.position.file;
     let compress = "SET SESSION binlog_transaction_compression = ON";
+
     let older = [
         "XA START 'older'",
         "INSERT INTO app.t VALUES (2)",
@@ -110,16 +118,20 @@ async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(
     bench.source.execute_as_root(&[&[compressed][..], &older].concat()).await?;
     bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
     prepare(&bench, "newer", &["INSERT INTO app.t VALUES (3)"]).await?;
+
     let run = bench.begin().await?;
     for sql in ["XA COMMIT 'newer'", "XA COMMIT 'older'"] {
         decide(&bench, sql).await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target(ROWS).await? == 2);
+
     bench.source.purge_binlogs_to(&oldest_kept).await?;
     decide(&bench, "XA COMMIT 'before'").await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60025 && report.message.contains("X'6265666f7265'"), "{report}");
+
     Ok(())
 }
 
@@ -142,13 +154,16 @@ async fn write_until(pair: &Pair, writer: u32, is_over: &AtomicBool) -> Result<(
             );
             conns[n % 2].query_drop(sql).await?;
         }
+
         if let Some((at, xid)) = undecided.replace((n % 2, xid)) {
             conns[at].query_drop(format!("XA COMMIT {xid}")).await?;
         }
+
         if is_last {
             break;
         }
     }
+
     Ok(())
 }
 
@@ -160,6 +175,7 @@ async fn copies_begin_under_steady_xa_writers(kind: ServerKind) -> Result<()> {
         "CREATE TABLE app.t (writer INT, n INT, PRIMARY KEY (writer, n))",
     ])
     .await?;
+
     let is_over = AtomicBool::new(false);
     let writing = try_join_all((0..3).map(|writer| write_until(&pair, writer, &is_over)));
     let starting = async {
@@ -167,11 +183,14 @@ async fn copies_begin_under_steady_xa_writers(kind: ServerKind) -> Result<()> {
             Ok((pair.source.number(ROWS).await? > 10).then_some(()))
         })
         .await?;
+
         let run = pair.begin().await?;
         run.command(TableName::new("app", "t"), TableAction::Copy).await?;
         is_over.store(true, Ordering::Relaxed);
+
         anyhow::Ok(run)
     };
+
     let (_, run) = tokio::try_join!(writing, starting)?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -193,12 +212,14 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
     bench.mode = "all";
     bench.instance = "block-allow-list: some".to_owned();
     bench.sections = "block-allow-list: {some: {do-dbs: [app]}}".to_owned();
+
     for schema in ["app", "added"] {
         let sql = format!(
             "CREATE DATABASE {schema}; CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT 1 AS id"
         );
         bench.on_source(&sql.split("; ").collect::<Vec<_>>()).await?;
     }
+
     let run = bench.begin().await?;
     prepare(&bench, "long", &["INSERT INTO app.t VALUES (2)", "INSERT INTO added.t VALUES (2)"])
         .await?;
@@ -206,6 +227,7 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
     run.drain().await?;
     bench.sections = "block-allow-list: {some: {do-dbs: [app, added]}}".to_owned();
     bench.on_target(&["DELETE FROM app.t"]).await?;
+
     let run = bench.begin().await?;
     for (schema, action) in [("app", TableAction::Copy), ("added", TableAction::Add)] {
         run.command(TableName::new(schema, "t"), action).await?;
@@ -215,6 +237,7 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
         })
         .await?;
     }
+
     // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks. MySQL
     // needs no lock.
     let locks: Option<(String, u64)> = bench
@@ -228,6 +251,7 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
         locks.as_ref().is_some_and(|(_, n)| if needs_lock { *n >= 2 } else { *n == 0 }),
         "{locks:?}"
     );
+
     decide(&bench, "XA COMMIT 'long'").await?;
     bench.settle_same(&run, &["app", "added"]).await?;
     run.drain().await
@@ -247,8 +271,10 @@ async fn table_locks_wait_for_a_transaction_whose_session_has_ended() -> Result<
     pair.instance = "mydumper-config-name: m".to_owned();
     pair.sections = "mydumpers: {m: {extra-args: '--consistency lock'}}".to_owned();
     pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
+
     let run = pair.begin().await?;
     prepare(&pair, "left", &["INSERT INTO app.t VALUES (1)"]).await?;
+
     let commit = async {
         wait::until("LOCK TABLES to wait in InnoDB", LIMIT, || async {
             let status: Option<(String, String, String)> =
@@ -260,6 +286,7 @@ async fn table_locks_wait_for_a_transaction_whose_session_has_ended() -> Result<
     };
     tokio::try_join!(run.command(TableName::new("app", "t"), TableAction::Copy), commit)?;
     pair.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -275,6 +302,7 @@ async fn a_copy_waits_for_what_is_prepared_when_it_begins(mut bench: Bench) -> R
         ])
         .await?;
     prepare(&bench, "before", &["INSERT INTO app.t VALUES (2)"]).await?;
+
     let run = bench.spawn().await?;
     wait::until("the copy to ask for prepared transactions", LIMIT, || async {
         let mut root = bench.source.root().await?;
@@ -284,6 +312,7 @@ async fn a_copy_waits_for_what_is_prepared_when_it_begins(mut bench: Bench) -> R
         Ok(asked.is_some_and(|(_, n)| n > 2).then_some(()))
     })
     .await?;
+
     decide(&bench, "XA COMMIT 'before'").await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -13,6 +13,7 @@ impl Collations {
         let ours = self.lines(ours);
         let theirs = self.lines(theirs);
         let n_lines = ours.len().max(theirs.len());
+
         (0..n_lines).find_map(|at| {
             let line = |lines: &[String]| lines.get(at).cloned().unwrap_or_default();
             let ours = line(&ours);
@@ -25,18 +26,21 @@ impl Collations {
         let mut lines: Vec<String> =
             (0..table.columns.len()).map(|idx| self.column(table, idx)).collect();
         let mut indexes: Vec<&Index> = table.indexes.iter().collect();
+
         // Servers show some kinds of indexes before others. This has no effect on rows.
         indexes.sort_by_key(|index| (index.kind != IndexKind::Primary, index.name.to_lowercase()));
         lines.extend(indexes.into_iter().map(plain_index));
         lines.extend(
             table.foreign_keys.iter().map(|key| format!("{key:?}")).collect::<BTreeSet<_>>(),
         );
+
         let charset = table.default_charset().unwrap_or("unknown");
         lines.push(format!(
             "charset {charset}, collation {}, comment {:?}",
             self.collation(charset, table.collation.as_deref()),
             table.comment
         ));
+
         lines
     }
 
@@ -57,9 +61,11 @@ impl Collations {
             .charset
             .as_deref()
             .map(|charset| self.collation(charset, table.column_collation(idx)));
+
         if let Some(generated) = &mut out.generated {
             generated.expression.clear();
         }
+
         if column.data_type == DataType::Json
             && self.0.get("utf8mb4").is_some_and(|it| !it.contains("0900"))
         {
@@ -68,6 +74,7 @@ impl Collations {
             (out.charset, out.collation) =
                 (Some("utf8mb4".to_owned()), Some("utf8mb4_bin".to_owned()));
         }
+
         format!("{out:?}")
     }
 }
@@ -81,6 +88,7 @@ fn plain_default(value: &str, column: &Column) -> String {
     if column.data_type.has_charset() || value.is_empty() || value == "null" {
         return value;
     }
+
     let digits: String = value.chars().filter(char::is_ascii_digit).collect();
     digits.trim_matches('0').to_owned()
 }

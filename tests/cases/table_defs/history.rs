@@ -53,6 +53,7 @@ impl Source {
             ServerKind::MariaDb => Flavor::MariaDb,
             ServerKind::MySql => Flavor::MySql,
         };
+
         let version = ParseContext::version_number(&version);
         let context =
             ParseContext { flavor, version, tidb_comments: false, ..ParseContext::default() };
@@ -64,6 +65,7 @@ impl Source {
             .await?
             .into_iter()
             .collect();
+
         Ok(Self { conn, kind: server.kind(), context, collations: Collations(collations) })
     }
 }
@@ -89,11 +91,13 @@ impl History {
                 name.schema
             ))
             .await?;
+
         let mut tracker = Tracker::new(true);
         tracker.set_schema_defaults(
             &name.schema,
             SchemaDefaults { charset: Some(charset.to_owned()), collation: None },
         );
+
         Ok(Self {
             seed,
             theme,
@@ -126,29 +130,35 @@ impl History {
         if self.is_over {
             return Ok(false);
         }
+
         let sql = self.next_statement();
         source.conn.query_drop(format!("USE {}", self.name.schema)).await?;
+
         if let Err(error) = source.conn.query_drop(&sql).await {
             let mysql_async::Error::Server(_) = error else { return Err(error.into()) };
             source.conn.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
             return Ok(false);
         }
+
         let pieces =
             pieces(&sql, &source.context, &self.name.schema).with_context(|| sql.clone())?;
         for piece in &pieces {
             self.name = piece.renamed_to().or_else(|| piece.target()).context("a table")?;
         }
+
         let row: Option<(String, String)> =
             source.conn.query_first(format!("SHOW CREATE TABLE {}", self.name)).await?;
         let (_, shown) = row.context("a table")?;
         let (_, _, there) =
             parse_create(&shown, SqlMode::default()).with_context(|| shown.clone())?;
+
         for piece in pieces {
             // Only the server knows this, so a task asks it, too.
             let in_doubt = self.table.iter().flat_map(|before| piece.foreign_keys_in_doubt(before));
             let is_new = |name: &String| {
                 piece.added_foreign_keys().iter().any(|it| it.name.as_ref() == Some(name))
             };
+
             let names = in_doubt.filter_map(|key| key.name.clone());
             let kept: Vec<String> =
                 names.filter(|name| there.foreign_key(name).is_some() && !is_new(name)).collect();
@@ -156,6 +166,7 @@ impl History {
                 self.tracker.apply(&piece);
             }
         }
+
         let is_damaged =
             self.table.as_ref().is_some_and(|before| hides_foreign_key(&sql, before, &there));
         let difference = match self.tracker.get(&self.name) {
@@ -172,10 +183,12 @@ impl History {
             Tracked::Stale => Some("not known here any more".to_owned()),
             Tracked::Unknown => Some("never heard of here".to_owned()),
         };
+
         self.played.push(sql);
         self.difference =
             difference.map(|difference| format!("{self}\n  {difference}\n  shown: {shown}"));
         (self.is_over, self.table) = (is_damaged || self.difference.is_some(), Some(there));
+
         Ok(true)
     }
 
@@ -193,6 +206,7 @@ impl History {
         );
         source.conn.query_drop(&sql).await.with_context(|| sql.clone())?;
         ensure!(source.conn.affected_rows() == 1, "no row after {sql}");
+
         Ok(())
     }
 

@@ -118,23 +118,27 @@ impl Dice {
         } else if self.one_in(6) && !sql.contains("NULL") {
             sql += " NULL";
         }
+
         if self.one_in(3)
             && let Some(default) = defaults.choose(&mut self.rng)
         {
             sql += &format!(" DEFAULT {default}");
         }
+
         if self.one_in(8) {
             sql += " COMMENT 'it''s'";
         }
         if self.one_in(9) {
             sql += " UNIQUE";
         }
+
         if self.one_in(14) {
             sql += " PRIMARY KEY";
         }
         if self.one_in(14) {
             sql += " INVISIBLE";
         }
+
         sql
     }
 
@@ -151,6 +155,7 @@ impl Dice {
                 _ => name,
             })
             .collect();
+
         format!("({})", parts.join(", "))
     }
 
@@ -160,10 +165,12 @@ impl Dice {
         } else {
             String::new()
         };
+
         let kind = self.any(&["INDEX", "KEY", "UNIQUE", "UNIQUE INDEX"]);
         if self.one_in(6) {
             return format!("PRIMARY KEY {}", self.parts(columns));
         }
+
         if self.one_in(8) {
             return format!(
                 "CONSTRAINT k{} UNIQUE {}",
@@ -171,6 +178,7 @@ impl Dice {
                 self.parts(columns)
             );
         }
+
         format!("{kind}{name} {}", self.parts(columns))
     }
 
@@ -189,6 +197,7 @@ impl Dice {
         for _ in 0..self.rng.random_range(0..3) {
             lines.push(self.index(&columns));
         }
+
         format!("CREATE TABLE {table} ({}){}", lines.join(", "), self.options())
     }
 
@@ -209,13 +218,16 @@ impl Dice {
             2 => return format!("RENAME TABLE {name} TO {}", if name == "t" { "u" } else { "t" }),
             _ => {}
         }
+
         let n_clauses = *[1, 1, 1, 2, 2, 3, 4].choose(&mut self.rng).unwrap_or(&1);
+
         // Each clause changes a column of its own, because servers differ if two clauses change the
         // same column.
         let own = columns.choose_multiple(&mut self.rng, n_clauses).cloned().collect::<Vec<_>>();
         let is_alone = own.len() == 1;
         let clauses: Vec<String> =
             own.into_iter().map(|old| self.clause(name, table, &columns, old, is_alone)).collect();
+
         format!("ALTER TABLE {name} {}", clauses.join(", "))
     }
 

@@ -22,6 +22,7 @@ pub(crate) fn hides_foreign_key(sql: &str, before: &Table, after: &Table) -> boo
             .filter_map(|rest| before.foreign_key(rest.split('`').next()?))
             .count();
     let n_missing = n_kept.saturating_sub(after.foreign_keys.len() + n_dropped);
+
     n_missing > 0 && sql.contains("DROP ") && !sql.contains("INT REFERENCES")
 }
 
@@ -57,6 +58,7 @@ impl KeyDice {
             3 => format!("CONSTRAINT {table}_ibfk_{}", self.0.random_range(1..5)),
             _ => String::new(),
         };
+
         let name = self.any(&["", "", "", "", "", "i", "q"]);
         let columns = self.columns();
         let parent = if columns.contains(',') { "id, x" } else { "id" };
@@ -70,6 +72,7 @@ impl KeyDice {
     pub(crate) fn create(&mut self, table: &str) -> String {
         let mut lines = vec!["id INT PRIMARY KEY".to_owned()];
         lines.extend(["p", "q", "r"].map(|name| format!("{name} INT{}", self.attributes())));
+
         for _ in 0..self.0.random_range(0..4) {
             lines.push(if self.0.random_ratio(1, 3) {
                 self.key()
@@ -77,6 +80,7 @@ impl KeyDice {
                 self.foreign_key(table)
             });
         }
+
         format!("CREATE TABLE {table} ({})", lines.join(", "))
     }
 

@@ -53,6 +53,7 @@ impl History {
         let other = if self.name == "t" { "u" } else { "t" };
         let table =
             if self.statements.is_empty() { None } else { Some(shown(source, self.name).await?) };
+
         for _ in (0..50).take_while(|_| !is_damaged) {
             let sql = match &table {
                 None => self.dice.create(self.name),
@@ -67,13 +68,16 @@ impl History {
                 self.statements.push(sql);
                 break;
             }
+
             source.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
+
             // MariaDB may lose a foreign key in a statement that it refuses.
             if let Some(before) = &table {
                 self.is_damaged |=
                     shown(source, self.name).await?.foreign_keys != before.foreign_keys;
             }
         }
+
         Ok(())
     }
 }
@@ -103,7 +107,9 @@ async fn compare(pair: &Pair, histories: &[History]) -> Result<()> {
             history.statements.iter().try_for_each(|sql| writeln!(report, "  {sql}"))?;
         }
     }
+
     ensure!(report.is_empty(), "{report}");
+
     Ok(())
 }
 
@@ -114,6 +120,7 @@ async fn rounds(pair: &Pair, histories: &mut [History], n_rounds: usize) -> Resu
             history.advance(&mut source).await?;
         }
     }
+
     Ok(())
 }
 
@@ -127,16 +134,19 @@ async fn play(source: impl Into<Version>, target: impl Into<Version>) -> Result<
         statements: Vec::new(),
         is_damaged: false,
     };
+
     let mut histories: Vec<History> =
         (first..first + from_env("DM_KEY_HISTORIES", 8)).map(history).collect();
     let mut names = Vec::new();
     let mut rules = String::from("routes:\n");
+
     for history in &histories {
         let schema = history.schema();
         pair.on_source(&[&format!(
             "CREATE DATABASE {schema} COLLATE utf8mb4_bin; USE {schema}; {PARENT}"
         )])
         .await?;
+
         for (name, routed) in
             ["t", "u"].map(|it| (it, history.in_target(it))).into_iter().filter(|(a, b)| a != b)
         {
@@ -146,19 +156,24 @@ async fn play(source: impl Into<Version>, target: impl Into<Version>) -> Result<
             writeln!(rules, "  {schema}{name}: {{{rule}, target-table: {routed}}}")?;
         }
     }
+
     (pair.mode, pair.instance, pair.sections) =
         ("all", format!("route-rules: [{}]", names.join(", ")), rules);
+
     // The other tables are created while the task runs.
     let n_copied = histories.len() * 2 / 3;
     rounds(&pair, &mut histories[..n_copied], 4).await?;
+
     let run = pair.begin().await?;
     for _ in 0..4 {
         rounds(&pair, &mut histories, 1).await?;
         pair.settle(&run).await?;
         compare(&pair, &histories).await.context("without lag")?;
     }
+
     run.drain().await?;
     rounds(&pair, &mut histories, 4).await?;
+
     let run = pair.begin().await?;
     pair.settle(&run).await?;
     run.drain().await?;
@@ -168,9 +183,11 @@ async fn play(source: impl Into<Version>, target: impl Into<Version>) -> Result<
     (pair.mode, pair.begins_at) =
         ("incremental", dm_tests::pair::BeginsAt::End(pair.source_end().await?.into()));
     rounds(&pair, &mut histories, 4).await?;
+
     let run = pair.begin().await?;
     pair.settle(&run).await?;
     run.drain().await?;
+
     compare(&pair, &histories).await.context("from the past")
 }
 
@@ -208,6 +225,7 @@ async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
     let create = |name, key| {
         format!("CREATE TABLE {name} (p INT, {key} FOREIGN KEY (p) REFERENCES parent (id))")
     };
+
     let implicit = create("a", "");
     let explicit = create("b", "KEY (p),");
     pair.on_source(&[
@@ -220,9 +238,11 @@ async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
     pair.on_source(&["USE app", &create("c", ""), "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1"])
         .await?;
     pair.mode = "all";
+
     let run = pair.begin().await?;
     pair.settle(&run).await?;
     run.drain().await?;
+
     let in_three = ["RENAME INDEX p TO old", "ADD UNIQUE p (p)", "DROP KEY old"];
     for (id, name, clauses) in
         [(1, "a", &in_three[..]), (2, "b", &["ADD UNIQUE (p)"]), (3, "c", &in_three)]
@@ -233,17 +253,20 @@ async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
         pair.on_source(&[&alter(&"ADD UNIQUE (p)"), &copy, &gone]).await?;
         let failure = pair.spawn().await?.failure().await?;
         ensure!(failure.report.code == 60640, "{failure:#?}");
+
         let position = failure.ddl_at.context("the position of the DDL")?;
         let kind = OperatorKind::Replace(clauses.iter().map(alter).collect());
         let run = pair.begin_with(vec![Operator { id, position, kind }]).await?;
         pair.settle(&run).await?;
         run.drain().await?;
+
         let copy = format!("{name}_copy");
         assert_eq!(
             keys(&pair.target, "app", &copy).await?,
             keys(&pair.source, "app", &copy).await?
         );
     }
+
     Ok(())
 }
 

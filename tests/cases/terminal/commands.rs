@@ -13,6 +13,7 @@ async fn commands_answer_without_json() -> Result<()> {
         .await?;
     shop.says("start-task task.yaml", &["Precheck passed", "Task shop started."]).await?;
     shop.soon_says("query-status", &["synced"]).await?;
+
     let master = &shop.cluster.master_names()[0];
     let worker = &shop.cluster.worker_names()[0];
     for (line, part) in [
@@ -46,5 +47,6 @@ async fn commands_answer_without_json() -> Result<()> {
     ] {
         shop.says(line, &[part]).await?;
     }
+
     Ok(())
 }

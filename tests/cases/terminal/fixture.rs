@@ -33,10 +33,12 @@ impl Shop {
             ),
         )?;
         let shop = Self { cluster, source, target, folder };
+
         shop.source.execute(&["CREATE DATABASE shop CHARSET utf8mb4 COLLATE utf8mb4_bin"]).await?;
         shop.write_source("dm")?;
         shop.write_task("")?;
         shop.says("operate-source create source.yaml", &["Source s1 created."]).await?;
+
         Ok(shop)
     }
 
@@ -61,6 +63,7 @@ impl Shop {
         let flag = if line.starts_with("backup") { "--format=table" } else { "--output=table" };
         let output =
             self.cluster.dmctl().run(&line.split(' ').chain([flag]).collect::<Vec<_>>()).await?;
+
         let text = output.stdout + &output.stderr;
         ensure!(
             parts.iter().all(|part| text.contains(part)),
@@ -70,7 +73,9 @@ impl Shop {
             !["\"result\"", "[code=", "fail to check", "\x1b"].iter().any(|raw| text.contains(raw)),
             "{line}:\n{text}"
         );
+
         println!("$ dmctl {line}\n{text}");
+
         Ok(text)
     }
 

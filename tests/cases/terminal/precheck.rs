@@ -23,6 +23,7 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
         "GRANT SELECT ON *.* TO reader",
     ];
     shop.source.execute_as_root(&statements).await?;
+
     let notices = [
         "2 views are not replicated: `shop`.`v`, `shop`.`w",
         "1 trigger is not replicated: `shop`.`g`",
@@ -36,6 +37,7 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
     shop.write_source("reader")?;
     shop.says("operate-source update source.yaml", &["Source s1 updated."]).await?;
     shop.source.execute_as_root(&["SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
+
     let report = shop
         .says(
             "start-task task.yaml",
@@ -46,6 +48,7 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
     shop.source.execute_as_root(&fixes).await?;
     let report = shop.says("start-task task.yaml", &["2 views", "Task shop started."]).await?;
     ensure!(!report.contains("keeps binlogs") && !report.contains("GRANT"), "{report}");
+
     Ok(())
 }
 
@@ -69,12 +72,14 @@ async fn notes_are_no_warnings_and_similar_warnings_hide_no_other() -> Result<()
     shop.target
         .execute_as_root(&["CREATE DATABASE shop", "CREATE TABLE shop.wide (id INT PRIMARY KEY)"])
         .await?;
+
     let parts = [
         "is missing (and 11 more like this)",
         "`shop`.`old`: MyISAM has no snapshots",
         "Notes",
         "Not shown: 11",
     ];
+
     shop.says("check-task task.yaml --warn 2", &parts).await.map(drop)
 }
 

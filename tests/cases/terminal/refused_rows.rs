@@ -15,6 +15,7 @@ async fn refused(shop: &Shop, parts: &[&str]) -> Result<()> {
     ensure!(dmctl.ok(&["show-refused-row", "shop"]).await?["rows"].to_string().contains(SECRET));
     ensure!(!dmctl.ok(&["query-status", "shop"]).await?.to_string().contains(SECRET));
     ensure!(shop.cluster.log_lines_with(SECRET).is_empty());
+
     Ok(())
 }
 
@@ -26,6 +27,7 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
         target.execute(&[fix]).await?;
         shop.says("resume-task shop", &[]).await
     };
+
     let rows = [
         "CREATE TABLE shop.t (id INT PRIMARY KEY, `a ) b` VARCHAR(99), n INT)",
         r"INSERT INTO shop.t SELECT seq, 's3cret''),(\\', seq FROM shop.seq_1_to_1200",
@@ -33,6 +35,7 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
         "UPDATE shop.t SET n = 7 WHERE id = 1050",
     ];
     source.execute(&rows).await?;
+
     let stricter = "CREATE TABLE shop.t (id INT PRIMARY KEY, `a ) b` VARCHAR(12), n SMALLINT, \
                     UNIQUE KEY n (n))";
     target.execute(&["CREATE DATABASE shop CHARSET utf8mb4", stricter]).await?;
@@ -49,6 +52,7 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
         &["INSERT on `shop`.`t`", "`id` = 1100", r"'s3cret, far too long \u{1b}[2J'", "1406"],
     )
     .await?;
+
     resume("ALTER TABLE shop.t MODIFY `a ) b` VARCHAR(99)").await?;
     shop.soon_says("query-status shop", &["synced"]).await?;
     shop.says("show-refused-row shop", &["no refused row"]).await?;
@@ -60,6 +64,7 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
     shop.write_task("on-refused-row: suspend\n")?;
     shop.says("start-task task.yaml", &["started"]).await?;
     refused(shop, &["UPDATE on `shop`.`t`", "`id` = 5\n"]).await?;
+
     shop.says("table copy shop shop.t", &["accepted"]).await?;
     refused(shop, &["INSERT on `shop`.`t`", "`id` = 5\n"]).await?;
 
@@ -68,6 +73,7 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
     shop.soon_says("show-refused-row shop", &["no refused row"]).await?;
     let sum = "SELECT SUM(id * n + CRC32(`a ) b`)) FROM shop.t";
     ensure!(source.number(sum).await? == target.number(sum).await?);
+
     Ok(())
 }
 

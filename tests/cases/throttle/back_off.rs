@@ -10,6 +10,7 @@ use super::task::{converged, copied, explained, servers, start};
 #[tokio::test]
 async fn only_other_sessions_make_the_source_busy() -> Result<()> {
     let mut pair = servers(ServerKind::MariaDb, 15).await?;
+
     // These SELECTs keep running, because they cannot be paged and their results exceed the socket
     // buffers.
     for name in ["a", "b"] {
@@ -18,6 +19,7 @@ async fn only_other_sessions_make_the_source_busy() -> Result<()> {
         )])
         .await?;
     }
+
     let task = start(&mut pair, "copy-rows-per-second: 100, max-threads-running: 1").await?;
     copied(&pair, "app.a", 50).await?;
     wait::until("an idle source", LIMIT, || async {
@@ -30,18 +32,21 @@ async fn only_other_sessions_make_the_source_busy() -> Result<()> {
     let mut holder = pair.source.session().await?;
     let mut waiters = JoinSet::new();
     holder.query_drop("DO GET_LOCK('busy', 0)").await?;
+
     for _ in 0..8 {
         let mut conn = pair.source.session().await?;
         waiters.spawn(async move {
             conn.query_drop("DO GET_LOCK('busy', 600), RELEASE_LOCK('busy')").await
         });
     }
+
     explained(&task, "source-busy", "Threads_running is 8, and `max-threads-running` is 1.")
         .await?;
     holder.disconnect().await?;
     explained(&task, "rate-limit", "").await?;
     task.dmctl("throttle t --copy-rows-per-second 0 --max-threads-running 0").await?;
     explained(&task, "none", "").await?;
+
     pair.same(&["app"]).await
 }
 

@@ -56,6 +56,7 @@ async fn pages_cover_every_row_once_with_any_key() -> Result<()> {
          SELECT id, REPEAT('x', IF(id % 300 > 250, 9000, 1)) AS b FROM app.t",
     ])
     .await?;
+
     let task = start(&mut pair, "copy-rows-per-second: 2000, copy-bytes-per-second: 1MiB").await?;
     ensure!(explained(&task, "none", "").await?["duplicateRows"][0].is_null());
     pair.same(&["app"]).await?;
@@ -65,6 +66,7 @@ async fn pages_cover_every_row_once_with_any_key() -> Result<()> {
     task.dmctl("table copy t app.words").await?;
     explained(&task, "copy", "`copy-rows-per-second` is 3 rows/s").await?;
     task.dmctl("throttle t --copy-rows-per-second 900").await?;
+
     converged(&pair).await
 }
 
@@ -73,6 +75,7 @@ async fn a_slow_copy_does_not_block_ddl_in_a_mysql_source() -> Result<()> {
     let mut pair = servers(ServerKind::MySql, 13).await?;
     let task = start(&mut pair, "copy-rows-per-second: 10").await?;
     copied(&pair, "app.t", 3).await?;
+
     pair.on_source(&[
         "SET lock_wait_timeout = 60",
         "ALTER TABLE app.t ADD w INT DEFAULT 7 AFTER id",
@@ -80,6 +83,7 @@ async fn a_slow_copy_does_not_block_ddl_in_a_mysql_source() -> Result<()> {
     .await?;
     pair.on_source(&["UPDATE app.t SET w = id WHERE id % 100 = 1"]).await?;
     task.dmctl("throttle t --copy-rows-per-second 5000").await?;
+
     converged(&pair).await
 }
 
@@ -88,6 +92,7 @@ async fn the_console_shows_and_previews_limits() -> Result<()> {
     let mut pair = servers(ServerKind::MariaDb, 13).await?;
     let task = start(&mut pair, "copy-rows-per-second: 10").await?;
     let master = &task.cluster().master_addrs()[0];
+
     for (page, text) in [
         ("task?name=t", "is 10 rows/s"),
         ("action?do=throttle&task=t", "name=\"max-threads-running\""),
@@ -103,9 +108,11 @@ async fn the_console_shows_and_previews_limits() -> Result<()> {
         })
         .await?;
     }
+
     ensure!(
         task.dmctl("throttle t").await?["groups"][0]["settings"][1] == "copy-bytes-per-second=0"
     );
+
     Ok(())
 }
 
@@ -118,17 +125,21 @@ async fn a_table_without_a_key_survives_the_end_of_idle_connections() -> Result<
     for is_killed in [false, true] {
         let mut pair = servers(ServerKind::MariaDb, 0).await?;
         pair.source.execute_as_root(&[KEYLESS, "SET GLOBAL idle_transaction_timeout = 2"]).await?;
+
         let task = start(&mut pair, "copy-rows-per-second: 200").await?;
         copied(&pair, "app.keyless", 1).await?;
         if is_killed {
             pair.source.execute_as_root(&["KILL USER dm"]).await?;
         }
+
         copied(&pair, "app.keyless", 1600).await?;
         converged(&pair).await?;
+
         let [restarts, views] =
             ["copied again", "new view"].map(|text| task.cluster().log_lines_with(text));
         ensure!(restarts.is_empty() && (is_killed || views.is_empty()), "{restarts:?} {views:?}");
     }
+
     Ok(())
 }
 
@@ -136,9 +147,11 @@ async fn a_table_without_a_key_survives_the_end_of_idle_connections() -> Result<
 async fn a_table_that_starts_over_is_shown_with_the_reason() -> Result<()> {
     let mut pair = servers(ServerKind::MariaDb, 0).await?;
     pair.on_source(&[KEYLESS]).await?;
+
     let mut task = start(&mut pair, "copy-rows-per-second: 10").await?;
     copied(&pair, "app.keyless", 1).await?;
     task.kill_owner().await?;
+
     wait::until_every(10 * wait::PAUSE, "the reason", LIMIT, || async {
         let status = task.dmctl("query-status t").await?.to_string();
         ensure!(

@@ -8,6 +8,7 @@ use serde_json::Value;
 pub(super) async fn servers(kind: ServerKind, doublings: u32) -> Result<Pair> {
     let mut pair = Pair::start(kind, kind, true).await?;
     pair.mode = "all";
+
     let create = "CREATE TABLE app.t (id INT PRIMARY KEY, n INT, name VARCHAR(500))";
     pair.on_source(&[
         "CREATE DATABASE app",
@@ -15,12 +16,14 @@ pub(super) async fn servers(kind: ServerKind, doublings: u32) -> Result<Pair> {
         "INSERT INTO app.t VALUES (0, 0, REPEAT('x', 200))",
     ])
     .await?;
+
     for bit in 0..doublings {
         pair.on_source(&[&format!(
             "INSERT INTO app.t SELECT id + (1 << {bit}), n, name FROM app.t"
         )])
         .await?;
     }
+
     Ok(pair)
 }
 

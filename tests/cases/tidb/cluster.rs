@@ -31,6 +31,7 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
 -> Result<()> {
     let mut pair = pair(Version::TIDB).await?;
     pair.mode = "all";
+
     let grant = "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX ON";
     pair.target
         .execute_as_root(&[
@@ -42,6 +43,7 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
         .await?;
     pair.instance = "block-allow-list: app".to_owned();
     pair.sections = "block-allow-list: {app: {do-dbs: [app]}}".to_owned();
+
     let folder = tempfile::tempdir()?;
     let mut cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
@@ -49,20 +51,24 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
         ["source.yaml", "task.yaml"].map(|name| folder.path().join(name).display().to_string());
     std::fs::write(&source, pair.source_yaml())?;
     std::fs::write(&task, pair.task_yaml().replace("user: dm", "user: few"))?;
+
     let dmctl = cluster.dmctl();
     dmctl.ok(&["operate-source", "create", &source]).await?;
+
     let refused = dmctl.json(&["start-task", &task]).await?;
     for table in ["tidb_ddl_job", "tidb_ddl_history", "tidb_mdl_info"] {
         let grant = format!("GRANT SELECT ON mysql.{table} TO");
         ensure!(refused["result"] == false && refused.to_string().contains(&grant), "{refused:#}");
         pair.target.execute_as_root(&[&format!("{grant} few")]).await?;
     }
+
     dmctl.ok(&["start-task", &task]).await?;
     shows(&dmctl, r#""synced":true"#).await?;
 
     let blocker = blocker(&pair.target).await?;
     pair.on_source(&["ALTER TABLE app.t ADD INDEX (v)"]).await?;
     shows(&dmctl, "ADMIN CANCEL").await?;
+
     let cancel =
         format!("ADMIN CANCEL DDL JOBS {}", job(&pair.target, "ALTER TABLE `app`.`t` ADD").await?);
     let owner = shows(&dmctl, &format!("KILL {}", blocker.id())).await?;
@@ -71,9 +77,11 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
         nonzero(&pair.target, &format!("SELECT v FROM app.t WHERE id = {id}")).await?;
         shows(&dmctl, &cancel).await
     };
+
     dmctl.ok(&["pause-task", "t"]).await?;
     dmctl.ok(&["resume-task", "t"]).await?;
     goes_on(3).await?;
+
     let other = cluster
         .worker_names()
         .into_iter()
@@ -81,15 +89,18 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
         .context("a second worker")?;
     dmctl.ok(&["transfer-source", "one", &other]).await?;
     goes_on(4).await?;
+
     for (id, worker) in [(5, other), (6, owner)] {
         cluster.process(&worker)?.terminate(LIMIT)?;
         cluster.start_worker(&worker)?;
         goes_on(id).await?;
     }
+
     pair.target.kill();
     pair.target.start_again().await?;
     shows(&dmctl, r#""synced":true"#).await?;
     assert_eq!(n_finished(&pair.target, "ALTER TABLE `app`.`t` ADD").await?, 1);
+
     pair.on_target(&["ADMIN CHECK INDEX app.t v"]).await?;
     pair.same(&["app"]).await
 }
@@ -100,6 +111,7 @@ async fn an_alter_whose_key_tidb_would_lose_waits_for_the_definition() -> Result
     let mut pair = pair(Version::TIDB).await?;
     let key = ["ALTER TABLE app.t ADD KEY (v)"];
     tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
+
     let at = pair.source_end().await?.position;
     pair.on_source(&["ALTER TABLE app.t DROP v, ADD v INT", "INSERT INTO app.t VALUES (3, 3)"])
         .await?;
@@ -109,9 +121,11 @@ async fn an_alter_whose_key_tidb_would_lose_waits_for_the_definition() -> Result
         at.file, at.offset
     );
     pair.sections = "block-allow-list: {app: {do-dbs: [app]}}".to_owned();
+
     let folder = tempfile::tempdir()?;
     let cluster =
         Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
+
     let [source, task, table] =
         ["s.yaml", "t.yaml", "t.sql"].map(|it| folder.path().join(it).display().to_string());
     std::fs::write(&source, pair.source_yaml())?;
@@ -120,6 +134,7 @@ async fn an_alter_whose_key_tidb_would_lose_waits_for_the_definition() -> Result
         &table,
         "CREATE TABLE t (id INT PRIMARY KEY, v INT, KEY v (v)) COLLATE utf8mb4_general_ci",
     )?;
+
     let dmctl = cluster.dmctl();
     dmctl.ok(&["operate-source", "create", &source]).await?;
     dmctl.json(&["start-task", &task]).await?;
@@ -127,9 +142,11 @@ async fn an_alter_whose_key_tidb_would_lose_waits_for_the_definition() -> Result
         Ok(dmctl.json(&["query-status", "t"]).await?.to_string().contains("60640").then_some(()))
     })
     .await?;
+
     dmctl.ok(&["binlog-schema", "update", "t", "app", "t", &table]).await?;
     dmctl.ok(&["resume-task", "t"]).await?;
     nonzero(&pair.target, "SELECT v FROM app.t WHERE id = 3").await?;
     same_table_def(&pair, "the way out").await?;
+
     pair.same(&["app"]).await
 }

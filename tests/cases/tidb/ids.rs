@@ -31,6 +31,7 @@ async fn mode(pair: &Pair, table: &str) -> Result<&'static str> {
         .await?
         .context("a definition")?;
     let is_scattered = sql.contains("NONCLUSTERED") && sql.contains("SHARD_ROW_ID_BITS");
+
     Ok(match (sql.contains("AUTO_ID_CACHE=1 "), is_scattered) {
         (true, false) => "mysql",
         (true, true) => "scattered",
@@ -46,9 +47,11 @@ async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_t
     let mut pair = start().await?;
     pair.sections = "table-ids: ['c*=cached', 'app.s*=scattered']".to_owned();
     create(&pair, ["m1", "c1", "s1"]).await?;
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     create(&pair, ["m2", "c2", "s2"]).await?;
+
     // The target cannot compute these values, so the tables are copied again.
     for table in ["m1", "c1", "s1"] {
         let alter = format!(
@@ -56,12 +59,14 @@ async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_t
         );
         pair.on_source(&[&alter]).await?;
     }
+
     pair.settle_same(&run, &["app"]).await?;
     for (prefix, expected) in [("m", "mysql"), ("c", "cached"), ("s", "scattered")] {
         for table in [format!("{prefix}1"), format!("{prefix}2")] {
             assert_eq!(mode(&pair, &table).await?, expected, "{table}");
         }
     }
+
     run.drain().await?;
 
     pair.sections = "table-ids: ['m2=scattered', 'c2=mysql']".to_owned();
@@ -70,6 +75,7 @@ async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_t
         run.command(TableName::new("app", table), TableAction::Copy).await?;
         run.until("the end of the copy", |view| view.detached.is_empty()).await?;
     }
+
     pair.settle_same(&run, &["app"]).await?;
     assert_eq!((mode(&pair, "m2").await?, mode(&pair, "c2").await?), ("scattered", "mysql"));
     run.drain().await
@@ -81,6 +87,7 @@ async fn large_tables_are_split_into_regions() -> Result<()> {
     let mut pair = start().await?;
     pair.instance = "mydumper-config-name: d".to_owned();
     pair.sections = "mydumpers: {d: {chunk-filesize: '1'}}".to_owned();
+
     for (table, key, n_rows) in
         [("numbers", "INT", 8_000), ("texts", "VARCHAR(9)", 8_000), ("small", "INT", 9)]
     {
@@ -90,12 +97,15 @@ async fn large_tables_are_split_into_regions() -> Result<()> {
         );
         pair.on_source(&[&create, &fill, &format!("ANALYZE TABLE app.{table}")]).await?;
     }
+
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
+
     let mut conn = pair.target.root().await?;
     for (table, is_split) in [("numbers", true), ("texts", true), ("small", false)] {
         let regions: Vec<Row> = conn.query(format!("SHOW TABLE app.{table} REGIONS")).await?;
         ensure!((regions.len() > 1) == is_split, "{table} has {} regions", regions.len());
     }
+
     run.drain().await
 }

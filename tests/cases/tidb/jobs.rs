@@ -14,12 +14,14 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     let blocker = blocker(&pair.target).await?;
+
     let mut user = pair.target.root().await?;
     let foreign =
         tokio::spawn(
             async move { user.query_drop("ALTER TABLE app.t ADD INDEX theirs (v)").await },
         );
     let theirs = job(&pair.target, "INDEX theirs").await?;
+
     pair.on_source(&[
         "ALTER TABLE app.t ADD COLUMN ours INT, ADD COLUMN more INT AFTER ours",
         "INSERT INTO app.t VALUES (3, 3, 3, 3)",
@@ -27,11 +29,13 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
         "INSERT INTO app.other VALUES (1, 1, 1)",
     ])
     .await?;
+
     let ours = job(&pair.target, "COLUMN ours").await?;
     let kill = format!("KILL {}", blocker.id());
     shows(&run, &format!("job {ours} is queued behind job {theirs}")).await?;
     shows(&run, &kill).await?;
     nonzero(&pair.target, "SELECT COUNT(w) FROM app.other").await?;
+
     // From here on a catch-up stream follows the same job.
     for action in [TableAction::Suspend, TableAction::Resume] {
         run.command(TableName::new("app", "t"), action).await?;
@@ -42,6 +46,7 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     shows(&run, &format!("paused by a user: `{resume}`")).await?;
     pair.on_target(&[&kill]).await?;
     foreign.await??;
+
     nonzero(
         &pair.target,
         "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'",
@@ -50,6 +55,7 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     pair.on_target(&[&resume]).await?;
     pair.settle_same(&run, &["app"]).await?;
     assert_eq!(n_finished(&pair.target, "COLUMN ours").await?, 1);
+
     run.drain().await
 }
 
@@ -60,24 +66,29 @@ async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()
     pair.on_target(&["INSERT INTO app.t VALUES (8, 424242), (9, 424242)"]).await?;
     pair.begin().await?.drain().await?;
     pair.on_source(&["ALTER TABLE app.t ADD UNIQUE by_v (v)"]).await?;
+
     for number in [8214, 1062] {
         let mut blocker = blocker(&pair.target).await?;
         let run = pair.begin().await?;
         let cancel = format!("ADMIN CANCEL DDL JOBS {}", job(&pair.target, "UNIQUE by_v").await?);
         run.abort().await;
+
         let run = pair.begin().await?;
         shows(&run, &cancel).await?;
         if number == 8214 {
             pair.on_target(&[&cancel]).await?;
         }
+
         blocker.query_drop("COMMIT").await?;
         let report = stops_with(run, number).await?;
         ensure!(!format!("{report:?}").contains("424242"), "{report:?}");
     }
+
     pair.on_target(&["DELETE FROM app.t WHERE id > 2"]).await?;
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     assert_eq!(n_finished(&pair.target, "UNIQUE by_v").await?, 3);
+
     run.drain().await
 }
 
@@ -91,6 +102,7 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
     pair.on_source(&["ALTER TABLE app.t ADD p INT, ADD q INT, ADD s CHAR(3), ADD KEY (v)"]).await?;
     pair.settle(&run).await?;
     run.drain().await?;
+
     let refers = |name, column| {
         format!("ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id)")
     };
@@ -109,6 +121,7 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
         pair.on_source(&[&format!("ALTER TABLE app.t ADD w{number} CHAR(1), {clauses}")]).await?;
         job(&pair.target, "ALTER TABLE").await?;
         run.abort().await;
+
         let run = pair.begin().await?;
         shows(&run, "ALTER TABLE").await?;
         blocker.query_drop("COMMIT").await?;
@@ -117,6 +130,7 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
         assert_eq!(n_finished(&pair.target, &format!("ADD w{number} %, ")).await?, 1, "{clauses}");
         same_table_def(&pair, clauses).await?;
     }
+
     Ok(())
 }
 
@@ -130,6 +144,7 @@ async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> 
     pair.on_source(&["ALTER TABLE app.t ADD UNIQUE k0 (v)"]).await?;
     pair.settle(&run).await?;
     run.drain().await?;
+
     for (old, new, first_job, n_jobs) in
         [("k0", "k1", "UNIQUE k1", 1), ("k1", "k2", "RENAME INDEX `k1`", 3)]
     {
@@ -140,18 +155,22 @@ async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> 
             .await?;
         job(&pair.target, first_job).await?;
         run.abort().await;
+
         if n_jobs == 3 {
             // TiDB would not refuse the whole for this reason any more.
             pair.on_target(&["DROP TABLE other.child"]).await?;
         }
+
         let run = pair.begin().await?;
         shows(&run, first_job).await?;
         blocker.query_drop("COMMIT").await?;
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
         assert_eq!(n_finished(&pair.target, "ALTER TABLE").await? - n_before, n_jobs);
+
         let child = "CREATE TABLE other.child (v INT, FOREIGN KEY (v) REFERENCES app.t (v))";
         pair.on_target(&["CREATE DATABASE IF NOT EXISTS other", child]).await?;
     }
+
     Ok(())
 }

@@ -44,10 +44,12 @@ impl Case {
         self.pair
             .on_target(&["DROP DATABASE IF EXISTS app", "DROP DATABASE IF EXISTS dm_meta"])
             .await?;
+
         let create = format!("CREATE DATABASE app COLLATE {}", self.collation);
         self.pair.on_source(&["DROP DATABASE IF EXISTS app", &create]).await?;
         (self.pair.mode, self.pair.instance, self.pair.sections) =
             ("all", String::new(), String::new());
+
         self.write(
             "CREATE TABLE t (k VARCHAR(9) PRIMARY KEY, v INT); \
              INSERT INTO t VALUES ($1, 1), ('alice', 3)",
@@ -78,6 +80,7 @@ impl Case {
 
     async fn replication(&mut self) -> Result<()> {
         self.reset().await?;
+
         // TiDB propagates only constants that have the column's collation.
         "collation_connection: utf8mb4_general_ci".clone_into(&mut self.pair.session);
         self.write("CREATE TABLE keyless (k VARCHAR(9)); INSERT INTO keyless VALUES ($1), ($2)")
@@ -85,10 +88,12 @@ impl Case {
         self.catch_up().await?;
         self.has("t WHERE k = 'ALICE'", 1).await?;
         self.write("DELETE FROM keyless WHERE k = $2").await?;
+
         // Compaction leaves only the DELETE of the second key.
         self.write("BEGIN; INSERT INTO t VALUES ($2, 2); DELETE FROM t WHERE v = 2; COMMIT")
             .await?;
         self.catch_up().await?;
+
         // The target lacks the second key, as after a filter.
         self.write(
             "SET sql_log_bin = 0; INSERT INTO t VALUES ($2, 2), ('x', 2); SET sql_log_bin = 1; \
@@ -96,6 +101,7 @@ impl Case {
         )
         .await?;
         self.catch_up().await?;
+
         // Safe mode replays changes that the target already has.
         "safe-mode: true".clone_into(&mut self.pair.syncer);
         self.pair.on_target(&["INSERT INTO app.t VALUES ('BOB', 5)"]).await?;
@@ -104,11 +110,13 @@ impl Case {
              UPDATE t SET v = v + 10",
         )
         .await?;
+
         self.catch_up().await?;
         self.write("INSERT INTO t VALUES ($2, 2)").await?;
         self.stops_with(SETTING).await?;
         self.pair.syncer.clear();
         self.stops_with(SETTING).await?;
+
         self.has("t WHERE v = 11", 1).await
     }
 
@@ -121,10 +129,12 @@ impl Case {
                  INSERT INTO a VALUES (1)",
             )
             .await?;
+
             if mode != "all" {
                 let args = ["--master-data=2", "--databases", "app"];
                 mysqldump::run(&self.pair.source, &dir.path().join("app.sql"), &args).await?;
             }
+
             self.pair.mode = mode;
             self.pair.instance = format!(
                 "loader: {{dir: '{}', on-duplicate-logical: {on_duplicate}}}",
@@ -134,10 +144,12 @@ impl Case {
             SETTING.clone_into(&mut self.pair.sections);
             self.catch_up().await?;
         }
+
         // Outdated rows are still replaced.
         self.reset().await?;
         self.catch_up().await?;
         self.pair.on_target(&["DROP DATABASE dm_meta", "UPDATE app.t SET v = 0"]).await?;
+
         self.catch_up().await
     }
 
@@ -147,6 +159,7 @@ impl Case {
                                 CREATE TABLE g (id INT PRIMARY KEY, FOREIGN KEY (id) \
                                 REFERENCES c (id) ON DELETE CASCADE); INSERT INTO c \
                                 VALUES (1, $1), (3, 'ALICE'); INSERT INTO g VALUES (1), (3)";
+
         for is_binary in [false, true] {
             self.reset().await?;
             self.pair.sections.extend(is_binary.then_some("binary-columns: [app.*.k]"));
@@ -154,18 +167,22 @@ impl Case {
             self.catch_up().await?;
             self.write("UPDATE t SET k = 'eve' WHERE v = 3; DELETE FROM t WHERE v = 3").await?;
             self.catch_up().await?;
+
             self.write(
                 "SET sql_log_bin = 0; INSERT INTO t VALUES ($2, 2); SET sql_log_bin = 1; \
                  DELETE FROM t WHERE v = 2",
             )
             .await?;
+
             if is_binary {
                 self.catch_up().await?;
             } else {
                 self.stops_with("dmctl table copy t app.t").await?;
             }
+
             self.has("c JOIN app.g USING (id)", 1).await?;
         }
+
         Ok(())
     }
 
@@ -173,15 +190,18 @@ impl Case {
         self.reset().await?;
         self.write("CREATE TABLE keyless (k VARCHAR(9)); INSERT INTO keyless VALUES ('zed')")
             .await?;
+
         let folder = tempfile::tempdir()?;
         let cluster =
             Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
         let [source, task] =
             ["source.yaml", "task.yaml"].map(|name| folder.path().join(name).display().to_string());
         std::fs::write(&source, self.pair.source_yaml())?;
+
         self.pair.set_validator("mode: full, budget: 100%");
         "collation_connection: utf8mb4_general_ci".clone_into(&mut self.pair.session);
         std::fs::write(&task, self.pair.task_yaml())?;
+
         let dmctl = cluster.dmctl();
         let shows = async |command: &str, text: &str| {
             wait::until_every(LIMIT / 200, text, LIMIT, || async {
@@ -191,8 +211,10 @@ impl Case {
             })
             .await
         };
+
         dmctl.ok(&["operate-source", "create", &source]).await?;
         ensure!(dmctl.ok(&["start-task", &task]).await?.to_string().contains("ignores case too"));
+
         shows("query-status t", r#""synced":true"#).await?;
         shows(
             "cutover t --dry-run",
@@ -206,6 +228,7 @@ impl Case {
              UPDATE t SET v = 4 WHERE v = 2",
         )
         .await?;
+
         shows("validation show-error t", self.keys[1].trim_matches('\'')).await?;
         self.pair.on_target(&["INSERT INTO app.keyless VALUES ('ZED')"]).await?;
         shows("validation show-error t", "ZED").await?;
@@ -230,6 +253,7 @@ impl Case {
              INSERT INTO p VALUES ($1), ($2); INSERT INTO c SELECT k FROM p",
         )
         .await?;
+
         shows("query-status t", "app.p.k").await?;
         self.pair.on_target(&["DROP TABLE app.c, app.p"]).await?;
         std::fs::write(
@@ -238,6 +262,7 @@ impl Case {
         )?;
         dmctl.ok(&["config", "task", "update", &task]).await?;
         shows("query-status t", r#""synced":true"#).await?;
+
         self.pair.same(&["app"]).await
     }
 }

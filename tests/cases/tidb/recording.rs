@@ -36,10 +36,12 @@ impl Recorder {
             let answer = tokio::spawn(async move { Answer::of(&mut conn, &sql).await });
             sent.push((job(&self.server, mark).await?, id, answer));
         }
+
         let (second, _, cancelled) = sent.remove(1);
         let (first, connection, killed) = sent.remove(0);
         nonzero(&self.server, &format!("SELECT COUNT(*) FROM ({}) b", blockers_sql(first, "")))
             .await?;
+
         self.record("blockers", &blockers_sql(first, "")).await?;
         self.record("job running", &ddl_jobs::find_sql("dm:first", 0)).await?;
         self.record("job queued", &ddl_jobs::find_sql("dm:second", 0)).await?;
@@ -48,10 +50,12 @@ impl Recorder {
         self.conn
             .query_drop(format!("ADMIN CANCEL DDL JOBS {second}; KILL QUERY {connection}"))
             .await?;
+
         blocker.query_drop("COMMIT").await?;
         self.answers.extend([("killed DDL", killed.await??), ("cancelled DDL", cancelled.await??)]);
         self.record("job synced", &ddl_jobs::find_sql("dm:first", 0)).await?;
         self.record("job cancelled", &ddl_jobs::find_sql("dm:second", 0)).await?;
+
         self.record("newest job", "SELECT MAX(job_id) FROM mysql.tidb_ddl_history").await
     }
 
@@ -61,6 +65,7 @@ impl Recorder {
         self.record("write conflict", "COMMIT").await?;
         self.conn.query_drop("BEGIN OPTIMISTIC; INSERT INTO app.t VALUES (1, 1)").await?;
         self.record("duplicate at commit", "COMMIT").await?;
+
         self.conn.query_drop("BEGIN; SELECT * FROM app.other").await?;
         self.server.execute(&["ALTER TABLE app.t MODIFY v VARCHAR(20)"]).await?;
         self.record("schema changed", "INSERT INTO app.t VALUES (7, 7)").await?;
@@ -88,13 +93,16 @@ fn stable(name: &str, answer: &Answer) -> String {
 async fn a_real_server_answers_as_recorded_on_its_own_tidb() -> Result<()> {
     let config = tempfile::NamedTempFile::new()?;
     std::fs::write(&config, "server-version = '5.7.44'")?;
+
     let options = ServerOptions::default().with(format!("--config={}", config.path().display()));
     let server = Server::start(Version::TIDB, options).await?;
     server.execute(&TABLES).await?;
+
     let mut recorder = Recorder { conn: server.root().await?, server, answers: BTreeMap::new() };
     let found = facts(&mut recorder.conn).await?;
     ensure!(found.is_tidb && found.version == "5.7.44", "{found:?}");
     recorder.record("version", "SELECT VERSION(), @@version_comment").await?;
+
     let names = "'version', 'version_comment', 'max_allowed_packet', 'lower_case_table_names', \
                  'server_uuid', 'sql_mode'";
     recorder
@@ -103,11 +111,14 @@ async fn a_real_server_answers_as_recorded_on_its_own_tidb() -> Result<()> {
     recorder.record("kill without effect", "KILL 1").await?;
     recorder.jobs().await?;
     recorder.errors().await?;
+
     if std::env::var_os("DM_RECORD").is_some() {
         std::fs::write(RECORDING, serde_json::to_string_pretty(&recorder.answers)? + "\n")?;
     }
+
     for (name, answer) in &recorder.answers {
         assert_eq!(stable(name, answer), stable(name, &Answer::recorded(name)?), "{name}");
     }
+
     Ok(())
 }

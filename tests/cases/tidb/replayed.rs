@@ -39,6 +39,7 @@ async fn resume(pair: &Pair) -> Result<Run> {
 async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> {
     let (pair, tidb) = start().await?;
     tidb.replay("SELECT MAX(job_id)", "jobs denied")?;
+
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t ADD INDEX (v)"]).await?;
     ensure!(stops_with(run, 1142).await?.workaround.contains("GRANT"));
@@ -47,6 +48,7 @@ async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> 
     tidb.replay("SELECT MAX(job_id)", "newest job")?;
     tidb.replay(StandIn::DDL, "killed DDL")?;
     tidb.replay("SELECT /*+ MAX_EXECUTION_TIME(2000)", "blockers")?;
+
     for (n, state, text) in [
         (1, "job queued", "is queued"),
         (2, "job running", "waits for the open transaction of connection"),
@@ -59,6 +61,7 @@ async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> 
         arrives(&pair, n).await?;
         run.abort().await;
     }
+
     tidb.replay(JOBS, "job cancelled")?;
     stops_with(pair.spawn().await?, 8214).await?;
     assert_eq!(tidb.count(StandIn::DDL), 1);
@@ -72,6 +75,7 @@ async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> 
         pair.on_source(&["ALTER TABLE app.t ADD INDEX (v)"]).await?;
         pair.settle(&run).await?;
     }
+
     assert_eq!(tidb.count(StandIn::DDL), 5);
     run.drain().await
 }
@@ -79,9 +83,11 @@ async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ddl_without_a_job_waits_for_the_server_that_received_it() -> Result<()> {
     const SENDER: &str = "SELECT CONCAT(@@hostname";
+
     let (pair, tidb) = start().await?;
     let run = pair.begin().await?;
     let this = pair.target.text("SELECT CONCAT(@@hostname, ':', @@port)").await?;
+
     // First the server still has the statement, and then only other servers answer.
     for (round, server, n_connections) in [(0, this.as_str(), "1"), (1, "another:4000", "0")] {
         let answer =
@@ -89,11 +95,13 @@ async fn a_ddl_without_a_job_waits_for_the_server_that_received_it() -> Result<(
         tidb.answer(SENDER, &answer, usize::MAX);
         tidb.answer(StandIn::DDL, &Answer::recorded("killed DDL")?, 1);
         tidb.replay(JOBS, "job queued")?;
+
         pair.on_source(&["TRUNCATE app.t", "INSERT INTO app.t VALUES (1, 1)"]).await?;
         shows(&run, "is queued").await?;
         tidb.answer(JOBS, &Answer::Rows(Vec::new()), usize::MAX);
         shows(&run, &format!("tidb-server {this} has received it")).await?;
         assert_eq!(tidb.count(StandIn::DDL), 2 * round + 1);
+
         if server == this {
             tidb.answer(SENDER, &answer, 0);
         } else {
@@ -101,8 +109,10 @@ async fn a_ddl_without_a_job_waits_for_the_server_that_received_it() -> Result<(
             let (_, release) = status.split_once("execute: ").context("a statement")?;
             pair.on_target(&[release.trim_end_matches(')')]).await?;
         }
+
         pair.settle_same(&run, &["app"]).await?;
     }
+
     run.drain().await
 }
 
@@ -111,6 +121,7 @@ async fn each_error_has_its_verdict() -> Result<()> {
     let (pair, tidb) = start().await?;
     let mut run = pair.begin().await?;
     let error = |number| Answer::Error(number, String::new());
+
     // Again. Three refusals, because a refused batch gets a second try anyway.
     for number in [
         9007, 8002, 8005, 8022, 8229, 1213, 1205, 9001, 9002, 9003, 9004, 9005, 9008, 9010, 9011,
@@ -120,11 +131,13 @@ async fn each_error_has_its_verdict() -> Result<()> {
         write(&pair, number).await?;
         arrives(&pair, number).await.with_context(|| format!("error {number}"))?;
     }
+
     for (n, start, name) in [(1, INSERT, "schema changed"), (2, "COMMIT", "write conflict")] {
         tidb.answer(start, &Answer::recorded(name)?, 3);
         write(&pair, n).await?;
         arrives(&pair, n).await.context(name)?;
     }
+
     for (n, text) in [
         (3, "Information schema is out of date"),
         (4, "Information schema is changed"),
@@ -134,6 +147,7 @@ async fn each_error_has_its_verdict() -> Result<()> {
         write(&pair, n).await?;
         arrives(&pair, n).await.context(text)?;
     }
+
     // Smaller: the statement with both rows is always refused.
     for number in [8175, 1153] {
         let both = format!("{INSERT} (`id`,`v`) VALUES ({number},1),");
@@ -142,6 +156,7 @@ async fn each_error_has_its_verdict() -> Result<()> {
         arrives(&pair, number).await?;
         assert_eq!(tidb.count(&both), 1);
     }
+
     // Data: the task stops, and goes on when it is resumed.
     for number in [1062, 8141, 8147, 8025, 8216, 8249, 8253, 8018, 1146, 1105] {
         tidb.answer(INSERT, &error(number), 2);
@@ -149,6 +164,7 @@ async fn each_error_has_its_verdict() -> Result<()> {
         stops_with(run, number).await?;
         run = resume(&pair).await?;
     }
+
     run.drain().await
 }
 
@@ -161,13 +177,17 @@ async fn an_owner_that_survives_its_kill_is_fenced() -> Result<()> {
         &Answer::Rows(vec![vec![Some("1".to_owned())]]),
         usize::MAX,
     );
+
     let old = pair.begin().await?;
     write(&pair, 1).await?;
     pair.settle(&old).await?;
+
     let new = pair.begin().await?;
     ensure!(tidb.count("KILL") > 0);
+
     write(&pair, 2).await?;
     ensure!(matches!(old.end().await?, UnitEnd::Fenced));
     pair.settle_same(&new, &["app"]).await?;
+
     new.drain().await
 }

@@ -24,6 +24,7 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
         "INSERT INTO app.random VALUES (9000, 1)",
     ])
     .await?;
+
     let run = pair.begin().await?;
     for change in [
         "INSERT INTO @ (id, v) SELECT seq, 0 FROM app.seq_1_to_200",
@@ -35,6 +36,7 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
         }
         pair.settle_same(&run, &["app"]).await?;
     }
+
     assert_eq!(run.view().counts.n_rows_diverged, 0);
     let regions: Vec<Row> =
         pair.target.root().await?.query("SHOW TABLE dm_meta.dm_applier_progress REGIONS").await?;
@@ -44,9 +46,11 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
     pair.on_target(&["INSERT INTO app.t VALUES (3, 0)"]).await?;
     pair.on_source(&["INSERT INTO app.t VALUES (3, 3)"]).await?;
     stops_with(run, 1062).await?;
+
     // Another cluster runs a task of this name.
     pair.on_target(&["UPDATE dm_meta.dm_applier_progress SET cluster_id = 'another'"]).await?;
     assert_eq!(pair.spawn().await?.failure().await?.report.code, 60001);
+
     Ok(())
 }
 
@@ -62,6 +66,7 @@ async fn a_copy_shrinks_to_the_memory_quota_and_other_limits_have_workarounds_on
         "INSERT INTO app.wide SELECT seq, REPEAT('x', 10000) FROM app.seq_1_to_500",
     ])
     .await?;
+
     let mut run = pair.begin().await?;
     for (number, n_bytes, variable) in
         [(8175, 5_000_000, "tidb_mem_quota_query"), (8025, 6_500_000, "tidb_txn_entry_size_limit")]
@@ -71,10 +76,12 @@ async fn a_copy_shrinks_to_the_memory_quota_and_other_limits_have_workarounds_on
         )])
         .await?;
         ensure!(stops_with(run, number).await?.workaround.contains(variable));
+
         pair.on_target(&[&format!("SET GLOBAL {variable} = 120000000")]).await?;
         run = pair.begin().await?;
         pair.settle(&run).await?;
     }
+
     pair.same(&["app"]).await?;
     run.drain().await
 }

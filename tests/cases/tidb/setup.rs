@@ -89,5 +89,6 @@ pub(crate) async fn same_table_def(pair: &Pair, after: &str) -> Result<()> {
         let here: Vec<String> = pair.target.root().await?.query(&sql).await?;
         assert_eq!(BTreeSet::from_iter(here), BTreeSet::from_iter(there), "{after}");
     }
+
     Ok(())
 }

@@ -31,10 +31,12 @@ const TABLES: [&str; 9] = [
     "CREATE TABLE stock.items (id INT PRIMARY KEY, v INT, cost INT, KEY (v)) \
      SELECT seq id, seq % 7 v, 1 cost FROM seq_1_to_600",
 ];
+
 const SOURCE: &str = "source-id: s\nenable-gtid: true\nenable-relay: true\nrelay-dir: relay
 from: {host: 127.0.0.1, port: 3306, user: dm, password-env: DB_PASSWORD}";
 const TARGET: &str =
     "target-database: {host: 127.0.0.1, port: 4000, user: dm, password-env: DB_PASSWORD}";
+
 const SHOP: &str = "name: shop\ntask-mode: all\nshard-mode: pessimistic
 mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], validator-config-name: v, \
     syncer: {worker-count: 2}}]
@@ -42,15 +44,19 @@ block-allow-list: {b: {do-dbs: [shop]}}
 routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, \
     target-table: orders}}
 validators: {v: {mode: full}}";
+
 const STOCK: &str = "block-allow-list: {b: {do-dbs: [stock]}}";
+
 const DUMP: &str = "name: dump\ntask-mode: dump
 mysql-instances: [{source-id: s, block-allow-list: b, loader: {dir: dump}, \
     mydumper: {extra-args: '-F 16KiB -s 1024'}}]";
+
 const COPY: &str = "name: copy\ntask-mode: all\nthrottle: {copy-rows-per-second: 5}
 ignore-columns: [{schema-pattern: stock, table-pattern: items, columns: [cost], \
     optional-columns: [note], source-ids: [s]}]
 mysql-instances: [{source-id: s, block-allow-list: b, loader: {defer-indexes: always}, \
     syncer: {worker-count: 2}}]";
+
 const LOAD: &str = "name: load\ntask-mode: load&sync\nthrottle: {copy-rows-per-second: 5}
 mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], loader: {dir: dump}, \
     syncer: {worker-count: 2}}]
@@ -65,6 +71,7 @@ async fn this_build_continues_from_its_own_recording_in_a_namespace() -> Result<
             env::var_os("DM_RECORD_TO").map_or_else(|| temporary.path().to_owned(), Into::into);
         dump(site).await?;
         replicate(site).await?;
+
         for (task, yaml, table) in [("copy", COPY, "stock.items"), ("load", LOAD, "loaded.items")] {
             site.submit("start-task", &[yaml, STOCK, TARGET].join("\n")).await?;
             site.wait_for_row(table).await?;
@@ -72,9 +79,11 @@ async fn this_build_continues_from_its_own_recording_in_a_namespace() -> Result<
             site.wait_for(&format!("query-status {task}"), "Paused").await?;
             ensure!(site.target.number(&format!("SELECT COUNT(*) FROM {table}")).await? < 600);
         }
+
         leave_work_pending(site).await?;
         archive(site, &folder).await?;
         site.unpack(&folder).await?;
+
         releases::continue_tasks(site).await
     })
     .await
@@ -88,8 +97,10 @@ async fn dump(site: &mut Site) -> Result<()> {
     site.submit("start-task", &[DUMP, STOCK].join("\n")).await?;
     site.wait_for("query-status dump", "Finished").await?;
     site.wait_for("backup --output backup.dmb", "backup.dmb").await?;
+
     site.kill_cluster()?;
     ensure!(site.restore().await?.code == Some(0));
+
     site.shell("rm backup.dmb").await?;
     site.start_cluster().await?;
     site.wait_for("operate-source show", "w1").await
@@ -102,6 +113,7 @@ async fn replicate(site: &Site) -> Result<()> {
         .execute(&["ALTER TABLE shop.users ADD age INT", "UPDATE shop.users SET age = id"])
         .await?;
     site.wait_for_row("shop.users WHERE age = 5").await?;
+
     site.target.execute(&["UPDATE shop.edited SET v = 2"]).await?;
     site.ok("validation start shop --mode full --again").await?;
     site.wait_for("validation show-error shop", "edited").await
@@ -115,6 +127,7 @@ async fn leave_work_pending(site: &mut Site) -> Result<()> {
         ])
         .await?;
     site.wait_for("shard-ddl-lock shop", "orders_2").await?;
+
     site.source
         .execute(&[
             "XA START 'x'",
@@ -127,11 +140,13 @@ async fn leave_work_pending(site: &mut Site) -> Result<()> {
     site.wait_for_row("shop.events WHERE n = 3").await?;
     site.wait_for("backup --output backup.dmb", "backup.dmb").await?;
     site.kill_cluster()?;
+
     let missed = [
         "XA COMMIT 'x'",
         "INSERT INTO shop.events VALUES (4)",
         "UPDATE stock.items SET v = 9 WHERE id IN (1, 600)",
     ];
+
     site.source.execute(&missed).await
 }
 
@@ -144,6 +159,7 @@ async fn archive(site: &mut Site, folder: &Path) -> Result<()> {
         &[&args[..], &["loaded", "dm_meta"]].concat(),
     )
     .await?;
+
     site.source.stop().await?;
     site.shell(&format!(
         r#"mkdir binlog; cp "$SOURCE_DATA"/mysql-bin.* binlog
@@ -151,5 +167,6 @@ async fn archive(site: &mut Site, folder: &Path) -> Result<()> {
         folder.display()
     ))
     .await?;
+
     site.source.start_again().await
 }

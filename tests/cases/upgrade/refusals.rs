@@ -26,6 +26,7 @@ async fn a_newer_worker_gets_no_session() -> Result<()> {
     let hello = Hello { worker: "future".into(), version: "v99.0.0".into(), ..Hello::default() };
     let messages =
         futures::stream::iter([WorkerMessage { body: Some(worker_message::Body::Hello(hello)) }]);
+
     let address = tonic::transport::Endpoint::from_shared(format!(
         "http://{}",
         cluster.master_addr("master1")?
@@ -34,8 +35,10 @@ async fn a_newer_worker_gets_no_session() -> Result<()> {
         SessionClient::new(address.connect().await?).attach(messages).await?.into_inner();
     let reply = replies.message().await?.context("read the reply")?;
     let Some(leader_message::Body::Rejected(refusal)) = &reply.body else { bail!("{reply:?}") };
+
     ensure!(refusal.message.starts_with("dm-worker v99.0 is newer than the leader"), "{refusal:?}");
     ensure!(!cluster.dmctl().ok(&["list-member"]).await?.to_string().contains("future"));
+
     Ok(())
 }
 
@@ -49,9 +52,11 @@ async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
             ])
             .await?;
         site.shell("sed -i 's/^format = 1/format = 99/' relay/*/*/*/relay.meta").await?;
+
         let writes = "SELECT CONCAT(SUM(row_version), MAX(epoch)) FROM dm_meta.dm_applier_progress \
                       WHERE task = 'shop'";
         let before = site.target.text(writes).await?;
+
         site.start_cluster().await?;
         site.wait_for("query-status shop", "its meta tables have version 99").await?;
         site.wait_for("query-status -s s", "relay.meta: it has format 99").await?;
@@ -65,6 +70,7 @@ async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
         site.target.execute(&["UPDATE dm_meta.dm_applier_progress SET meta_version = 99"]).await?;
         site.start_cluster().await?;
         site.wait_for("query-status shop", "61421").await?;
+
         site.ok("stop-task shop --force").await?;
         site.wait_for("query-status shop", "not exist").await?;
         site.kill_cluster()?;
@@ -75,6 +81,7 @@ async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
             refusal.stderr.contains("60131") && refusal.stderr.contains("backup has format 99"),
             "{refusal:?}"
         );
+
         Ok(())
     })
     .await
@@ -85,10 +92,12 @@ async fn an_incomplete_or_newer_dump_is_refused_in_a_namespace() -> Result<()> {
     isolated(async |site| {
         site.unpack(&release("0.1.0")).await?;
         site.start_cluster().await?;
+
         let task = config_text::task_head("again", "load", &config_text::database(4000))
             + "mysql-instances: [{source-id: s, route-rules: [r], loader: {dir: changed}}]\n\
                routes: {r: {schema-pattern: stock, target-schema: again}}";
         fs::write(site.path("task.yaml"), task)?;
+
         for (change, expected) in [
             ("rm $1", "but is missing"),
             ("rm stock.items*", "but is missing"),
@@ -104,8 +113,10 @@ async fn an_incomplete_or_newer_dump_is_refused_in_a_namespace() -> Result<()> {
             .await?;
             site.wait_for("start-task task.yaml", expected).await?;
         }
+
         site.wait_for("query-status again", "Finished").await?;
         ensure!(site.target.number("SELECT COUNT(*) FROM again.items").await? == 600);
+
         Ok(())
     })
     .await

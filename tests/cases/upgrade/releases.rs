@@ -24,15 +24,18 @@ fn recordings_are_never_regenerated() -> Result<()> {
             .args(["-c", "sha256sum * | sha256sum"])
             .env("LC_ALL", "C")
             .current_dir(release(version));
+
         let is_unchanged = command.output()?.stdout.starts_with(checksum.as_bytes());
         ensure!(
             is_unchanged,
             "tests/releases/{version} has changed: restore it, and make the program read it"
         );
     }
+
     let n_folders =
         fs::read_dir(release(""))?.flatten().filter(|entry| entry.path().is_dir()).count();
     ensure!(n_folders == RELEASES.len(), "add the new release to RELEASES");
+
     Ok(())
 }
 
@@ -69,19 +72,23 @@ pub(crate) async fn continue_tasks(site: &mut Site) -> Result<()> {
     site.wait_for("query-status dump", "Finished").await?;
     site.wait_for("validation show-error shop", "edited").await?;
     site.wait_for("shard-ddl-lock shop", "orders_2").await?;
+
     let changes =
         ["ALTER TABLE shop.orders_2 ADD c INT", "INSERT INTO shop.users VALUES (6, 'new', 6)"];
     site.source.execute(&changes).await?;
+
     for task in ["copy", "load"] {
         site.wait_for(&format!("query-status {task}"), "Paused").await?;
         site.ok(&format!("throttle {task} --copy-rows-per-second 0")).await?;
         site.ok(&format!("resume-task {task}")).await?;
     }
+
     wait::until("equal rows", LIMIT, || async { compare(site).await.map(Some) }).await?;
     ensure!(
         site.target.number("SELECT v FROM shop.edited").await? == 2,
         "the task has copied its tables again"
     );
+
     check_meta_tables(site).await?;
     site.kill_cluster()
 }
@@ -95,15 +102,18 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
             .is_some_and(|(_, sql)| sql.contains("KEY `v`") && !sql.contains("cost")),
         "{definition:?}"
     );
+
     // In this order, only the target's columns are compared.
     contents::same((target, "stock"), (source, "stock")).await?;
     contents::same((source, "stock"), (target, "loaded")).await?;
     contents::same_rows((source, "shop"), (target, "shop"), "events").await?;
     contents::same_rows((source, "shop"), (target, "shop"), "users").await?;
+
     let orders = target
         .text("SELECT GROUP_CONCAT(CONCAT_WS(' ', id, total, c) ORDER BY id) FROM shop.orders")
         .await?;
     ensure!(orders == "1 1.50,2 2.50,3 3.00 3", "{orders}");
+
     Ok(())
 }
 
@@ -111,14 +121,17 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
 async fn check_meta_tables(site: &Site) -> Result<()> {
     let mut conn = site.target.connect().await?;
     ensure_meta_tables(&mut conn, "new_meta").await?;
+
     let sql = "SELECT CONCAT_WS(' ', MIN(table_schema), table_name, column_name, column_type) \
                FROM information_schema.columns WHERE table_schema IN ('dm_meta', 'new_meta') \
                AND LEFT(table_name, 3) = 'dm_' GROUP BY table_name, column_name, column_type, \
                is_nullable, column_key HAVING COUNT(*) = 1";
     let unmatched: Vec<String> = conn.query(sql).await?;
     ensure!(unmatched.is_empty(), "{unmatched:#?}");
+
     let version =
         site.target.number("SELECT MIN(meta_version) FROM dm_meta.dm_applier_progress").await?;
     ensure!(version == u64::from(META_VERSION));
+
     Ok(())
 }

@@ -26,6 +26,7 @@ const TABLES: [&str; 5] = [
     "CREATE TABLE shop.orders_0 (id INT PRIMARY KEY)",
     "CREATE TABLE shop.orders_1 (id INT PRIMARY KEY)",
 ];
+
 const TASK: &str = "shard-mode: pessimistic
 mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r]}]
 block-allow-list: {b: {do-dbs: [shop]}}
@@ -57,6 +58,7 @@ async fn run(target: Version) -> Result<()> {
     let (cluster, (source, target)) =
         tokio::try_join!(Cluster::start(folder.path(), options), servers(target))?;
     let mut upgrade = Upgrade { cluster, source, target, old_programs };
+
     upgrade.run().await.with_context(|| upgrade.cluster.log_tails())
 }
 
@@ -75,6 +77,7 @@ impl Upgrade {
             self.source
                 .execute(&[&format!("ALTER TABLE shop.counter ADD after_{name} INT")])
                 .await?;
+
             // An old worker also takes over from a new one, and each step adds entries to the Raft
             // log.
             for worker in self.cluster.worker_names() {
@@ -82,15 +85,18 @@ impl Upgrade {
                     .await?;
                 self.replicates(&writer).await?;
             }
+
             println!("{name} is upgraded, and the task replicates on both workers");
         }
 
         self.source.execute(&["ALTER TABLE shop.orders_1 ADD c INT DEFAULT 7"]).await?;
         let n_transactions = writer.stop().await?;
         wait::until("equal rows", LIMIT, || async { self.compare().await.map(Some) }).await?;
+
         let panics = self.cluster.log_lines_with("panicked");
         ensure!(panics.is_empty(), "{panics:#?}");
         println!("source and target are equal after {n_transactions} transactions");
+
         Ok(())
     }
 
@@ -105,9 +111,11 @@ impl Upgrade {
             self.cluster.folder().join("task.yaml"),
             config_text::task_head("shop", "all", &to) + TASK,
         )?;
+
         self.old_dmctl_prints(&["operate-source", "create", "source.yaml"], "\"result\": true")
             .await?;
         self.old_dmctl_prints(&["start-task", "task.yaml"], "\"result\": true").await?;
+
         self.old_dmctl_prints(&["query-status", "shop"], "\"Sync\"").await
     }
 
@@ -117,12 +125,14 @@ impl Upgrade {
         let process = self.cluster.process(name)?;
         ensure!(process.is_running(), "{name} has exited beside the upgraded processes");
         ensure!(process.terminate(LIMIT)? == Some(0), "{name} did not stop cleanly");
+
         if name.starts_with("master") {
             self.cluster.start_master(name)?;
             self.old_dmctl_prints(&["transfer-leader", name], "\"result\": true").await?;
         } else {
             self.cluster.start_worker(name)?;
         }
+
         self.cluster.wait_workers().await
     }
 
@@ -149,6 +159,7 @@ impl Upgrade {
         for table in ["events", "counter"] {
             contents::same_rows((&self.source, "shop"), (&self.target, "shop"), table).await?;
         }
+
         let mut from = self.source.session().await?;
         let mut to = self.target.session().await?;
         let [merged, shards @ ..] =

@@ -49,6 +49,7 @@ pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) ->
             site.processes.iter().map(|it| it.log_tail(15) + "\n\n").collect::<String>()
         });
     }
+
     let name = std::thread::current().name().context("find the name of the test")?.to_owned();
     let mut command = Command::new("unshare");
     command.args([
@@ -60,9 +61,11 @@ pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) ->
         "sh",
         "-ec",
     ]);
+
     command
         .args([r#"PATH=$PATH:/usr/sbin; ip link set lo up; "$@""#, "sh"])
         .arg(env::current_exe()?);
+
     let output = command
         .args(["--exact", &name, "--nocapture", "--color=never"])
         .env(IS_INSIDE, "1")
@@ -74,6 +77,7 @@ pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) ->
         output.status.success() && text.contains(" 1 passed"),
         "{name} failed in its namespace"
     );
+
     Ok(())
 }
 
@@ -107,6 +111,7 @@ impl Site {
         .await?;
         self.shell(r#"rm "$SOURCE_DATA"/mysql-bin.*; cp binlog/* "$SOURCE_DATA""#).await?;
         self.source.start_again().await?;
+
         let client =
             "mariadb --no-defaults -h127.0.0.1 -uroot --init-command='SET sql_log_bin = 0'";
         self.shell(&format!("{client} -P3306 <source.sql; {client} -P4000 <target.sql")).await
@@ -125,6 +130,7 @@ impl Site {
             self.processes.push(Process::start(self.folder.path(), program, program, &args, &env)?);
             self.wait_for(&format!("list-member {member}"), "127.0.0.1").await?;
         }
+
         Ok(())
     }
 
@@ -155,6 +161,7 @@ impl Site {
             .env("SOURCE_DATA", self.source.dir().join("data"));
         let output = command.output().await?;
         ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+
         Ok(())
     }
 
@@ -166,6 +173,7 @@ impl Site {
             |part: &Value| part["result"] == true || part["msg"].to_string().contains("code=38033");
         let mut sources = answer["sources"].as_array().into_iter().flatten();
         ensure!(answer["result"] == true && sources.all(is_accepted), "{command}: {answer:#}");
+
         Ok(answer)
     }
 
@@ -185,6 +193,7 @@ impl Site {
                 .find(|line| line.contains(text))
                 .with_context(|| format!("{stdout}{stderr}"))?;
             println!("{command}: {}", line.trim());
+
             Ok(Some(()))
         })
         .await

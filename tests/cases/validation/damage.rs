@@ -53,9 +53,11 @@ pub(crate) const COMMON: &[Damage] = &[
     ("JSON", r#"'{"a": 1}'"#, r#"'{"a": "1"}'"#),
     ("JSON", "'null'", "NULL"),
 ];
+
 pub(crate) const GEOMETRY: Damage = ("GEOMETRY", "POINT(1, 1)", "POINT(1, 1.0000000000000002e0)");
 pub(crate) const VECTOR: Damage =
     ("VECTOR(2)", "STRING_TO_VECTOR('[1,1]')", "STRING_TO_VECTOR('[1,1.0000001]')");
+
 pub(crate) const MARIADB: &[Damage] = &[
     GEOMETRY,
     ("UUID", "'123e4567-e89b-12d3-a456-426614174000'", "'123e4567-e89b-12d3-a456-426614174001'"),
@@ -72,8 +74,10 @@ async fn all_damage_is_reported(
     let pair = pair(source, target, "validate-interval: 1h").await?;
     let damages = [COMMON, further].concat();
     script(&pair.source, &create_tables(&damages)).await?;
+
     let task = start(&pair, 1).await?;
     script(&pair.source, "INSERT INTO replicated SELECT * FROM copied").await?;
+
     let mut conn = pair.source.session().await?;
     let writer = Writer::spawn(|control| async move {
         while !control.is_stopped() {
@@ -83,6 +87,7 @@ async fn all_damage_is_reported(
         }
         Ok(())
     });
+
     writer.go_on(10).await?;
     task.validated(&pair.source).await?;
     expect(&task, &[]).await?;
@@ -96,16 +101,19 @@ async fn all_damage_is_reported(
             statements.push(format!("UPDATE {table} SET c{at} = {wrong} WHERE id = {at}"));
             expected.push(format!("{table} id={at} c{at}"));
         }
+
         statements.push(format!(
             "DELETE FROM {table} WHERE id = -1; INSERT INTO {table} (id) VALUES (999)"
         ));
         expected.extend([format!("{table} id=-1 missing"), format!("{table} id=999 extra")]);
     }
+
     script(&pair.target, &statements.join(";")).await?;
     let n_writes = writer.n_done();
     task.run_pass().await?;
     expect(&task, &expected.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     ensure!(writer.stop().await? > n_writes, "the hot rows did not change during the pass");
+
     Ok(())
 }
 
@@ -115,6 +123,7 @@ fn create_tables(damages: &[Damage]) -> String {
     let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
     let rows: Vec<_> =
         (-2..).take(damages.len() + 2).map(|id: i32| format!("({id}, {values})")).collect();
+
     format!(
         "CREATE TABLE copied (id INT PRIMARY KEY, {}); CREATE TABLE replicated LIKE copied; \
              INSERT INTO copied VALUES {};
@@ -152,6 +161,7 @@ routes:
   u: {schema-pattern: app, table-pattern: 'u_*', target-schema: app, target-table: unmarked}
   m: {schema-pattern: app, table-pattern: 'm_*', target-schema: app, target-table: marked,
       extract-table: {table-regexp: 'm_(.)', target-column: shard}}";
+
     for (table, id) in [("m_1", 1), ("m_2", 1), ("u_1", 1), ("u_2", 2)] {
         script(
             &pair.source,
@@ -159,9 +169,11 @@ routes:
         )
         .await?;
     }
+
     let marked =
         "CREATE TABLE app.marked (id INT, a INT, shard VARCHAR(9), PRIMARY KEY (shard, id))";
     pair.on_target(&["CREATE DATABASE app", marked]).await?;
+
     let task = start(&pair, 1).await?;
     let history = "ALTER TABLE m_1 CHANGE a b INT; UPDATE m_1 SET b = 1; \
                        ALTER TABLE m_2 CHANGE a b INT;
@@ -170,5 +182,6 @@ routes:
     task.validated(&pair.source).await?;
     script(&pair.target, "UPDATE marked SET b = 2; INSERT INTO marked VALUES (1, 0, '2')").await?;
     task.run_pass().await?;
+
     expect(&task, &["marked shard=1, id=1 b", "marked shard=2, id=1 extra"]).await
 }

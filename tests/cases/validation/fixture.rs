@@ -29,6 +29,7 @@ pub(crate) async fn script(server: &Server, sql: &str) -> Result<()> {
 pub(crate) async fn expect(task: &ValidatedTask, expected: &[&str]) -> Result<()> {
     let mut expected: Vec<String> = expected.iter().map(|line| format!("app.{line}")).collect();
     expected.sort();
+
     let found = task.differences().await?;
     let status = task.status().await?;
     let without = |all: &[String], others: &[String]| {
@@ -40,6 +41,7 @@ pub(crate) async fn expect(task: &ValidatedTask, expected: &[&str]) -> Result<()
         without(&found, &expected),
         without(&expected, &found)
     );
+
     // A false alarm would be resolved within seconds.
     ensure!(status.differences.n_resolved + status.differences.n_repaired == 0, "{status:?}");
     ensure!(status.tables.is_some_and(|it| it.n_different + it.n_not_compared == 0), "{status:?}");

@@ -35,11 +35,13 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     let seed = variable("DM_SEED", 1)?;
     let mut pair = pair(source, target, "validate-interval: 1s").await?;
     let standby = replica::start(&pair.source).await?;
+
     let address = Middleman::start(pair.source.port()).await?;
     pair.source_port = Some(address.port());
     pair.instance += ", route-rules: [r]";
     pair.sections += ROUTES;
     script(&pair.source, TABLES).await?;
+
     let task = start(&pair, 2).await?;
     let rng = StdRng::seed_from_u64(seed);
     let began = Instant::now();
@@ -52,6 +54,7 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     run.pair.source.kill();
     address.switch(standby.port());
     run.pair.source = standby;
+
     eprintln!(
         "{source} to {target}: failover after {:.0?} and {} kills",
         began.elapsed(),
@@ -62,6 +65,7 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     let status = run.task.validated(&run.pair.source).await?;
     ensure!(status.source_uuid != former, "the validator has not noticed the failover");
     expect(&run.task, &[]).await?;
+
     run.compare_independently().await?;
     eprintln!(
         "{source} to {target}, seed {seed}: no report in {:.0?}, {} transactions, {} DDL phases, \
@@ -73,6 +77,7 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
         status.finished_pass,
         status.processed
     );
+
     run.find_planted_damage().await
 }
 
@@ -87,6 +92,7 @@ impl Run {
             }
             Box::pin(self.phase()).await?;
         }
+
         self.n_transactions += writer.stop().await?;
         Ok(())
     }
@@ -99,6 +105,7 @@ impl Run {
             self.n_kills += 1;
         }
         self.n_phases += 1;
+
         let before = self.task.validated(&self.pair.source).await?;
         self.task
             .until("a whole pass under writes", |it| {
@@ -107,6 +114,7 @@ impl Run {
                     && it.processed.n_updates > before.processed.n_updates
             })
             .await?;
+
         expect(&self.task, &[]).await
     }
 
@@ -117,6 +125,7 @@ impl Run {
         {
             contents::same_rows((source, "app"), (target, "app"), table).await?;
         }
+
         let [shards @ .., merged] =
             ["shard_even", "shard_odd", "merged"].map(|it| dm_model::TableName::new("app", it));
         let mut from = source.session().await?;
@@ -132,6 +141,7 @@ impl Run {
             INSERT INTO merged VALUES (1002, 0); UPDATE child SET n = 1 WHERE id = 1000";
         script(&self.pair.target, damage).await?;
         self.task.run_pass().await?;
+
         let expected = [
             "hot id=1000 body",
             "keyed name=k, id=1000 missing",
@@ -141,6 +151,7 @@ impl Run {
             "child id=1000 n",
         ];
         expect(&self.task, &expected).await?;
+
         writer.stop().await.map(drop)
     }
 }

@@ -41,6 +41,7 @@ async fn refusals(pair: &Pair) -> Result<Vec<String>> {
         &format!("SELECT COUNT(*) = 0 FROM {DIFFERENCES} WHERE state = 'repair-requested'"),
     )
     .await?;
+
     let sql = format!(
         "SELECT CONCAT(src_table, ' ', note) FROM {DIFFERENCES} WHERE state = 'open' ORDER BY 1"
     );
@@ -75,12 +76,14 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
         damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
     let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
     let rows: Vec<_> = (0..=damages.len()).map(|id| format!("({id}, {values})")).collect();
+
     let columns = columns.join(",");
     let rows = rows.join(",");
     let tables = format!(
         "CREATE TABLE t (id INT PRIMARY KEY, {columns}); INSERT INTO t VALUES {rows};
          CREATE TABLE keyless (id INT, {columns}); INSERT INTO keyless VALUES {rows}"
     );
+
     let updates: Vec<_> = damages
         .iter()
         .enumerate()
@@ -95,6 +98,7 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
 
     let answer = task.dmctl("validation repair t --all --dry-run").await?;
     let planned = answer["repairs"].as_array().context("the repairs")?;
+
     for (key, action, columns) in
         [("id=3", "UPDATE", json!(["c3"])), ("id=999", "DELETE", json!([]))]
     {
@@ -105,10 +109,12 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
             "{key}"
         );
     }
+
     ensure!(
         refusals(&pair).await?.len() == 2 * damages.len() + 3,
         "the dry run has changed something"
     );
+
     task.dmctl("validation repair t --all").await?;
     ends_equal(&pair, &task).await
 }
@@ -135,11 +141,13 @@ async fn a_killed_repair_is_done_once() -> Result<()> {
     let tables = "CREATE TABLE t (n INT); INSERT INTO t SELECT seq FROM seq_1_to_1500";
     let (pair, mut task) = damaged([MARIA; 2], tables, "DELETE FROM t").await?;
     task.dmctl("validation repair t --all").await?;
+
     for _ in 0..2 {
         let n_rows = pair.target.number("SELECT COUNT(*) FROM app.t").await?;
         until_true(&pair, &format!("SELECT COUNT(*) > LEAST({n_rows}, 1499) FROM app.t")).await?;
         task.kill_owner().await?;
     }
+
     ends_equal(&pair, &task).await?;
     task.until("all count as repaired", |it| it.differences.n_repaired == 1500).await.map(drop)
 }
@@ -156,9 +164,11 @@ async fn a_repair_overwrites_no_newer_change() -> Result<()> {
         "UPDATE app.t SET n = 1 WHERE n = 0 AND id % 3 ORDER BY RAND() LIMIT 1",
     )
     .await?;
+
     task.dmctl("validation repair t --all").await?;
     refusals(&pair).await?;
     writer.stop().await?;
+
     ends_equal(&pair, &task).await
 }
 
@@ -169,21 +179,25 @@ async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
     let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = 9 WHERE id < 3").await?;
     let mut changer = pair.source.session().await?;
     let mut locker = pair.target.session().await?;
+
     changer.query_drop("BEGIN; UPDATE app.t SET n = 1 WHERE id = 1").await?;
     locker.query_drop("BEGIN; UPDATE app.t SET n = 8 WHERE id = 2").await?;
     task.dmctl("validation repair t --all").await?;
+
     let refused = refusals(&pair).await?;
     let is_explained = matches!(
         &refused[..],
         [hot, locked] if hot.contains("keeps changing") && locked.contains("1205")
     );
     ensure!(is_explained, "{refused:#?}");
+
     script(&pair.source, "UPDATE t SET n = 1 WHERE id = 3").await?;
     until_true(&pair, "SELECT n FROM app.t WHERE id = 3").await?;
 
     changer.disconnect().await?;
     locker.disconnect().await?;
     task.dmctl("validation repair t --all").await?;
+
     ends_equal(&pair, &task).await
 }
 
@@ -194,12 +208,14 @@ async fn too_many_rows_need_a_table_copy() -> Result<()> {
     let (pair, task) = damaged([MARIA; 2], tables, "DELETE FROM t").await?;
     let answer = task.dmctl("validation repair t --all").await?;
     ensure!(answer["repairs"] == json!([]), "rows are repaired");
+
     task.dmctl(&format!(
         "table copy t {}",
         answer["tableCopies"][0]["table"].as_str().context("an offer")?
     ))
     .await?;
     task.until("no difference is left", |it| it.differences.n_open == 0).await?;
+
     ends_equal(&pair, &task).await
 }
 
@@ -209,21 +225,25 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
     pair.instance += ", block-allow-list: b, route-rules: [r]";
     pair.sections += "block-allow-list: {b: {do-dbs: [app]}}\n\
                       routes: {r: {schema-pattern: app2, target-schema: app}}";
+
     let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1); \
                       CREATE TABLE own LIKE t;
                   CREATE DATABASE app2; CREATE TABLE app2.t LIKE t; INSERT INTO app2.t VALUES (2)";
     script(&pair.source, tables).await?;
+
     let task = start(&pair, 1).await?;
     let second = pair.task_yaml().replacen("name: t", "name: second", 1).replace("[app]", "[app2]");
     std::fs::write(
         task.cluster().folder().join("second.yaml"),
         second.replace("127.0.0.1", "localhost"),
     )?;
+
     let started = task.dmctl("start-task second.yaml").await?;
     ensure!(started.to_string().contains("task t also writes to `app`.`t`"), "{started:#}");
     until_true(&pair, "SELECT COUNT(*) = 2 FROM app.t").await?;
     script(&pair.target, "INSERT INTO own VALUES (9)").await?;
     task.run_pass().await?;
+
     for command in [["validation", "repair", "t", "--all"], ["table", "copy", "t", "app.t"]] {
         let answer = task.cluster().dmctl().json(&command).await?.to_string();
         ensure!(answer.contains("60943") && answer.contains("task second"), "{answer}");
@@ -235,12 +255,14 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
         .await?;
     task.dmctl(&format!("validation repair t {id}")).await?;
     until_true(&pair, "SELECT COUNT(*) = 0 FROM app.own").await?;
+
     let ignoring = pair.task_yaml().replace("mode: full", "mode: full, extra-rows: ignore");
     std::fs::write(task.cluster().folder().join("task.yaml"), ignoring)?;
     task.dmctl("stop-task t").await?;
     task.start().await?;
     task.until("no difference is left", |it| it.differences.n_open == 0).await?;
     ensure!(pair.target.number("SELECT COUNT(*) FROM app.t").await? == 2);
+
     Ok(())
 }
 
@@ -262,6 +284,7 @@ async fn rows_that_block_replication_are_repaired(versions: [Version; 2]) -> Res
     let (pair, task) =
         damaged(versions, tables, "INSERT INTO t VALUES (2, 'x', 0), (3, 'y', 0), (9, 'C', 0)")
             .await?;
+
     script(
         &pair.source,
         "INSERT INTO t VALUES (2, 'b', 2), (3, 'c', 3); UPDATE t SET n = 4 WHERE id = 2",
@@ -286,6 +309,7 @@ async fn rows_that_block_replication_are_repaired(versions: [Version; 2]) -> Res
     script(&pair.target, "ALTER TABLE t ADD UNIQUE (n)").await?;
     script(&pair.source, "INSERT INTO t VALUES (5, 'e', 1)").await?;
     ensure!(offered_repair(&task).await?.is_none() && task.status().await?.differences.n_open == 0);
+
     Ok(())
 }
 
@@ -311,12 +335,14 @@ async fn a_row_that_blocks_a_suspended_table_is_repaired_without_validation() ->
     pair.set_validator("mode: none");
     pair.sections += "on-refused-row: suspend";
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
+
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     task.start().await?;
     script(&pair.target, "INSERT INTO t VALUES (1)").await?;
     script(&pair.source, "INSERT INTO t VALUES (1), (2)").await?;
     task.dmctl(&offered_repair(&task).await?.context("an offer")?).await?;
     ensure!(refusals(&pair).await?.is_empty());
+
     pair.same(&["app"]).await.map(drop)
 }
 
@@ -329,9 +355,11 @@ async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> 
                       target-table: t}}";
     script(&pair.source, "CREATE TABLE t1 (id INT PRIMARY KEY, n INT); CREATE TABLE t2 LIKE t1")
         .await?;
+
     let task = start(&pair, 1).await?;
     script(&pair.target, "INSERT INTO t VALUES (1, 0)").await?;
     task.run_pass().await?;
+
     script(&pair.source, "INSERT INTO t2 VALUES (1, 2)").await?;
     offered_repair(&task).await?;
     task.dmctl("validation repair t --all").await?;
@@ -341,5 +369,6 @@ async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> 
 
     script(&pair.source, "INSERT INTO t1 VALUES (1, 1)").await?;
     ensure!(offered_repair(&task).await?.is_none() && task.status().await?.differences.n_open == 0);
+
     Ok(())
 }

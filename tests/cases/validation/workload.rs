@@ -90,6 +90,7 @@ pub(crate) async fn write(source: &Server, rng: &mut StdRng) -> Result<Writer> {
         let rng = StdRng::seed_from_u64(rng.random());
         writer.add(|control| client(conn, rng, control));
     }
+
     Ok(writer)
 }
 
@@ -97,6 +98,7 @@ async fn client(mut conn: Conn, mut rng: StdRng, control: WriterControl) -> Resu
     conn.query_drop("USE app").await?;
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while !control.is_stopped() {
         ticks.tick().await;
         if run_statements(&mut conn, &mut rng).await? && rng.random_bool(0.9) {
@@ -106,6 +108,7 @@ async fn client(mut conn: Conn, mut rng: StdRng, control: WriterControl) -> Resu
             conn.query_drop("ROLLBACK").await?;
         }
     }
+
     Ok(conn.disconnect().await?)
 }
 
@@ -122,6 +125,7 @@ async fn run_statements(conn: &mut Conn, rng: &mut StdRng) -> Result<bool> {
         for (name, limit) in [("$a", N_KEYS), ("$b", N_KEYS), ("$n", 1_000_000)] {
             sql = sql.replace(name, &rng.random_range(0..limit).to_string());
         }
+
         match conn.query_drop(sql.as_str()).await {
             Err(mysql_async::Error::Server(error)) if CONFLICTS.contains(&error.code) => {
                 return Ok(false);
@@ -129,9 +133,11 @@ async fn run_statements(conn: &mut Conn, rng: &mut StdRng) -> Result<bool> {
             result => result.with_context(|| sql.clone())?,
         }
     }
+
     // The validator also reads uncommitted rows.
     if rng.random_bool(0.1) {
         conn.query_drop("DO SLEEP(0.05)").await?;
     }
+
     Ok(true)
 }

@@ -53,6 +53,7 @@ pub(crate) async fn while_writing(
     let write = async {
         let mut conn = server.session().await?;
         conn.query_drop("USE app").await?;
+
         let mut end = end_of_log(server).await?;
         for n in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
             if n % 50 == 0 {
@@ -64,8 +65,10 @@ pub(crate) async fn while_writing(
                 conn.query_drop(statement).await.with_context(|| statement.to_owned())?;
             }
         }
+
         Ok(())
     };
+
     tokio::try_join!(
         Box::pin(write),
         Box::pin(async { meanwhile.await.map(|()| is_over.store(true, Ordering::Relaxed)) })
@@ -144,13 +147,16 @@ impl Records {
                 words.chain(state.map(|it| it.as_str().to_owned())).collect::<Vec<_>>().join(" "),
             );
         }
+
         for table in store.tables().await? {
             if let TableState::Different(reason) | TableState::NotCompared(reason) = table.state {
                 lines.push(format!("{}: {reason}", table.source.table));
             }
         }
+
         lines.sort();
         ensure!(lines == expected, "{lines:#?}");
+
         Ok(())
     }
 }

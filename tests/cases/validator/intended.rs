@@ -19,19 +19,23 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     let mut pair = pair(Version::MARIADB_10_11, target, validator).await?;
     pair.instance += ", route-rules: [a, b], filter-rules: [f]";
     pair.sections += RULES;
+
     for (id, table) in
         ["a_1", "a_2", "b_1", "b_2", "f_dropped", "f_renamed", "f_idle", "plain"].iter().enumerate()
     {
         script(&pair.source, &format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT {id} id"))
             .await?;
     }
+
     let tables = "CREATE TABLE f_keyless SELECT 1 id; CREATE TABLE f_parts (id INT PRIMARY KEY) \
             PARTITION BY RANGE (id)
         (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9)) SELECT 1 id";
     script(&pair.source, tables).await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.run_pass().await?;
+
     let ddls = "TRUNCATE a_2; DROP TABLE b_2; DROP TABLE f_dropped; \
             CREATE TABLE f_dropped (id INT PRIMARY KEY);
         TRUNCATE f_renamed; RENAME TABLE f_renamed TO moved; TRUNCATE f_keyless; \
@@ -39,6 +43,7 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
         ALTER TABLE f_parts DROP PARTITION p; TRUNCATE plain; RENAME TABLE plain TO emptied";
     script(&pair.source, ddls).await?;
     pair.settle(&run).await?;
+
     script(
         &pair.target,
         "INSERT INTO f_idle VALUES (99); INSERT INTO emptied VALUES (99); \
@@ -47,11 +52,13 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     .await?;
     records.run_pass().await?;
     records.expect(&["a_1 Missing id=0", "emptied Extra id=99", "f_idle Extra id=99"]).await?;
+
     let noted = records.noted("has kept rows").await?;
     ensure!(
         noted == ["a_1", "a_2", "b_1", "f_dropped", "f_keyless", "f_parts", "moved"],
         "{noted:?}"
     );
+
     run.drain().await
 }
 
@@ -79,6 +86,7 @@ async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
         "CREATE TABLE t (id INT PRIMARY KEY) SELECT seq id, 0 a, 0 b FROM seq_1_to_3",
     )
     .await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     script(&pair.target, "UPDATE t SET a = 1").await?;
@@ -87,6 +95,7 @@ async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
     script(&pair.target, "UPDATE t SET a = 2 WHERE id = 2; UPDATE t SET b = 1 WHERE id = 3")
         .await?;
     records.run_pass().await?;
+
     let expected = [
         "t Changed id=1 a ignored",
         "t Changed id=2 a",
@@ -95,6 +104,7 @@ async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
         "t Changed id=3 a ignored",
     ];
     records.expect(&expected).await?;
+
     run.drain().await
 }
 

@@ -23,14 +23,18 @@ async fn small_tables_share_round_trips_in_mysql() -> Result<()> {
 
 async fn small_tables(version: Version) -> Result<()> {
     const N_TABLES: usize = 150;
+
     let mut pair = pair(version, version, "mode: none, worker-count: 1").await?;
     pair.mode = "full";
+
     let tables =
         (0..N_TABLES).map(|n| format!("CREATE TABLE t{n} (v INT); INSERT INTO t{n} VALUES ({n})"));
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
     ensure!(matches!(pair.spawn().await?.end().await?, UnitEnd::Finished));
+
     let proxy = DelayProxy::start(pair.target.port(), Duration::ZERO).await?;
     pair.target_port = Some(proxy.port());
+
     let records = Records::of(&pair)?;
     let compare = async || {
         Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new()))
@@ -38,6 +42,7 @@ async fn small_tables(version: Version) -> Result<()> {
             .map_err(anyhow::Error::msg)
     };
     compare().await?;
+
     // A table's own scan takes two.
     ensure!(proxy.n_requests() < 2 * N_TABLES, "{} round trips", proxy.n_requests());
     let status = records.store().await?.status().await?;
@@ -53,6 +58,7 @@ async fn small_tables(version: Version) -> Result<()> {
         "CREATE TABLE grown (id INT PRIMARY KEY) STATS_AUTO_RECALC = 0; \
          INSERT INTO grown VALUES {rows}"
     );
+
     let estimate = "UPDATE mysql.innodb_table_stats SET n_rows = 1 WHERE table_name = 'grown'";
     script(&pair.source, &format!("{grown}; {estimate}")).await?;
     pair.source.restart().await?;
@@ -62,10 +68,12 @@ async fn small_tables(version: Version) -> Result<()> {
             .await?
             == 1
     );
+
     let damage = "DELETE FROM grown WHERE id = 2400; DROP TABLE t1; INSERT INTO t2 VALUES (2); \
                   DELETE FROM t99";
     script(&pair.target, &format!("{grown}; {damage}")).await?;
     compare().await?;
+
     records
         .expect(&[
             "grown Missing id=2400",
@@ -80,6 +88,7 @@ async fn small_tables(version: Version) -> Result<()> {
 async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom() -> Result<()> {
     let pair = mariadb_pair("").await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     let until =
@@ -87,6 +96,7 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
     records
         .until("the first pass ends", |it| it.finished_pass == 1 && it.budget == Budget::default())
         .await?;
+
     // The lock keeps the pass from ending.
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.t WRITE").await?;
@@ -98,6 +108,7 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
         let mut gate = pair.source.session().await?;
         let script = [first, "DO GET_LOCK('gate', 600)"];
         gate.query_drop("DO GET_LOCK('gate', 600)").await?;
+
         let load = futures::future::try_join_all((0..n_clients).map(|_| pair.on_source(&script)));
         tokio::try_join!(load, async {
             until("the load restores the budget", 10).await?;
@@ -105,9 +116,11 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
         })?;
         until("the budget is lifted again", 100).await?;
     }
+
     records.store().await?.set(Setting::Budget(Budget::default())).await?;
     ensure!(until("the operator's budget holds", 10).await?.is_first_pass());
     lock.disconnect().await?;
+
     run.drain().await
 }
 
@@ -118,13 +131,16 @@ async fn a_source_that_allows_few_connections_is_validated_within_the_budget() -
         format!("CREATE TABLE t{n} (id INT PRIMARY KEY) SELECT seq id FROM seq_1_to_2000")
     });
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.until("the first pass ends", |it| it.finished_pass == 1).await?;
     run.drain().await?;
     pair.on_source(&["ALTER USER CURRENT_USER() WITH MAX_USER_CONNECTIONS 10"]).await?;
+
     let run = pair.begin().await?;
     records.run_pass().await?;
     records.expect(&[]).await?;
+
     run.drain().await
 }

@@ -17,13 +17,16 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
         "CREATE TABLE t (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_9",
     )
     .await?;
+
     let mut run = pair.begin().await?;
     let records = Records::of(&pair)?;
     let mut store = records.store().await?;
     records.validated(&pair.source).await?;
+
     for (id, purges, n_rows_compared) in [(1, false, 9), (2, true, 18)] {
         store.set(Setting::Stopped(true)).await?;
         records.until("validation stops", |it| it.is_stopped).await?;
+
         script(&pair.source, &format!("UPDATE t SET n = 1 WHERE id = {id}")).await?;
         pair.source
             .execute_as_root(&["FLUSH BINARY LOGS", "UPDATE app.t SET n = n + 1 WHERE id = 9"])
@@ -31,9 +34,11 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
         pair.settle(&run).await?;
         run.abort().await;
         script(&pair.target, &format!("UPDATE t SET n = 0 WHERE id = {id}")).await?;
+
         if purges {
             pair.source.purge_binlogs_to(&pair.source_end().await?.position.file).await?;
         }
+
         store.set(Setting::Stopped(false)).await?;
         run = pair.begin().await?;
         let status = records.validated(&pair.source).await?;
@@ -42,6 +47,7 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
             "{status:?}"
         );
     }
+
     run.drain().await?;
 
     let former = Epoch(1);
@@ -49,6 +55,7 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
     store.save_status(former, &Status::default()).await?;
     store.resolve(former, Default::default(), "").await?;
     ensure!(store.status().await?.pass == 2);
+
     records.expect(&["t Changed id=1 n", "t Changed id=2 n"]).await
 }
 
@@ -65,19 +72,23 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
         )
         .await?;
     }
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     script(&pair.target, "DELETE FROM gone; DELETE FROM rekeyed; DELETE FROM fixed").await?;
     records.run_pass().await?;
+
     let ddls = "DROP TABLE gone; ALTER TABLE rekeyed DROP PRIMARY KEY, ADD PRIMARY KEY (k);
                 CREATE TABLE a (id INT); INSERT INTO a VALUES (1); ALTER TABLE a ADD b TEXT FIRST; \
                     RENAME TABLE a TO b";
     script(&pair.source, ddls).await?;
     script(&pair.target, "INSERT INTO fixed VALUES (1, 2)").await?;
+
     records.validated(&pair.source).await?;
     records
         .until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_pass_rows == 3)
         .await?;
+
     script(&pair.target, "DELETE FROM fixed").await?;
     records.run_pass().await?;
     records
@@ -88,6 +99,7 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
             "rekeyed Missing k=2",
         ])
         .await?;
+
     run.drain().await
 }
 
@@ -103,11 +115,13 @@ async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()
     );
     replica.execute_as_root(&[&follow, "START SLAVE"]).await?;
     pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+
     script(
         &pair.source,
         "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)",
     )
     .await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
@@ -127,9 +141,11 @@ async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()
         .await?;
     pair.source = replica;
     script(&pair.source, "UPDATE t SET n = 1").await?;
+
     let run = pair.begin().await?;
     records.validated(&pair.source).await?;
     records.expect(&["t Extra id=1"]).await?;
+
     run.drain().await
 }
 
@@ -141,6 +157,7 @@ async fn an_idle_subtask_can_be_compared() -> Result<()> {
         .await?;
     pair.spawn().await?.end().await?;
     ensure!(pair.target.number("SELECT COUNT(*) FROM dm_meta.dm_validation").await? == 0);
+
     let records = Records::of(&pair)?;
     for expected in [&["t Missing id=1"][..], &["t Missing id=1", "t Missing id=2"]] {
         script(&pair.target, "DELETE FROM t ORDER BY id LIMIT 1").await?;
@@ -149,6 +166,7 @@ async fn an_idle_subtask_can_be_compared() -> Result<()> {
             .map_err(anyhow::Error::msg)?;
         records.expect(expected).await?;
     }
+
     Ok(())
 }
 
@@ -158,16 +176,20 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
     pair.instance += ", filter-rules: [f]";
     pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], \
                       action: Ignore}}";
+
     script(
         &pair.source,
         "CREATE TABLE busy (id INT); CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 id",
     )
     .await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
+
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.busy WRITE").await?;
+
     let passes = async {
         let pass = records.until("the DDL is noticed", |it| it.gap(None).is_some()).await?.pass;
         records.until("a later pass ends", |it| it.finished_pass > pass).await?;
@@ -176,6 +198,7 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
         ensure!(status.tables.is_some_and(|it| it.n_pending == 1), "{status:?}");
         Ok(())
     };
+
     while_writing(
         &pair.source,
         &run,
@@ -185,5 +208,6 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
     .await?;
     lock.disconnect().await?;
     records.validated(&pair.source).await?;
+
     run.drain().await
 }

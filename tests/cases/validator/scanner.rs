@@ -9,12 +9,14 @@ use crate::validator::fixture::{Records, mariadb_pair};
 async fn a_result_is_complete_or_an_error() -> Result<()> {
     let pair = mariadb_pair("").await?;
     pair.source.execute_as_root(&["SET GLOBAL max_allowed_packet = 33554432"]).await?;
+
     let config = Records::of(&pair)?.0.from;
     let mut inspector = Inspector::connect(&config).await?;
     let mut scanner = Scanner::connect(&config, inspector.facts(), &[]).await?;
     let owned = |row: &[Option<&[u8]>]| {
         row.iter().map(|value| value.map(<[u8]>::to_vec)).collect::<Vec<_>>()
     };
+
     for sql in [
         "SELECT REPEAT(x'ff', seq % 300), NULLIF(seq % 2, 0), 1 / 0 FROM app.seq_0_to_5000",
         "SELECT 1 FROM DUAL WHERE FALSE",
@@ -26,6 +28,7 @@ async fn a_result_is_complete_or_an_error() -> Result<()> {
         inspector.read_rows(sql, |row| expected.push(owned(row))).await?;
         ensure!(found == expected, "{sql}");
     }
+
     for (sql, number) in [
         ("SELECT REPEAT('a', 1 << 26)", None),
         ("SELECT EXP(seq) FROM app.seq_1_to_999", Some(1690)),
@@ -36,5 +39,6 @@ async fn a_result_is_complete_or_an_error() -> Result<()> {
             "{sql}"
         );
     }
+
     Ok(())
 }

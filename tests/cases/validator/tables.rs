@@ -14,6 +14,7 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
     pair.sections += "filters: {u: {schema-pattern: app, table-pattern: filtered, \
                       events: [update], action: Ignore}, d: {schema-pattern: app, \
                       table-pattern: archive, events: [delete], action: Ignore}}";
+
     let tables = "CREATE TABLE sorted (k CHAR(9) PRIMARY KEY) \
             SELECT CONCAT(IF(seq % 2, 'a', 'B'), seq) k FROM seq_1_to_21000;
         CREATE TABLE wide (d DATE, n INT, PRIMARY KEY (d, n)) \
@@ -23,11 +24,13 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
         CREATE TABLE filtered (id INT PRIMARY KEY) SELECT 1 id; \
             CREATE TABLE archive (id INT PRIMARY KEY) SELECT 1 id";
     script(&pair.source, tables).await?;
+
     pair.on_target(&[
         "CREATE DATABASE app",
         "CREATE TABLE app.sorted (k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
     ])
     .await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     let status = records.until("the first pass ends", |it| it.finished_pass == 1).await?;
@@ -39,6 +42,7 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
                   DELETE FROM twins LIMIT 2; DROP TABLE lost; ALTER TABLE narrow DROP b";
     script(&pair.target, damage).await?;
     records.run_pass().await?;
+
     let expected = [
         "filtered: rows differ, but an event filter drops changes of rows",
         "lost: the target has no such table",
@@ -58,6 +62,7 @@ async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
         status.tables.is_some_and(|it| it.n_different == 2) && status.differences.n_open < 20_000,
         "{status:?}"
     );
+
     run.drain().await
 }
 
@@ -71,12 +76,14 @@ async fn a_task_that_only_copies_is_compared_before_it_finishes() -> Result<()> 
          INSERT INTO t VALUES (1, 1), (2, 1.01)",
     )
     .await?;
+
     pair.on_target(&[
         "CREATE DATABASE app",
         "CREATE TABLE app.t (id INT PRIMARY KEY, n DECIMAL(3,1))",
     ])
     .await?;
     ensure!(matches!(pair.spawn().await?.end().await?, UnitEnd::Finished));
+
     Records::of(&pair)?.expect(&["t Changed id=2 n"]).await
 }
 
@@ -86,18 +93,21 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
     let second =
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
     second.execute(&["CREATE DATABASE app COLLATE utf8mb4_general_ci"]).await?;
+
     for (server, n) in [(&pair.source, 1), (&second, 2), (&second, 3)] {
         let tables = "CREATE TABLE t_# (id INT PRIMARY KEY, n INT); \
                           INSERT INTO t_# VALUES (#, 0), (1#, 0);
                       CREATE TABLE log_# (a INT); INSERT INTO log_# VALUES (7)";
         script(server, &tables.replace('#', &n.to_string())).await?;
     }
+
     let route = |name| {
         format!(
             "{name}: {{schema-pattern: app, table-pattern: '{name}_*', target-schema: app, \
              target-table: {name}}}"
         )
     };
+
     let instance =
         |id| format!("{{source-id: {id}, route-rules: [t, log], validator-config-name: v}}");
     let task = format!(
@@ -109,12 +119,14 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
         route("t"),
         route("log"),
     );
+
     let sources = [
         pair.source_yaml(),
         config_text::source("two", &config_text::database(second.port()), false),
     ];
     let runs = [Subtask::new(&task, &sources[0]).run(1)?, Subtask::new(&task, &sources[1]).run(1)?];
     runs.iter().for_each(|run| run.set_peers(&sources));
+
     let one = Records::new(&task, &sources[0])?;
     let two = Records::new(&task, &sources[1])?;
     two.validated(&second).await?;
@@ -125,6 +137,7 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
         "INSERT INTO t VALUES (99, 0); UPDATE t SET n = 1 WHERE id = 13; DELETE FROM log LIMIT 1",
     )
     .await?;
+
     let moves = "DELETE FROM t_2 WHERE id = 2; INSERT INTO t_3 VALUES (2, #); \
                      DELETE FROM t_3 WHERE id = 2;
                  INSERT INTO t_2 VALUES (2, 0); INSERT INTO log_2 VALUES (-#)";
@@ -137,12 +150,14 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
     .await?;
     two.validated(&second).await?;
     one.expect(&["log_1 Missing a=7", "t_1 Extra id=99"]).await?;
+
     two.expect(&["t_3 Changed id=13 n"]).await
 }
 
 async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
     let pair = pair(source, ServerKind::MariaDb, FULL).await?;
     pair.on_target(&["CREATE DATABASE app"]).await?;
+
     for (table, charset) in [("a", "latin1 COLLATE latin1_german1_ci"), ("b", "utf8mb3")] {
         let create =
             |charset| format!("CREATE TABLE {table} (k VARCHAR(9) CHARSET {charset} PRIMARY KEY)");
@@ -153,8 +168,10 @@ async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
         .await?;
         script(&pair.target, &create("utf8mb4")).await?;
     }
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
+
     script(
         &pair.target,
         "UPDATE a SET k = '中' WHERE k = 'é'; UPDATE b SET k = '😀' WHERE k = 'é'",
@@ -162,6 +179,7 @@ async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
     .await?;
     records.run_pass().await?;
     records.expect(&["a Extra k=中", "a Missing k=é", "b Extra k=😀", "b Missing k=é"]).await?;
+
     run.drain().await
 }
 

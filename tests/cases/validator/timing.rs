@@ -50,6 +50,7 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
              SELECT * FROM t"
     );
     script(&pair.source, &tables).await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     let writes = "UPDATE t SET n = #, id = -id; UPDATE keyless SET n = #;
@@ -58,20 +59,26 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
         for _ in 0..3 {
             records.run_pass().await?;
         }
+
         records.expect(&[]).await?;
         ensure!(records.noted("cascades after the last scan").await? == ["c"]);
+
         // From now on the target rounds this value at every write.
         script(&pair.target, "ALTER TABLE t MODIFY c9 TIME").await?;
         records.run_pass().await?;
         let found = records.store().await?.differences(Default::default(), 9).await?;
         ensure!(found.iter().any(|it| it.difference.key.to_string() == "id=0"), "{found:?}");
+
         records.validated(&pair.source).await.map(drop)
     };
+
     while_writing(&pair.source, &run, writes, Box::pin(passes)).await?;
     ensure!(records.validated(&pair.source).await?.processed.n_updates > 0);
+
     let found = records.store().await?.differences(Default::default(), 9).await?;
     ensure!(found.iter().all(|it| it.difference.source.table == "t"), "{found:?}");
     ensure!(found.iter().any(|it| it.difference.columns == ["c9"]), "{found:?}");
+
     run.drain().await
 }
 
@@ -106,12 +113,15 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
     let pair = mariadb_pair(FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0)")
         .await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
+
     let set = ["wait_point = AFTER_SYNC", "timeout = 600000", "enabled = ON", "enabled = OFF"]
         .map(|it| format!("SET GLOBAL rpl_semi_sync_master_{it}"));
     pair.source.execute_as_root(&[&set[0], &set[1], &set[2]]).await?;
+
     let observe = async {
         records.until("the change is pending", |it| it.pending.n_updates == 1).await?;
         ensure!(
@@ -120,17 +130,21 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
                 pair.target.number("SELECT n FROM app.t").await?
             ) == (0, 1)
         );
+
         records.store().await?.request_pass().await?;
         records
             .until("the scan waits", |it| {
                 it.waiting.as_ref().is_some_and(|it| it.contains("transactions"))
             })
             .await?;
+
         pair.source.execute_as_root(&[&set[3]]).await
     };
+
     tokio::try_join!(Box::pin(script(&pair.source, "UPDATE t SET n = 1")), Box::pin(observe))?;
     records.validated(&pair.source).await?;
     records.expect(&[]).await?;
+
     run.drain().await
 }
 
@@ -138,17 +152,21 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
 async fn the_rows_of_an_xa_transaction_are_compared_after_its_commit() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT)").await?;
+
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     script(&pair.target, "CREATE TRIGGER damage BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 9")
         .await?;
+
     let mut conn = pair.source.session().await?;
     conn.query_drop("XA START 'x'; INSERT INTO app.t VALUES (1, 1); XA END 'x'; XA PREPARE 'x'")
         .await?;
     records.until("the change is pending", |it| it.pending.n_inserts == 1).await?;
+
     conn.query_drop("XA COMMIT 'x'").await?;
     records.validated(&pair.source).await?;
     records.expect(&["t Changed id=1 n"]).await?;
+
     run.drain().await
 }

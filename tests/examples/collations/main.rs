@@ -27,14 +27,17 @@ const FILE: &str = "../core/sql/ddl/src/fold/classes.bin";
 /// that have none at all.
 const ASSIGNED: &str = "n < 0x30000";
 const UNASSIGNED: u32 = 0x40000;
+
 /// Letters that languages contract, and what stands between and above them.
 const LETTERS: &str = "IN (39, 45, 183, 8217) OR {} BETWEEN 65 AND 90 OR {} BETWEEN 97 AND 122 OR \
                        {} BETWEEN 192 AND 383 OR {} BETWEEN 416 AND 432 OR {} BETWEEN 452 AND 501 \
                        OR {} BETWEEN 768 AND 808 OR {} BETWEEN 1024 AND 1119";
+
 /// Vowels and marks that change what they stand beside: characters of one script lie together.
 const NEIGHBOURS: &str = "y.n BETWEEN (x.n >> 8) << 8 AND ((x.n >> 8) << 8) + 255 AND \
                           (x.n BETWEEN 0x600 AND 0x6FF OR x.n BETWEEN 0x900 AND 0x1BFF OR x.n \
                           BETWEEN 0xAA80 AND 0xAADF OR x.n BETWEEN 0x11000 AND 0x119FF)";
+
 /// No list of tokens says what is equal: Czech has several passes over a text, Thai changes the
 /// order of vowels, and GB 18030 takes `WÜ` for `WüW`.
 const WITHOUT_CLASSES: [&str; 4] =
@@ -50,6 +53,7 @@ async fn main() -> Result<()> {
     if write {
         arguments.remove(0);
     }
+
     let mut file = File::default();
     if arguments.is_empty() {
         let mysql = MySql::start().await?;
@@ -59,13 +63,16 @@ async fn main() -> Result<()> {
         let (of_mysql, of_mariadb) = tokio::try_join!(read(&mut mysql), read(&mut mariadb))?;
         of_mysql.into_iter().chain(of_mariadb).for_each(|(name, table)| file.add(&name, table));
     }
+
     for address in &arguments {
         let tables = read(&mut Conn::new(Opts::from_url(address)?).await?).await?;
         tables.into_iter().for_each(|(name, table)| file.add(&name, table));
     }
+
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(FILE);
     let bytes = file.bytes();
     println!("{} tables, {} bytes", file.n_tables(), bytes.len());
+
     if write {
         std::fs::write(path, bytes)?;
     } else if std::fs::read(path)? != bytes {
@@ -74,6 +81,7 @@ async fn main() -> Result<()> {
              and look at what changed"
         );
     }
+
     Ok(())
 }
 
@@ -83,6 +91,7 @@ async fn read(conn: &mut Conn) -> Result<Vec<(String, Table)>> {
         .query_first::<String, _>("SELECT VERSION()")
         .await?
         .is_some_and(|v| v.contains("Maria"));
+
     let sql = "SELECT IFNULL(character_set_name, 'utf8mb4'), collation_name \
                FROM information_schema.collations ORDER BY id";
     let sql = if is_mariadb {
@@ -90,13 +99,16 @@ async fn read(conn: &mut Conn) -> Result<Vec<(String, Table)>> {
     } else {
         sql.replace("ORDER BY id", "ORDER BY collation_name LIKE '%0900%', id")
     };
+
     let collations: Vec<(String, String)> = conn.query(sql).await?;
     let mut tables = Vec::new();
     let mut roots = BTreeMap::new();
+
     for (charset, collation) in collations {
         if !has_table(&charset, &collation) {
             continue;
         }
+
         let table = if charset == "utf8mb4" {
             unicode(conn, &collation, &mut roots).await?
         } else {
@@ -105,10 +117,12 @@ async fn read(conn: &mut Conn) -> Result<Vec<(String, Table)>> {
         eprintln!("{collation}: {} characters", table.tokens.len());
         tables.push((collation, table));
     }
+
     conn.query_drop("DROP DATABASE weights").await?;
     let big5 =
         tables.iter().find(|(name, _)| name == "big5_bin").map(|(_, table)| without_case(table));
     tables.extend(big5.map(|table| (BIG5.to_owned(), table)));
+
     Ok(tables)
 }
 
@@ -137,6 +151,7 @@ fn has_table(charset: &str, collation: &str) -> bool {
     let is_of_utf8mb4 =
         !["utf8", "utf8mb3", "ucs2", "utf16", "utf16le", "utf32", "binary"].contains(&charset);
     let is_bytes = charset == "utf8mb4" && collation.ends_with("_bin");
+
     is_of_utf8mb4
         && !is_finer
         && !is_bytes
@@ -155,6 +170,7 @@ async fn unicode(
         let weights = weights(conn, "utf8mb4", collation, Cut::Pairs, &assigned).await?;
         return Ok(table(tokens(&weights, &[]), UNASSIGNED));
     }
+
     let (version, name) = [
         ("0900", "utf8mb4_0900_ai_ci"),
         ("uca1400", "uca1400_ai_ci"),
@@ -163,8 +179,10 @@ async fn unicode(
     .into_iter()
     .find(|(version, _)| collation.contains(version))
     .unwrap_or(("400", "utf8mb4_unicode_ci"));
+
     if !roots.contains_key(version) {
         let weights = weights(conn, "utf8mb4", name, Cut::Uca, &assigned).await?;
+
         // MySQL's and the older ones have none: they were asked, which takes long.
         let is_newest = version == "uca1400";
         let found = if is_newest {
@@ -175,17 +193,20 @@ async fn unicode(
         let pairs = found.iter().map(|pair| format!("({},{})", pair.first, pair.second)).collect();
         roots.insert(version, Root { weights, pairs });
     }
+
     let root = roots.get(version).context("read above")?;
     let changed = format!(
         "({assigned}) AND WEIGHT_STRING(c COLLATE {collation}) <> WEIGHT_STRING(c COLLATE {name})"
     );
     let mut all = root.weights.clone();
     all.extend(weights(conn, "utf8mb4", collation, Cut::Uca, &changed).await?);
+
     let mut found = contractions(conn, "utf8mb4", collation, Cut::Uca, &letters()).await?;
     if !root.pairs.is_empty() {
         let condition = format!("(x.n, y.n) IN ({})", root.pairs.join(","));
         found.extend(contractions(conn, "utf8mb4", collation, Cut::Uca, &condition).await?);
     }
+
     Ok(table(tokens(&all, &found), UNASSIGNED))
 }
 
@@ -214,12 +235,14 @@ async fn other(conn: &mut Conn, charset: &str, collation: &str) -> Result<Table>
         (1, false) => Cut::Bytes,
         (_, false) => Cut::Whole,
     };
+
     // A server writes `?` for what the charset does not have.
     let condition = format!(
         "{ASSIGNED} AND (n = 63 OR CONVERT(c USING {charset}) <> CONVERT('?' USING {charset}))"
     );
     let weights = weights(conn, charset, collation, cut, &condition).await?;
     let mut found: Vec<Contraction> = Vec::new();
+
     if n_bytes == 1 {
         let numbers: Vec<String> = weights.keys().map(u32::to_string).collect();
         let all = numbers.join(",");
@@ -232,10 +255,12 @@ async fn other(conn: &mut Conn, charset: &str, collation: &str) -> Result<Table>
         )
         .await?;
     }
+
     let tokens = tokens(&weights, &found);
     if charset == "gb18030" {
         return Ok(Table { tokens, outside: None });
     }
+
     Ok(table(tokens, u32::from('?')))
 }
 
@@ -246,6 +271,7 @@ fn table(tokens: Tokens, example: u32) -> Table {
         _ => None,
     };
     let unlisted = |c: u32| [outside.unwrap_or(c)];
+
     Table {
         tokens: tokens.into_iter().filter(|(c, tokens)| *tokens != unlisted(*c)).collect(),
         outside,

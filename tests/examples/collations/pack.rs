@@ -41,6 +41,7 @@ impl File {
                 self.tables.len() - 1
             }
         };
+
         match self.names.get(name) {
             Some(known) if *known == index => {}
             Some(_) => {
@@ -55,16 +56,19 @@ impl File {
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         number(&mut out, self.tables.len() as u32);
+
         for (_, packed) in &self.tables {
             number(&mut out, packed.len() as u32);
             out.extend(packed);
         }
+
         number(&mut out, self.names.len() as u32);
         for (name, index) in &self.names {
             number(&mut out, name.len() as u32);
             out.extend(name.as_bytes());
             number(&mut out, *index as u32);
         }
+
         out
     }
 }
@@ -99,12 +103,14 @@ fn pack(table: &Table, base: Option<(usize, &Table)>) -> Vec<u8> {
     let mut out = Vec::new();
     number(&mut out, base.map_or(0, |(index, _)| index as u32 + 1));
     number(&mut out, table.outside.map_or(0, |token| token + 1));
+
     let unlisted = |c: u32| vec![table.outside.unwrap_or(c)];
     let before = |c: u32| match base {
         Some((_, base)) => base.tokens.get(&c).cloned().unwrap_or_else(|| unlisted(c)),
         None => unlisted(c),
     };
     let mut runs: Vec<(u32, u32, Run)> = Vec::new();
+
     // What only the base lists goes back to what it is without a table.
     let only_in_base = base
         .iter()
@@ -114,20 +120,24 @@ fn pack(table: &Table, base: Option<(usize, &Table)>) -> Vec<u8> {
     let mut all: Vec<(u32, &Vec<u32>)> =
         table.tokens.iter().chain(&gone).map(|(c, tokens)| (*c, tokens)).collect();
     all.sort_unstable();
+
     for (c, tokens) in all {
         if before(c) == *tokens {
             continue;
         }
+
         let run = run(c, tokens);
         match runs.last_mut() {
             Some((first, n, last)) if *first + *n == c && *last == run => *n += 1,
             _ => runs.push((c, 1, run)),
         }
     }
+
     let mut at = 0;
     for (first, n, run) in runs {
         number(&mut out, first - at);
         at = first + n;
+
         let head = (n - 1) << 2;
         match run {
             Run::Same => number(&mut out, head),
@@ -147,6 +157,7 @@ fn pack(table: &Table, base: Option<(usize, &Table)>) -> Vec<u8> {
             Run::Hangul => number(&mut out, head | 3),
         }
     }
+
     out
 }
 

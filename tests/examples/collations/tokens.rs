@@ -17,6 +17,7 @@ pub(crate) fn tokens(weights: &Weights, contractions: &[Contraction]) -> Tokens 
             names.entry(weight).or_insert(*c);
         }
     }
+
     let mut next = 0x11_0000;
     for weight in weights.values().flatten() {
         names.entry(weight).or_insert_with(|| {
@@ -24,6 +25,7 @@ pub(crate) fn tokens(weights: &Weights, contractions: &[Contraction]) -> Tokens 
             next
         });
     }
+
     let token =
         |weight: &Weight| (!erased.contains(weight)).then(|| names.get(weight).copied()).flatten();
     weights.iter().map(|(c, weights)| (*c, weights.iter().filter_map(token).collect())).collect()
@@ -36,6 +38,7 @@ fn erased(weights: &Weights, contractions: &[Contraction]) -> BTreeSet<Weight> {
         let left = |all: &[Weight]| -> Vec<Weight> {
             all.iter().filter(|one| !erased.contains(*one)).cloned().collect()
         };
+
         let of = |c: &u32| left(weights.get(c).map(Vec::as_slice).unwrap_or_default());
         let both = left(both);
         let first = of(first);
@@ -43,6 +46,7 @@ fn erased(weights: &Weights, contractions: &[Contraction]) -> BTreeSet<Weight> {
         if both == [first.clone(), second.clone()].concat() {
             continue;
         }
+
         // `l·` weighs what `l` does; a Thai vowel changes places with the consonant after it.
         if both == first {
             erased.extend(second);
@@ -52,5 +56,6 @@ fn erased(weights: &Weights, contractions: &[Contraction]) -> BTreeSet<Weight> {
             erased.extend([both, first, second].concat());
         }
     }
+
     erased
 }

@@ -39,6 +39,7 @@ pub(crate) async fn prepare(conn: &mut Conn) -> Result<()> {
          c VARCHAR(1) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL)",
     )
     .await?;
+
     let all: Vec<u32> = (0..0x11_0000).filter(|n| char::from_u32(*n).is_some()).collect();
     for some in all.chunks(40_000) {
         let rows: Vec<String> = some
@@ -48,6 +49,7 @@ pub(crate) async fn prepare(conn: &mut Conn) -> Result<()> {
         conn.query_drop(format!("INSERT INTO weights.characters VALUES {}", rows.join(",")))
             .await?;
     }
+
     Ok(())
 }
 
@@ -82,6 +84,7 @@ pub(crate) async fn contractions(
          ON {condition} WHERE {both} <> CONCAT({first}, {second})"
     );
     let rows: Vec<(u32, u32, Vec<u8>)> = conn.query(sql).await?;
+
     Ok(rows
         .into_iter()
         .map(|(first, second, weights)| Contraction { first, second, weights: cut.apply(&weights) })
@@ -106,6 +109,7 @@ impl Cut {
                     let rest = if implicit { units.next().unwrap_or_default() } else { &[] };
                     weights.push([unit, rest].concat());
                 }
+
                 weights
             }
         }

@@ -16,6 +16,7 @@ fn main() -> ExitCode {
         eprintln!("dm-faulty: {error}");
         return ExitCode::from(2);
     }
+
     let (file, flags) = match flags::parse(std::env::args().collect()) {
         WorkerInvocation::Run { file, flags } => (file, *flags),
         WorkerInvocation::Print(text) => {
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     match boot::start(file, flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

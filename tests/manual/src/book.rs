@@ -27,6 +27,7 @@ pub fn broken_links(pages: &[Source], exists: impl Fn(&Path) -> bool) -> Vec<Str
                 Some("") => page.path.clone(),
                 Some(file) => normal(&page.path.with_file_name(file)),
             };
+
             let is_valid = match (pages.iter().find(|target| target.path == path), link.get(2)) {
                 (Some(target), Some(wanted)) => {
                     headings(target).any(|heading| anchor(heading) == wanted.as_str())
@@ -34,12 +35,14 @@ pub fn broken_links(pages: &[Source], exists: impl Fn(&Path) -> bool) -> Vec<Str
                 (Some(_), None) => true,
                 (None, _) => exists(&path),
             };
+
             let is_in_book = path.starts_with("docs") && path.extension().is_some();
             if !is_valid || (page.path.starts_with("docs") && !is_in_book) {
                 found.push(format!("{}: broken link {}", page.path.display(), &link[0][1..]));
             }
         }
     }
+
     found
 }
 

@@ -35,13 +35,16 @@ pub fn render(sources: &[Source], causes: &[Source]) -> Result<String> {
             .get_mut(&code)
             .with_context(|| format!("`{code}` has a cause, but is not an error code"))?;
         entry.causes.extend(fields.next());
+
         if let Some(fix) = fields.next() {
             entry.fixes = vec![fix];
         }
     }
+
     for entry in entries.values_mut().filter(|entry| entry.causes.is_empty()) {
         entry.causes.append(&mut entry.messages);
     }
+
     let incomplete =
         entries.iter().filter(|(_, entry)| entry.causes.is_empty() || entry.fixes.is_empty());
     let incomplete: Vec<_> = incomplete.map(|(code, _)| code).collect();
@@ -49,6 +52,7 @@ pub fn render(sources: &[Source], causes: &[Source]) -> Result<String> {
         incomplete.is_empty(),
         "add `code | cause | fix` to a file in docs/reference/causes for {incomplete:?}"
     );
+
     let sections = entries.iter().map(|(code, entry)| {
         format!(
             "\n## {code}\n{}{}",
@@ -56,6 +60,7 @@ pub fn render(sources: &[Source], causes: &[Source]) -> Result<String> {
             paragraph("Fix", &entry.fixes)
         )
     });
+
     Ok(sections.collect())
 }
 
@@ -63,8 +68,10 @@ fn declared(sources: &[Source]) -> Result<BTreeMap<String, Entry>> {
     let uses_codes = Regex::new(r"\bCode\b|\[code=\d+\]")?;
     let code = Regex::new(r#"^([1-6]\d{4})$|^"\[code=(\d+)\]"#)?;
     let mut entries = BTreeMap::<String, Entry>::new();
+
     for source in sources.iter().filter(|source| uses_codes.is_match(&source.text)) {
         let file = tokens::File::parse(source)?;
+
         // A plain list of numbers declares nothing.
         let groups = file.groups.iter().filter(|group| !is_list(&group.tokens));
         for tail in groups.flat_map(|group| (0..group.tokens.len()).map(|idx| &group.tokens[idx..]))
@@ -74,6 +81,7 @@ fn declared(sources: &[Source]) -> Result<BTreeMap<String, Entry>> {
             let Some((_, [number])) = code.captures(&literal).map(|found| found.extract()) else {
                 continue;
             };
+
             let texts = tokens::statement(rest)
                 .chunks(1)
                 .filter_map(|token| tokens::string(&file.expand(token)));
@@ -84,6 +92,7 @@ fn declared(sources: &[Source]) -> Result<BTreeMap<String, Entry>> {
             entry.messages.extend(texts.pop());
         }
     }
+
     Ok(entries)
 }
 

@@ -18,6 +18,7 @@ pub fn render(programs: &Path) -> Result<String> {
         let words: Vec<&str> = command.split(' ').chain(["--help"]).collect();
         let mut help = String::new();
         let mut is_repeated = false;
+
         for line in run(programs, &words)?.lines().map(str::trim_end) {
             if line.starts_with(char::is_alphabetic) {
                 is_repeated = line.eq_ignore_ascii_case("Global options:") && command != "dmctl";
@@ -26,8 +27,10 @@ pub fn render(programs: &Path) -> Result<String> {
                 help.extend([line, "\n"]);
             }
         }
+
         text += &format!("\n## {command}\n\n```text\n{}\n```\n", help.trim_end());
     }
+
     Ok(text)
 }
 
@@ -35,12 +38,14 @@ pub fn render(programs: &Path) -> Result<String> {
 fn of_dmctl(programs: &Path) -> Result<BTreeSet<String>> {
     let folder = tempfile::tempdir()?;
     run(programs, &["dmctl", "man", &folder.path().to_string_lossy()])?;
+
     let commands = fs::read_dir(&folder)?.map(|entry| {
         let page = fs::read_to_string(entry?.path())?;
         let command =
             page.split_once(".SH SYNOPSIS\n\\fB").and_then(|(_, rest)| rest.split_once("\\fR"));
         Ok(command.context("find the synopsis")?.0.replace('\\', ""))
     });
+
     commands.collect()
 }
 
@@ -55,5 +60,6 @@ fn run(programs: &Path, words: &[&str]) -> Result<String> {
         "{words:?} failed: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(String::from_utf8(output.stdout)?)
 }

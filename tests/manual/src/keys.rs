@@ -27,11 +27,13 @@ pub fn render(sources: &[Source], file: &str, root: &str, title: &str) -> Result
             }
         }
     }
+
     let root = structs.iter().find(|it| it.source.path.ends_with(file) && it.item.ident == root);
     let root = root.with_context(|| format!("find the top-level struct in {file}"))?;
     let mut page = Page { structs: &structs, sections: vec![(String::new(), root)] };
     let columns = ["Key", "Type", "Default", "Meaning"];
     let mut text = markdown::table(title, columns) + &page.rows("", root)?;
+
     for (key, reason) in ignored_toml_keys(root.source)? {
         if !text.contains(&format!("\n| `{key}` |")) {
             text += &markdown::row([
@@ -42,12 +44,14 @@ pub fn render(sources: &[Source], file: &str, root: &str, title: &str) -> Result
             ]);
         }
     }
+
     let mut n_done = 1;
     while let Some((path, section)) = page.sections.get(n_done).cloned() {
         text += &markdown::table(&format!("`{path}`"), columns);
         text += &page.rows(&format!("{path}."), section)?;
         n_done += 1;
     }
+
     Ok(text)
 }
 
@@ -70,6 +74,7 @@ impl<'a> Page<'a> {
                 rows.push(self.rows(prefix, self.resolve(&field.ty, owner)?)?);
                 continue;
             }
+
             let name = field.ident.as_ref().context("name a field")?.to_string().replace('_', "-");
             let key = serde_option(&field.attrs, "rename").unwrap_or(name);
             let at = || format!("{}: key `{prefix}{key}`", owner.source.path.display());
@@ -78,7 +83,9 @@ impl<'a> Page<'a> {
             let (meaning, default) = describe(field, &kind).with_context(at)?;
             rows.push(markdown::row([&format!("`{key}`"), &kind, &default, &meaning]));
         }
+
         rows.sort_by_key(|row| row.contains("| Ignored"));
+
         Ok(rows.concat())
     }
 
@@ -88,6 +95,7 @@ impl<'a> Page<'a> {
             PathArguments::AngleBracketed(generics) => generics.args.last(),
             _ => None,
         };
+
         Ok(match (segment.ident.to_string().as_str(), inner) {
             ("Option", Some(GenericArgument::Type(inner))) => self.type_name(inner, path, owner)?,
             ("Vec", Some(GenericArgument::Type(inner))) => {
@@ -123,6 +131,7 @@ impl<'a> Page<'a> {
         let file =
             names.next().map_or(owner.source.path.clone(), |module| format!("{module}.rs").into());
         let candidates = self.structs.iter().filter(|it| it.item.ident == *name);
+
         candidates
             .max_by_key(|it| it.source.path.ends_with(&file))
             .with_context(|| format!("unknown type `{name}`"))
@@ -142,6 +151,7 @@ fn describe(field: &Field, kind: &str) -> Result<(String, String)> {
             _ => None,
         }
     });
+
     let comment: String = lines.collect();
     let is_exempt = kind.contains("[section]") || comment.starts_with(" Ignored");
     let (meaning, default) = comment
@@ -150,6 +160,7 @@ fn describe(field: &Field, kind: &str) -> Result<(String, String)> {
         .or(is_exempt.then_some((&comment, "none")))
         .context("the doc comment must end with `Default: ….` or `Required.`")?;
     ensure!(!meaning.is_empty(), "the doc comment must explain the key");
+
     Ok((meaning.trim().to_owned(), default.trim_end_matches('.').to_owned()))
 }
 
@@ -177,6 +188,7 @@ fn ignored_toml_keys(source: &Source) -> Result<Vec<(String, String)>> {
         let [key, reason] = strings.as_slice() else { return None };
         Some((key.clone(), reason.clone()))
     });
+
     Ok(pairs.collect())
 }
 

@@ -26,6 +26,7 @@ static JARGON: LazyLock<Regex> = LazyLock::new(|| {
 pub fn misplaced(summary: &str) -> Vec<String> {
     let mut folder = String::new();
     let mut found = Vec::new();
+
     // The first line is the title of the menu.
     for line in summary.lines().skip(1) {
         if let Some(title) = line.strip_prefix("# ") {
@@ -37,6 +38,7 @@ pub fn misplaced(summary: &str) -> Vec<String> {
             found.push(format!("{page} belongs in docs/{folder}"));
         }
     }
+
     found
 }
 
@@ -50,12 +52,14 @@ pub fn violations(summary: &str, pages: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     let mut n_pages = 0;
     let mut n_words = 0;
+
     for page in pages {
         let path = page.path.display().to_string();
         let is_in = |parts: &[&str]| parts.iter().any(|part| part.contains(&format!("({path})")));
         if let Some(term) = JARGON.find(&page.text).filter(|_| is_in(&parts) && path != ADVANCED) {
             found.push(format!("{path} uses the internal term `{}`", term.as_str()));
         }
+
         if is_in(&groups) {
             n_pages += 1;
             n_words += page.text.split_whitespace().count();
@@ -65,14 +69,17 @@ pub fn violations(summary: &str, pages: &[Source]) -> Vec<String> {
             }
         }
     }
+
     if groups.len() != N_GROUPS {
         found.push(format!("there are {} how-to groups instead of {N_GROUPS}", groups.len()));
     }
+
     for (count, limit, unit) in [(n_pages, MAX_PAGES, "pages"), (n_words, MAX_WORDS, "words")] {
         if count > limit {
             found.push(format!("the how-to section has {count} {unit}, and may have {limit}"));
         }
     }
+
     found
 }
 
@@ -96,6 +103,7 @@ mod tests {
                 (0..n_pages).map(|_| Source { path: "a".into(), text: text.to_owned() }).collect();
             violations(&summary, &pages).concat()
         };
+
         assert_eq!(check(5, 22, "```"), "");
         assert!(check(6, 1, "```").contains("6 how-to groups"));
         assert!(check(5, 23, "```").contains("23 pages"));

@@ -32,6 +32,7 @@ pub fn render(sources: &[Source]) -> Result<String> {
         sources.iter().find(|it| it.path.ends_with(path)).with_context(|| format!("find {path}"))
     };
     let mut text = String::new();
+
     for (title, metrics) in [
         (
             "dm-worker",
@@ -52,6 +53,7 @@ pub fn render(sources: &[Source]) -> Result<String> {
             ]);
         }
     }
+
     Ok(text)
 }
 
@@ -63,10 +65,12 @@ fn of_worker(sources: &[Source], series: &File) -> Result<Metrics> {
     {
         let mut file = File::parse(source)?;
         file.import(series);
+
         for Call { callees, name, second, rest } in calls(&file) {
             let Some(labels) = rest.iter().find(|argument| argument.starts_with("&[")) else {
                 continue;
             };
+
             let labels = labels.split('"').skip(1).step_by(2).map(str::to_owned).collect();
             let prefix = if callees.iter().any(|callee| callee == "of_tools") { "" } else { "dm_" };
             metrics.insert(
@@ -75,6 +79,7 @@ fn of_worker(sources: &[Source], series: &File) -> Result<Metrics> {
             );
         }
     }
+
     Ok(metrics)
 }
 
@@ -94,6 +99,7 @@ fn of_master(source: &Source) -> Result<Metrics> {
         let fields = label_set
             .and_then(|name| capture(format!(r"struct {name} \{{([^}}]*)")))
             .unwrap_or_default();
+
         let labels = fields
             .lines()
             .filter_map(|line| Some(line.trim().split_once(':')?.0.replace("r#", "")))
@@ -101,6 +107,7 @@ fn of_master(source: &Source) -> Result<Metrics> {
         let kind = kind(&ty.replace("Seconds", "Histogram"));
         metrics.insert(format!("dm_{}", call.name), Metric { kind, labels, help: call.second });
     }
+
     Ok(metrics)
 }
 

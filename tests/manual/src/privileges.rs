@@ -13,6 +13,7 @@ const MYSQL: Platform = Platform::new(Product::MySql, (8, 4, 0));
 const MARIADB: Platform = Platform::new(Product::MariaDb, (11, 8, 0));
 const TIDB: Platform = Platform::new(Product::TiDb, (8, 0, 11));
 const AMAZON_RDS: Platform = Platform { provider: Some(Provider::AmazonRds), ..MYSQL };
+
 /// The table names these where they differ from [`MYSQL`].
 const OTHERS: [(&str, Platform); 5] = [
     ("MySQL 8.0", Platform::new(Product::MySql, (8, 0, 33))),
@@ -21,6 +22,7 @@ const OTHERS: [(&str, Platform); 5] = [
     ("TiDB", TIDB),
     ("Amazon RDS", AMAZON_RDS),
 ];
+
 const CREATE_USER: &str = "CREATE USER 'dm'@'%' IDENTIFIED BY '…';";
 const END: &str = "<!-- End of the generated part. -->\n";
 
@@ -98,6 +100,7 @@ pub fn render(page: &str) -> Result<String> {
         ("the statements for a managed source", managed_source()),
         ("the table", table()),
     ];
+
     parts.into_iter().try_fold(page.to_owned(), |page, (name, generated)| {
         let start = format!("<!-- `make reference` generates {name}. -->\n");
         let (before, rest) = page.split_once(&start).with_context(|| format!("find `{start}`"))?;
@@ -156,6 +159,7 @@ fn table() -> String {
         markdown::row(["To", "In", "MySQL 8.4 and 9", "Other servers"]) + "|---|---|---|---|\n";
     for (duty, server, purpose) in ROWS {
         let usual = cell(*duty, MYSQL);
+
         // TiDB is never a source.
         let others = OTHERS.iter().filter(|(_, platform)| *platform != TIDB || *server != "source");
         let differences = others
@@ -165,6 +169,7 @@ fn table() -> String {
             Vec::from_iter(differences.map(|(name, privileges)| format!("{name}: {privileges}")));
         table += &markdown::row([purpose, server, &usual, &differences.join("; ")]);
     }
+
     table
 }
 
@@ -184,5 +189,6 @@ fn cell(duty: Duty, platform: Platform) -> String {
             }
         }
     });
+
     clauses.reduce(|all, next| format!("{all} and {next}")).unwrap_or_else(|| "none".to_owned())
 }

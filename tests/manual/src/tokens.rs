@@ -33,6 +33,7 @@ impl File {
     fn add(&mut self, callees: Vec<String>, stream: TokenStream) {
         let tokens = Vec::from_iter(stream);
         self.groups.push(Group { callees: callees.clone(), tokens: tokens.clone() });
+
         for (idx, token) in tokens.iter().enumerate() {
             match (tokens[..idx].last(), token) {
                 (Some(TokenTree::Ident(keyword)), TokenTree::Ident(name)) if keyword == "const" => {

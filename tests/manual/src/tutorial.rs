@@ -42,6 +42,7 @@ pub fn run(page: &Path, programs: &Path, home: &Path) -> Result<String> {
         .context("run unshare")?;
     let transcript = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success(), "{} failed:\n{transcript}", page.display());
+
     Ok(transcript)
 }
 
@@ -83,11 +84,14 @@ fn script(page: &str) -> Result<String> {
                 _ => bail!("unknown directive `{directive}`"),
             }
         }
+
         if let Some(commands) = parts.get(idx + 1).and_then(|block| block.strip_prefix("sh\n")) {
             steps.push(format!("{runner} {}", quote(commands)));
         }
     }
+
     ensure!(!steps.is_empty(), "the page has no commands");
+
     Ok(steps.join("\n"))
 }
 

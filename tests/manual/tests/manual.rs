@@ -41,6 +41,7 @@ fn expect_after(marker: &str, page: &str, generated: &str) -> Result<()> {
         );
         fs::write(path, [introduction, marker, generated].concat())?;
     }
+
     Ok(())
 }
 
@@ -56,11 +57,13 @@ fn reference_of_keys_is_current() -> Result<()> {
         "reference/source-file.md",
         &render("source/raw", "Source", "Top level")?,
     )?;
+
     let settings = [
         render("program/master", "Config", "dm-master")?,
         render("program/worker", "Config", "dm-worker")?,
         render("program/ctl", "Config", "dmctl")?,
     ];
+
     expect_after(MARKER, "reference/settings.md", &settings.concat())
 }
 
@@ -80,6 +83,7 @@ fn reference_of_privileges_is_current() -> Result<()> {
     let title = "# Grant privileges\n";
     let page = "move/grants.md";
     let text = fs::read_to_string(root().join("docs").join(page))?;
+
     expect_after(
         title,
         page,
@@ -117,6 +121,7 @@ fn book_lists_every_page() -> Result<()> {
         .filter(|page| page != "SUMMARY.md" && !summary.contains(&format!("({page})")))
         .collect();
     ensure!(missing.is_empty(), "add {missing:?} to docs/SUMMARY.md");
+
     Ok(())
 }
 
@@ -141,9 +146,11 @@ fn tutorial_for_production_prints_what_the_guide_shows() -> Result<()> {
     let home = tempfile::tempdir()?;
     let transcript = tutorial::run(&guide, &programs()?, home.path())?;
     println!("{transcript}");
+
     let page = fs::read_to_string(guide)?;
     let missing = tutorial::unprinted(&page, &transcript);
     ensure!(missing.is_empty(), "no command has printed:\n{}", missing.join("\n"));
+
     Ok(())
 }
 
@@ -178,6 +185,7 @@ fn tutorial_survives_failovers_and_exports_only_documented_metrics() -> Result<(
         scrape.contains("dm_raft_term") && scrape.contains("dm_fence_epoch"),
         "incomplete scrape:\n{scrape}"
     );
+
     let reference = metrics::render(&product()?)?;
     for (name, kind) in
         scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
@@ -187,5 +195,6 @@ fn tutorial_survives_failovers_and_exports_only_documented_metrics() -> Result<(
             "the reference lacks the {kind} {name}"
         );
     }
+
     Ok(())
 }

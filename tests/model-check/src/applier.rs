@@ -100,6 +100,7 @@ impl Applier {
         else {
             return None;
         };
+
         let attempt = self.attempt(epoch, task);
         let packet = DdlPacket {
             applier: attempt.applier,
@@ -114,6 +115,7 @@ impl Applier {
                 false => DdlCommit::ByItself,
             },
         };
+
         Some((attempt, packet))
     }
 
@@ -145,7 +147,9 @@ impl Applier {
                 Some(DdlStep::Announce | DdlStep::Complete | DdlStep::Undecided) | None,
             ) => true,
         };
+
         let own = self.id();
+
         // Opening kills the applier's earlier connections first.
         let stale: Vec<u64> = self.stale.iter().map(|session| session.connection).collect();
         needs
@@ -168,14 +172,17 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
             return Ok(Went::On);
         };
+
         applier.report_connection(scenario.rules);
         let Some(task) = applier.task.clone() else { return Ok(Went::On) };
+
         match applier.stage.clone() {
             Stage::Answered => {
                 let row_version = applier.row_version(&task) + 1;
                 let is_alive = applier.is_alive(target);
                 let mark = applier.mark;
                 Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version);
+
                 // Where somebody has compared since COMMIT was sent, the applier looks again, on a
                 // new connection if it must.
                 let looks = self.acknowledged.is_doubtful(mark)
@@ -185,7 +192,9 @@ impl Ownership {
                 if looks && !is_alive && lost.is_some() {
                     return Ok(Went::TakeOverAgain);
                 }
+
                 self.committed(at);
+
                 Ok(Went::On)
             }
             Stage::Sent => {
@@ -239,6 +248,7 @@ impl Ownership {
             return Ok(Went::On);
         };
         let Some(task) = applier.task.clone() else { return Ok(Went::On) };
+
         match applier.stage.clone() {
             Stage::Sent if sent => self.unanswered(target, at, &task, InFlight::Commit),
             Stage::Sent => {
@@ -251,6 +261,7 @@ impl Ownership {
                 if went != Went::On {
                     return Ok(went);
                 }
+
                 if let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) {
                     applier.abandon(target, InFlight::Nothing);
                     applier.stage = Stage::Resolving { attempt, lost_probes: lost_probes + 1 };
@@ -263,6 +274,7 @@ impl Ownership {
             }
             Stage::Executing(attempt) => applier.lose_ddl(target, InFlight::Nothing, attempt),
         }
+
         Ok(Went::On)
     }
 
@@ -275,12 +287,14 @@ impl Ownership {
         {
             return self.end_ddl(target, at, DdlAnswer::NotExecuted);
         }
+
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return };
         let Some(connection) =
             applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut)
         else {
             return;
         };
+
         if scenario.rules.is(Mutant::NoRollback) {
             connection.transaction.writes.pop();
         } else {
@@ -308,21 +322,26 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
             return Ok(Went::On);
         };
+
         let id = target.connect(self.epoch, at + 1);
         Arc::make_mut(&mut self.acknowledged).begin_comparison();
         Arc::make_mut(&mut self.acknowledged).end_comparison();
+
         if rules.lost(&self.acknowledged, &target.store.progress_rows(), at).is_some() {
             target.connections.remove(&id);
             return Ok(Went::TakeOverAgain);
         }
+
         if !scenario.no_kill {
             applier.stale.iter().for_each(|stale| target.kill(stale));
         }
+
         if target.is_locked([at], Some(id)) {
             // Waited for until the lock is free: tried again.
             target.connections.remove(&id);
             return Ok(Went::On);
         }
+
         let attempt = Attempt {
             applier: at,
             cluster_id: cluster(),
@@ -330,12 +349,14 @@ impl Ownership {
             row_version: 0,
             batch_crc: 0,
         };
+
         let row = target.store.rows.get(&at).cloned();
         if row.as_ref().is_none_or(|row| row.epoch != self.epoch) {
             target.connections.remove(&id);
             return Ok(of_fence(&rules.classify_update(&attempt, 0, row.as_ref()))
                 .unwrap_or(Went::TakeOverAgain));
         }
+
         let session = RegisteredSession {
             alias: None,
             server: target.run.clone(),
@@ -343,10 +364,12 @@ impl Ownership {
             epoch: self.epoch,
             applier: Some((StreamId::MAIN, at)),
         };
+
         let mut writes: Vec<Write> = applier.stale.drain(..).map(Write::Forget).collect();
         writes.push(Write::Register(session.clone()));
         target.commit_writes(Transaction { tag: None, writes })?;
         applier.connection = Some(session);
+
         Ok(Went::On)
     }
 
@@ -360,6 +383,7 @@ impl Ownership {
     ) -> Result<Went, String> {
         let rules = scenario.rules;
         let epoch = self.epoch;
+
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
             return Ok(Went::On);
         };
@@ -367,6 +391,7 @@ impl Ownership {
             applier.abandon(target, InFlight::Nothing);
             return Ok(Went::On);
         }
+
         let attempt = applier.attempt(epoch, task);
         let row = target.store.rows.get(&at).cloned();
         let is_held = rules.matches(&attempt, row.as_ref());
@@ -377,6 +402,7 @@ impl Ownership {
             applier.ahead = found as i64 - task.update().row_version as i64;
             return self.send_held(target, at, task, true, rules);
         }
+
         match of_fence(&verdict) {
             Some(went) => Ok(went),
             None => self.send_held(target, at, task, is_held, rules),
@@ -395,14 +421,17 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
             return Ok(Went::On);
         };
+
         let mut writes = task.writes(rules, epoch, target);
         applier.announced = writes.iter().find_map(|write| match write {
             Write::Intent(intent) => Some(intent.clone()),
             _ => None,
         });
+
         if !is_held {
             writes.remove(0);
         }
+
         let tag = Some(Tag { applier: at, epoch, row_version: applier.row_version(task) });
         if let Some(connection) =
             applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut)
@@ -410,8 +439,10 @@ impl Ownership {
             connection.locks.insert(at);
             connection.transaction = Transaction { tag, writes };
         }
+
         applier.stage = Stage::Sent;
         applier.mark = self.acknowledged.mark();
+
         Ok(Went::On)
     }
 
@@ -435,28 +466,35 @@ impl Ownership {
             CommitVerdict::Fenced { .. } => return Ok(Went::Ended(End::Superseded)),
             CommitVerdict::Broken(_) => return Ok(Went::TakeOverAgain),
         };
+
         target.commit_writes(Transaction {
             tag: None,
             writes: vec![Write::Probe { applier: at, committed }],
         })?;
+
         if !answered {
             return Ok(Went::On);
         }
+
         if let CommitVerdict::Committed { row_version }
         | CommitVerdict::NotCommitted { row_version } = &verdict
         {
             Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version + 1);
         }
+
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
             return Ok(Went::On);
         };
+
         let owner_row_version = applier.row.row_version;
         applier.ahead = verdict.ahead(owner_row_version).map_or(0, |ahead| ahead as i64);
+
         if committed {
             self.committed(at);
         } else {
             applier.try_again(rules);
         }
+
         Ok(Went::On)
     }
 
@@ -473,10 +511,12 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return };
         let stage = std::mem::replace(&mut applier.stage, Stage::Ready);
         let Some(task) = applier.task.take() else { return };
+
         if !matches!(stage, Stage::Resolving { .. }) {
             let row_version = applier.row_version(&task) + 1;
             Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version);
         }
+
         let transactions = match task {
             Task::Ddl { transaction, update, mut run }
                 if matches!(run.step(), DdlStep::Execute { .. }) =>
@@ -520,6 +560,7 @@ impl Ownership {
             return Went::On;
         };
         let Some((attempt, packet)) = applier.packet(epoch, rules) else { return Went::On };
+
         let Some(id) = applier.id().filter(|id| target.is_alive(*id)) else {
             applier.lose_ddl(target, InFlight::Nothing, attempt);
             return Went::On;
@@ -528,6 +569,7 @@ impl Ownership {
             applier.stage = Stage::Executing(attempt);
             return Went::On;
         }
+
         let row = target.store.rows.get(&at);
         of_fence(&rules.classify_update(&attempt, 0, row)).unwrap_or(Went::TakeOverAgain)
     }
@@ -539,7 +581,9 @@ impl Ownership {
         let Some(id) = applier.id().filter(|id| target.is_alive(*id)) else {
             return applier.lose_ddl(target, InFlight::Nothing, attempt);
         };
+
         let succeeds = answer == DdlAnswer::Executed;
+
         // A step whose intent was revoked fails at its end.
         let answer =
             if target.end_ddl(id, succeeds) == succeeds { answer } else { DdlAnswer::Unanswered };
@@ -556,15 +600,18 @@ impl Ownership {
         if !applier.is_alive(target) {
             return applier.abandon(target, InFlight::Nothing);
         }
+
         if let Some(Task::Ddl { run, transaction, .. }) = &mut applier.task
             && (rules.is(Mutant::LooksTooSoon) || !target.runs_ddl(*transaction))
         {
             if !rules.has_steps {
                 return rules.looked(run, target.store.observe());
             }
+
             if !rules.is(Mutant::StepNotRevoked) {
                 target.revoke(*transaction);
             }
+
             let is_done = target.has_intent(*transaction, IntentState::Done);
             run.answer(if is_done { DdlAnswer::Executed } else { DdlAnswer::NotExecuted });
         }

@@ -46,11 +46,13 @@ pub fn explore(mutant: Option<Mutant>) -> Result<u64, String> {
                     ));
                 }
             }
+
             if history.len() < MAX_CHANGES {
                 let longer = |(change, rows)| ([&history[..], &[change]].concat(), rows);
                 histories.extend(source::next_changes(schema, &last).into_iter().map(longer));
             }
         }
     }
+
     Ok(n_runs)
 }

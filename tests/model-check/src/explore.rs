@@ -68,6 +68,7 @@ impl fmt::Display for Report {
             f,
             "{n_states} states, {n_steps} steps, {n_ends} ends, depth {depth}, {seconds:.1} s: "
         )?;
+
         match &self.outcome {
             Outcome::Holds => f.write_str("holds"),
             Outcome::Bounded => f.write_str("holds so far, not all states were seen"),
@@ -153,23 +154,29 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
     let mut nodes: Vec<Node<M::Action>> = vec![Node { parent: 0, action: None, depth: 0 }];
     let mut seen: HashMap<u128, u32> = HashMap::new();
     let mut kinds: BTreeMap<&'static str, usize> = BTreeMap::new();
+
     let mut edges: Vec<(u32, u32)> = Vec::new();
     let mut ends: Vec<u32> = Vec::new();
     let mut n_steps = 0;
     let mut bounded = false;
     let first = model.start();
     seen.insert(fingerprint(&first), 0);
+
     let mut waiting: std::collections::VecDeque<(u32, M::State)> = [(0, first)].into();
     let mut actions = Vec::new();
     let mut broken = None;
+
     'explore: while let Some((at, state)) = waiting.pop_front() {
         if model.is_end(&state) {
             ends.push(at);
         }
+
         actions.clear();
         model.actions(&state, &mut actions);
+
         for action in &actions {
             n_steps += 1;
+
             let next = match model.step(&state, *action) {
                 Ok(next) => next,
                 Err(what) => {
@@ -177,17 +184,21 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
                     break 'explore;
                 }
             };
+
             let number = nodes.len() as u32;
             let to = *seen.entry(fingerprint(&next)).or_insert(number);
             if liveness {
                 edges.push((to, at));
             }
+
             if to != number {
                 continue;
             }
+
             *kinds.entry(M::kind(*action)).or_default() += 1;
             let depth = nodes.get(at as usize).map_or(0, |node| node.depth) + 1;
             nodes.push(Node { parent: at, action: Some(*action), depth });
+
             if let Err(what) = model.check(&next) {
                 broken = Some((what, to, None));
                 break 'explore;
@@ -196,9 +207,11 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
                 bounded = true;
                 break 'explore;
             }
+
             waiting.push_back((to, next));
         }
     }
+
     let depth = nodes.last().map_or(0, |node| node.depth);
     let outcome = match broken {
         Some((what, at, last)) => Outcome::Broken { what, trace: trace(&nodes, at, last) },
@@ -209,8 +222,10 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
         },
         None => Outcome::Holds,
     };
+
     let n_states = nodes.len();
     let n_ends = ends.len();
+
     Report {
         outcome,
         n_states,
@@ -228,6 +243,7 @@ fn trace<A: fmt::Debug + Copy>(nodes: &[Node<A>], mut at: u32, last: Option<A>) 
         trace.push(format!("{action:?}"));
         at = *parent;
     }
+
     trace.reverse();
     trace
 }
@@ -237,9 +253,11 @@ fn first_stuck(n_states: usize, mut edges: Vec<(u32, u32)>, ends: &[u32]) -> Opt
     edges.sort_unstable();
     let mut can_end = vec![false; n_states];
     let mut waiting: Vec<u32> = ends.to_vec();
+
     for end in ends {
         can_end[*end as usize] = true;
     }
+
     while let Some(at) = waiting.pop() {
         let from = edges.partition_point(|(to, _)| *to < at);
         for (_, before) in edges[from..].iter().take_while(|(to, _)| *to == at) {
@@ -248,6 +266,7 @@ fn first_stuck(n_states: usize, mut edges: Vec<(u32, u32)>, ends: &[u32]) -> Opt
             }
         }
     }
+
     can_end.iter().position(|can| !can).map(|at| at as u32)
 }
 

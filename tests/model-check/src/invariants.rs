@@ -18,12 +18,14 @@ pub(crate) fn check_step(before: &State, after: &State, power: bool) -> Result<(
     if after.leader.epoch < before.leader.epoch {
         return Err("S1: the owner's epoch goes back".to_owned());
     }
+
     if after.leader.reported < before.leader.reported {
         return Err("S7: the reported watermark goes back".to_owned());
     }
     if power || std::sync::Arc::ptr_eq(&before.target.store, &after.target.store) {
         return Ok(());
     }
+
     for (applier, row) in &before.target.store.rows {
         match after.target.store.rows.get(applier) {
             None => return Err(format!("S3: the row of applier {applier} is gone")),
@@ -42,12 +44,14 @@ pub(crate) fn check_step(before: &State, after: &State, power: bool) -> Result<(
             Some(_) => {}
         }
     }
+
     Ok(())
 }
 
 pub(crate) fn check(scenario: &Scenario, state: &State) -> Result<(), String> {
     let store = &state.target.store;
     exactly_once(scenario, store)?;
+
     if !state.regressed && state.leader.reported > store.max_low() {
         let reported = state.leader.reported;
         let low_watermark = store.max_low();
@@ -55,6 +59,7 @@ pub(crate) fn check(scenario: &Scenario, state: &State) -> Result<(), String> {
             "S6: transaction {reported} is reported, the progress rows say {low_watermark}"
         ));
     }
+
     Ok(())
 }
 
@@ -65,6 +70,7 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
     let is_marked = |transaction: SequenceNumber| {
         resume.as_ref().is_some_and(|resume| resume.skips(transaction))
     };
+
     for (transaction, of) in (1..).map(SequenceNumber).zip(scenario.transactions) {
         let n = store.effects.iter().filter(|effect| number(**effect) == transaction).count();
         match (of.kind, n, is_marked(transaction)) {
@@ -87,6 +93,7 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
             }
         }
     }
+
     for (idx, later) in store.effects.iter().enumerate() {
         for earlier in &store.effects[..idx] {
             let first = number(*earlier);
@@ -98,6 +105,7 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
             }
         }
     }
+
     // A transaction must not be there without those in conflict before it.
     for effect in &store.effects {
         let transaction = number(*effect);
@@ -116,6 +124,7 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 

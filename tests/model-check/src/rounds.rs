@@ -183,11 +183,13 @@ impl Rounds {
                         .iter()
                         .for_each(|table| state.plans[*table] = Plan::Stale);
                 }
+
                 if state.restarts == Restarts::Counted && self.is(Mutant::CountNotStored) {
                     state.restarts = Restarts::Forgotten;
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -214,6 +216,7 @@ impl Model for Rounds {
     fn start(&self) -> State {
         let (plans, target) = self.scenario.first_target();
         let worker = Worker::Copying { view: 0 };
+
         State {
             binlog: Vec::new(),
             target,
@@ -233,10 +236,12 @@ impl Model for Rounds {
             let events = self.scenario.next_events(&state.binlog, self.source_at(state, end));
             steps.extend(events.into_iter().map(|(event, rows)| Step::Source(event, rows)));
         }
+
         steps.extend(state.sent.map(Step::Commit));
         steps.extend(
             (self.scenario.is_table_copy() && state.main < end).then_some(Step::ApplyInMain),
         );
+
         match state.worker {
             Worker::Idle => steps.push(Step::OpenStream),
             Worker::Streaming { position, view, .. } => {
@@ -256,6 +261,7 @@ impl Model for Rounds {
             }
             Worker::Copying { view } => self.copy_steps(state, view, &mut steps),
         }
+
         actions.extend(steps.into_iter().map(Action));
     }
 
@@ -276,12 +282,14 @@ impl Model for Rounds {
         if self.mutant.is_some() && !self.is_end(state) {
             return Ok(());
         }
+
         let progress = state
             .binlog
             .iter()
             .rposition(|it| it.is_committed)
             .map_or(state.low_watermark, |last| last + 1);
         let mut wanted = Rows::default();
+
         for (table, plan) in state.plans.into_iter().enumerate() {
             let position = if self.scenario.is_in_main(table) { state.main } else { progress };
             let target = self.scenario.target_of(table);
@@ -295,6 +303,7 @@ impl Model for Rounds {
                 };
             }
         }
+
         if wanted == state.target {
             Ok(())
         } else {

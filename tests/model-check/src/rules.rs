@@ -165,6 +165,7 @@ impl Rules {
         {
             return None;
         }
+
         Some(lost)
     }
 

@@ -123,6 +123,7 @@ impl Streams {
                 if low < state.purged {
                     return Some(Err(format!("transaction {} is purged", low + 1)));
                 }
+
                 state.runs[stream] = Some(Run {
                     read: low,
                     resumed: above,
@@ -193,6 +194,7 @@ impl Streams {
                 } else {
                     state.progress[MAIN].low
                 };
+
                 require(state.known.iter().flatten().any(|row| row.stream == Some(0)))?;
                 let (removed, _) = self.rules.ask(state.known, Question::Remove(watermark))?;
                 for table in (0..N_TABLES).filter(|table| removed[*table].is_some()) {
@@ -201,6 +203,7 @@ impl Streams {
                 }
             }
         }
+
         Some(Ok(state))
     }
 
@@ -209,10 +212,12 @@ impl Streams {
         let number = run.read;
         let entry = self.entry(run.read.into());
         let was_committed = run.resumed & (1 << number) != 0;
+
         run.resumed &= !up_to(number);
         if was_committed {
             return;
         }
+
         let asked =
             if self.is(Mutant::IgnoresTableProgress) { MAX_NUMBER as u8 + 1 } else { number };
         let of =
@@ -221,6 +226,7 @@ impl Streams {
                     self.rules.owner(run.rows[*table], stream as u8, asked) == owner
                 }))
             };
+
         let own = of(Owner::This);
         let others = of(Owner::Other);
         let passes =
@@ -232,6 +238,7 @@ impl Streams {
             }
             Entry::Rows(..) | Entry::MultiTableDdl(_) => (own, 0),
         };
+
         for table in members(suspends) {
             let waits = applies != 0;
             let above =
@@ -241,6 +248,7 @@ impl Streams {
             run.rows[table] =
                 Some(Row { progress, start: number - 1, stream: None, partners, waits });
         }
+
         run.pending[usize::from(number)] =
             Some(Work { applies, suspends, passes }).filter(|work| *work != Work::default());
     }
@@ -264,6 +272,7 @@ impl Streams {
             })
         };
         require(!(1..number).any(is_in_way))?;
+
         for table in members(work.applies) {
             let what = if state.applied[table] & (1 << number) != 0 {
                 "twice"
@@ -277,6 +286,7 @@ impl Streams {
             };
             return Some(Err(format!("transaction {number} changes table {table} {what}")));
         }
+
         members(work.suspends).for_each(|table| state.rows[table] = run.rows[table]);
         state.save(stream, &run, 1 << number);
         Some(Ok(state))
@@ -289,18 +299,22 @@ impl Streams {
                 && state.runs[stream].is_none()
                 && self.changes(table) != 0,
         )?;
+
         let mut known = state.known;
         let mut committed = state.progress[stream];
         if self.is(Mutant::ForgetsCommittedAbove) {
             committed.above = 0;
         }
+
         if self.is(Mutant::ForgetsOldRow) {
             known[table] =
                 known[table].map(|row| Row { progress: Progress::default(), start: 0, ..row });
         }
+
         let (rows, _) =
             self.rules.ask(known, Question::Suspend { table, stream: stream as u8, committed })?;
         state.put(table, Some(Row { waits: true, ..rows[table]? }));
+
         Some(())
     }
 
@@ -313,9 +327,11 @@ impl Streams {
         if !self.is(Mutant::SlotNotReset) || state.progress[stream].low < low {
             state.progress[stream] = Progress { low, above: 0 };
         }
+
         (0..N_TABLES)
             .filter(|table| rows[*table].is_some())
             .for_each(|table| state.put(table, rows[table]));
+
         Some(())
     }
 
@@ -324,10 +340,12 @@ impl Streams {
         let run = state.runs[stream].filter(|_| stream != MAIN)?;
         require(run.low_watermark() == run.read || self.is(Mutant::ReturnsUncommitted))?;
         state.notify(stream);
+
         let halt = |run: Run| Halt {
             read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
             resumed: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
         };
+
         let question =
             Question::Meet { stream: stream as u8, main: halt(main), catch_up: halt(run) };
         let (rows, _) = self.rules.ask(state.known, question)?;
@@ -335,6 +353,7 @@ impl Streams {
             state.put(table, rows[table]);
             state.runs[MAIN].as_mut()?.rows[table] = None;
         }
+
         Some(())
     }
 
@@ -350,9 +369,11 @@ impl Streams {
                 }
             }
         }
+
         for (stream, run) in state.runs.iter_mut().enumerate() {
             run.iter_mut().for_each(|run| run.forget_past(stream));
         }
+
         for row in state.known.iter().chain(&state.rows).flatten() {
             let of_stream = row.stream.map(|stream| state.progress[usize::from(stream)].low);
             horizon = horizon.min(match of_stream {
@@ -362,6 +383,7 @@ impl Streams {
                 None => row.start,
             });
         }
+
         State { purged: state.purged.max(horizon), ..state }
     }
 }
@@ -395,6 +417,7 @@ impl Model for Streams {
                 actions.extend([Action::Open(stream), Action::CatchUp(stream)]);
                 continue;
             };
+
             actions.extend(
                 [Action::Read, Action::IdleProgress, Action::Notify, Action::Close, Action::Meet]
                     .map(|it| it(stream)),
@@ -402,6 +425,7 @@ impl Model for Streams {
             actions
                 .extend(members(run.uncommitted()).map(|number| Action::Commit { stream, number }));
         }
+
         actions.extend(
             (0..N_TABLES).flat_map(|table| [Action::Suspend { table }, Action::EndWait { table }]),
         );
@@ -434,6 +458,7 @@ impl Model for Streams {
                 return Err(format!("the change of table {table} in transaction {number} {what}"));
             }
         }
+
         Ok(())
     }
 

@@ -66,6 +66,7 @@ impl Taking {
             let answer = self.execute(scenario, target)?;
             let stays = answer == TakeoverAnswer::StillThere;
             self.takeover.answer(answer);
+
             let joins = match (before, self.takeover.step()) {
                 (_, TakeoverStep::Connect | TakeoverStep::Forget(_)) => true,
                 _ if scenario.fine || stays => false,
@@ -132,12 +133,15 @@ impl Taking {
                 epoch: self.epoch,
                 applier: None,
             };
+
             self.session = Some(me.clone());
             return Ok(TakeoverAnswer::Connected(me));
         }
+
         let Some(me) = self.session.clone().filter(|me| target.is_alive(me.connection)) else {
             return Ok(TakeoverAnswer::Lost);
         };
+
         Ok(match step {
             TakeoverStep::ReadSessions => {
                 let sessions = target.store.sessions.iter().cloned().collect();
@@ -168,6 +172,7 @@ impl Taking {
                 {
                     connection.locks.extend(self.locked.iter().copied());
                 }
+
                 TakeoverAnswer::Rows(target.store.progress_rows())
             }
             TakeoverStep::Claim { n_rows, insert } => {
@@ -227,6 +232,7 @@ impl Taking {
         {
             return Ok(TakeoverAnswer::Conflict);
         }
+
         let own = self.takeover.claim().n_appliers;
         let claimed =
             |applier: &u16| !scenario.rules.is(Mutant::ClaimsOwnAppliers) || *applier < own;
@@ -241,9 +247,11 @@ impl Taking {
                 slicing(),
             ))
         }));
+
         writes.push(Write::Register(me.clone()));
         self.unlock(target, me);
         target.commit_writes(Transaction { tag: None, writes })?;
+
         Ok(TakeoverAnswer::Claimed)
     }
 

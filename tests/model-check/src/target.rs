@@ -229,6 +229,7 @@ impl Target {
         if transaction.writes.is_empty() {
             return Ok(());
         }
+
         let mut store = (*self.store).clone();
         if let Some(Tag { applier, epoch, row_version }) = &transaction.tag {
             let row = store.rows.get(applier).map(|row| (row.epoch, row.row_version));
@@ -239,9 +240,11 @@ impl Target {
                 ));
             }
         }
+
         for write in transaction.writes {
             apply(&mut store, write);
         }
+
         if let Some(Tag { applier, epoch, row_version }) = &transaction.tag {
             let row = store.rows.get(applier).map(|row| (row.epoch, row.row_version));
             if row != Some((*epoch, row_version + 1)) {
@@ -250,7 +253,9 @@ impl Target {
                 ));
             }
         }
+
         self.replace(store);
+
         Ok(())
     }
 
@@ -263,6 +268,7 @@ impl Target {
         if !is_held && !packet.is_unfenced {
             return false;
         }
+
         let mut store = (*self.store).clone();
         if is_held {
             apply(
@@ -270,13 +276,16 @@ impl Target {
                 Write::Fence { applier: packet.applier, update: None, batch_crc: packet.batch_crc },
             );
         }
+
         if let Some(intent) = store.intents.get_mut(&(packet.transaction, 0)) {
             intent.state = IntentState::Sent;
         }
+
         self.replace(store);
         if let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) {
             (connection.ddl, connection.commit) = (Some(packet.transaction), packet.commit);
         }
+
         true
     }
 
@@ -292,12 +301,14 @@ impl Target {
         {
             return false;
         }
+
         let mut store = (*self.store).clone();
         store.effects.push(Effect::Ddl(transaction));
         if commit != DdlCommit::ByItself {
             apply(&mut store, Write::IntentDone(transaction, 0));
         }
         self.replace(store);
+
         true
     }
 
@@ -338,6 +349,7 @@ impl Target {
             self.connections.remove(&id);
             return Ok(());
         }
+
         match self.connections.get(&id).and_then(|connection| connection.orphan) {
             Some(InFlight::Commit) if executes => self.commit(id)?,
             // It runs on without its client.
@@ -349,7 +361,9 @@ impl Target {
             }
             Some(InFlight::Nothing | InFlight::Commit | InFlight::Ddl(_)) | None => {}
         }
+
         self.connections.remove(&id);
+
         Ok(())
     }
 
@@ -362,6 +376,7 @@ impl Target {
                 self.store = store;
             }
         }
+
         self.earlier.clear();
         self.n_restarts += 1;
         self.run.start += if seen { 1_000 } else { 1 };

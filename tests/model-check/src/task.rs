@@ -72,6 +72,7 @@ impl Task {
         let applier = self.update().applier;
         let batch_crc = self.batch_crc();
         let moves = Write::Fence { applier, update: Some(self.update().clone()), batch_crc };
+
         match self {
             Self::Batch { transactions, .. } => vec![moves, Write::Rows(transactions.clone())],
             Self::Idle { .. } => vec![moves],

@@ -115,6 +115,7 @@ impl Ownership {
             location: resume.location.clone(),
             src_ts: None,
         };
+
         let mut appliers = Appliers::new(n_appliers, &taken.rows, reached, String::new());
         let mut tasks = Vec::new();
         for row in taken.rows.iter().filter(|row| row.applier < n_appliers) {
@@ -123,9 +124,11 @@ impl Ownership {
             }
             tasks.push(Arc::new(Applier::new(rules.inherit(row))));
         }
+
         let mut watermark = Watermark::new(resume.low_watermark, resume.location.clone(), None);
         let mut graph = Graph::default();
         read(scenario, &resume, &mut watermark, &mut graph);
+
         let intents =
             taken.intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent));
         let mut acknowledged = Acknowledged::default();
@@ -133,6 +136,7 @@ impl Ownership {
             .rows
             .iter()
             .for_each(|row| acknowledged.commit(row.stream, row.applier, row.row_version));
+
         Self {
             epoch: taken.epoch,
             acknowledged: Arc::new(acknowledged),
@@ -189,6 +193,7 @@ impl Ownership {
             start: at.clone(),
             end: at,
         };
+
         let marks = transactions.iter().map(|transaction| (*transaction, None)).collect();
         let sent: Vec<SequenceNumber> = self.sent().collect();
         let mut progress = Arc::make_mut(&mut self.appliers).start(
@@ -201,14 +206,17 @@ impl Ownership {
         if scenario.rules.is(Mutant::ListsWhatIsSent) {
             sent.into_iter().for_each(|transaction| progress.committed_above.insert(transaction));
         }
+
         if scenario.rules.is(Mutant::EmptyCommittedAbove) {
             progress.committed_above = CommittedAbove::new();
         }
+
         if scenario.rules.is(Mutant::ReadyWhenSent) {
             transactions
                 .iter()
                 .for_each(|transaction| Arc::make_mut(&mut self.graph).commit(*transaction));
         }
+
         self.give(applier, |row| Ok(Task::Batch { update: row.advance(progress)?, transactions }))
     }
 
@@ -230,12 +238,14 @@ impl Ownership {
             None,
             &self.watermark,
         );
+
         self.give(applier, |row| Ok(Task::Idle { update: row.advance(progress)? }))
     }
 
     pub fn start_ddl(&mut self, rules: Rules) -> Result<(), String> {
         let Some(applier) = self.appliers.free() else { return Ok(()) };
         let Some(transaction) = Arc::make_mut(&mut self.graph).take_solo() else { return Ok(()) };
+
         let work = ApplierWork::Ddl { transaction, piece: 0 };
         let progress = Arc::make_mut(&mut self.appliers).start(
             applier,
@@ -256,10 +266,12 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(applier)).map(Arc::make_mut) else {
             return Err("no such applier".to_owned());
         };
+
         applier.task = Some(
             task(&applier.row)
                 .map_err(|error| format!("a progress row refuses its progress: {error}"))?,
         );
+
         Ok(())
     }
 
@@ -287,13 +299,16 @@ fn read(scenario: &Scenario, resume: &Resume, watermark: &mut Watermark, graph: 
         if transaction <= resume.low_watermark {
             continue;
         }
+
         let position = BinlogPosition::new("b", transaction.0);
         let boundary = of.ends_transaction.then_some(Boundary { position, gtid: None });
         if resume.skips(transaction) || of.kind == Kind::Filtered {
             watermark.register(TransactionOutcome::Committed, boundary, None);
             continue;
         }
+
         watermark.register(TransactionOutcome::Pending, boundary, None);
+
         let (load, access) = match of.kind {
             Kind::Ddl => (TransactionLoad::Solo, Access::Exclusive),
             Kind::Rows | Kind::Filtered => {

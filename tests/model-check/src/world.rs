@@ -155,6 +155,7 @@ impl Model for Scenario {
         for w in 0..2 {
             self.leader_actions(state, w, actions);
             let Some(worker) = state.workers.get(w) else { continue };
+
             if worker.frozen {
                 // Nobody may know them; the server's own timeouts end them. A DDL runs to its end.
                 for id in worker.connections() {
@@ -166,14 +167,17 @@ impl Model for Scenario {
                 }
                 continue;
             }
+
             if self.can_begin(state, w, worker) {
                 actions.push(Action::Begin(w));
             }
+
             match &worker.role {
                 Role::Idle | Role::Ended(..) => continue,
                 Role::Taking(taking) => self.taking_actions(state, w, taking, actions),
                 Role::Running(running) => self.running_actions(state, w, running, actions),
             }
+
             // Where it may not be killed, nothing else ends a former owner that has nothing to do.
             let is_former = matches!(
                 &worker.role,
@@ -182,12 +186,14 @@ impl Model for Scenario {
             if self.no_kill && is_former && w != state.leader.owner {
                 actions.push(Action::Yield(w));
             }
+
             // A takeover that holds nothing leaves nothing behind.
             let matters = match &worker.role {
                 Role::Taking(taking) => taking.holds_locks(&state.target),
                 Role::Running(_) => true,
                 Role::Idle | Role::Ended(..) => false,
             };
+
             if state.left.crashes > 0 && matters {
                 actions.push(Action::Crash(w));
             }
@@ -195,6 +201,7 @@ impl Model for Scenario {
                 actions.push(Action::Freeze(w));
             }
         }
+
         for (id, connection) in &state.target.connections {
             match connection.orphan {
                 Some(InFlight::Nothing) if connection.ddl.is_none() => {
@@ -206,6 +213,7 @@ impl Model for Scenario {
                 None => {}
             }
         }
+
         if state.left.powers > 0 {
             actions.extend((0..=state.target.earlier.len()).map(Action::Power));
         }
@@ -231,6 +239,7 @@ impl Model for Scenario {
                 resume.low_watermark == self.last_transaction()
                     && state.leader.reported == resume.low_watermark
             });
+
         is_applied || state.workers.iter().any(is_undecided)
     }
 }
@@ -240,6 +249,7 @@ impl Scenario {
         if self.twins || w == state.leader.owner {
             return;
         }
+
         let owner = state.workers.get(state.leader.owner);
         let cannot_go_on = owner.is_some_and(|owner| {
             owner.frozen
@@ -248,6 +258,7 @@ impl Scenario {
                     Role::Ended(epoch, End::GaveUp) if epoch == state.leader.epoch
                 )
         });
+
         if state.left.grants > 0 || cannot_go_on {
             actions.push(Action::Grant(w));
         }
@@ -256,6 +267,7 @@ impl Scenario {
     fn can_begin(&self, state: &State, w: usize, worker: &Worker) -> bool {
         let is_owner = self.twins || w == state.leader.owner;
         let epoch = state.leader.epoch;
+
         is_owner
             && match &worker.role {
                 Role::Idle => true,
@@ -300,6 +312,7 @@ impl Scenario {
         if running.can_idle() {
             actions.push(Action::Idle(w));
         }
+
         for (at, applier) in (0..).zip(&running.tasks) {
             let Some(task) = &applier.task else {
                 if applier.is_dead(&state.target)
@@ -310,9 +323,11 @@ impl Scenario {
                 }
                 continue;
             };
+
             if !applier.waits(&state.target, self.rules) {
                 actions.push(Action::Applier(w, at));
             }
+
             let is_executing = matches!(task.ddl_step(), Some(DdlStep::Execute { .. }));
             let can_lose = match applier.stage {
                 Stage::Ready => is_executing && applier.connection.is_some(),
@@ -321,17 +336,20 @@ impl Scenario {
                     applier.connection.is_some() && !applier.waits(&state.target, self.rules)
                 }
             };
+
             if can_lose && state.left.losses > 0 {
                 actions.push(Action::Lose(w, at, true));
                 if applier.stage == Stage::Sent {
                     actions.push(Action::Lose(w, at, false));
                 }
             }
+
             if matches!(applier.stage, Stage::Sent | Stage::Executing(_)) && state.left.refusals > 0
             {
                 actions.push(Action::Refuse(w, at));
             }
         }
+
         if state.left.pauses > 0 && running.is_idle() && !running.is_settled() {
             actions.push(Action::Pause(w));
         }
@@ -376,6 +394,7 @@ impl Scenario {
             | Action::Applier(..)
             | Action::Ping(..) => {}
         }
+
         let (Action::Begin(w)
         | Action::Yield(w)
         | Action::Take(w)
@@ -394,7 +413,9 @@ impl Scenario {
         else {
             return Ok(());
         };
+
         let Some(worker) = workers.get_mut(w).map(Arc::make_mut) else { return Ok(()) };
+
         match (action, &mut worker.role) {
             (Action::Begin(_), role) => {
                 abandon(role, target, self.rules);
@@ -434,11 +455,14 @@ impl Scenario {
             }
             (_, Role::Idle | Role::Taking(_) | Role::Running(_) | Role::Ended(..)) => {}
         }
+
         self.after_takeover(target, w, worker)?;
+
         // Reports are sent whenever there is something to report; one that comes late says less.
         if let Role::Running(running) = &worker.role {
             leader.report(running.epoch, self.reported_by(running));
         }
+
         Ok(())
     }
 
@@ -459,6 +483,7 @@ impl Scenario {
             Role::Running(running) => running.epoch,
             Role::Idle | Role::Taking(_) | Role::Ended(..) => return Ok(()),
         };
+
         match went {
             Went::On => {}
             Went::TakeOverAgain => {
@@ -470,6 +495,7 @@ impl Scenario {
                 *role = Role::Ended(epoch, end);
             }
         }
+
         Ok(())
     }
 
@@ -481,11 +507,13 @@ impl Scenario {
         worker: &mut Worker,
     ) -> Result<(), String> {
         let Role::Taking(taking) = &mut worker.role else { return Ok(()) };
+
         match taking.takeover.step() {
             TakeoverStep::Finished(taken) => {
                 let Some(session) = taking.session.take() else {
                     return Err("a takeover without a session".to_owned());
                 };
+
                 let n_appliers = self.n_appliers.get(w).copied().unwrap_or(1);
                 let running = Ownership::new(self, n_appliers, *taken);
                 target.connections.remove(&session.connection);
@@ -498,6 +526,7 @@ impl Scenario {
             TakeoverStep::Stopped(stop) => {
                 let epoch = taking.epoch;
                 taking.abandon(target);
+
                 let end = match stop {
                     dm_fence::TakeoverError::Superseded { .. } => End::Superseded,
                     // The caller begins again after a pause.
@@ -517,12 +546,14 @@ impl Scenario {
             }
             _ => {}
         }
+
         Ok(())
     }
 
     /// Appliers close in order: nothing is on its way, and registrations are removed.
     fn close(&self, role: &mut Role, target: &mut Target) -> Result<(), String> {
         let Role::Running(running) = role else { return Ok(()) };
+
         for applier in running.tasks.iter_mut().map(Arc::make_mut) {
             if let Some(session) = applier.connection.take() {
                 target.connections.remove(&session.connection);
@@ -532,6 +563,7 @@ impl Scenario {
                 })?;
             }
         }
+
         Ok(())
     }
 }

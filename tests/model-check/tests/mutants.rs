@@ -55,6 +55,7 @@ const CASES: &[Case] = &[
 fn every_mutant_is_caught() {
     let mut missed = Vec::new();
     println!("{:<24} {:<16} {:>9} {:>6}  caught by", "mutant", "scenario", "states", "steps");
+
     for Case { mutant, scenario, by } in CASES {
         let scenario = scenario.with(*mutant);
         let report = explore(&scenario, BOUND, by.contains(&"stuck"));
@@ -63,15 +64,18 @@ fn every_mutant_is_caught() {
             Outcome::Stuck { trace } => ("stuck: no end can be reached".to_owned(), trace.len()),
             Outcome::Holds | Outcome::Bounded => (format!("MISSED: {report}"), 0),
         };
+
         println!(
             "{:<24} {:<16} {:>9} {n_steps:>6}  {what}",
             format!("{mutant:?}"),
             scenario.name,
             report.n_states
         );
+
         if !by.iter().any(|property| what.starts_with(property)) {
             missed.push(format!("{mutant:?}: {report}\n{}", report.trace()));
         }
     }
+
     assert!(missed.is_empty(), "{}", missed.join("\n\n"));
 }

@@ -52,11 +52,13 @@ impl fmt::Display for Results {
         for failure in &self.failures {
             writeln!(f, "{}\n", failure.report)?;
         }
+
         write!(f, "{} seeds in {:.1} s", self.n_run, self.took.as_secs_f64())?;
         write!(f, ", {:.1} seeds/s; ", self.n_run as f64 / self.took.as_secs_f64().max(0.001))?;
         for (what, n) in &self.counts {
             write!(f, "{n} {what}, ")?;
         }
+
         write!(f, "{} failed", self.failures.len())
     }
 }
@@ -74,13 +76,16 @@ pub fn run(campaign: &Campaign) -> Results {
                     if seed >= campaign.first + campaign.n_seeds || stop.load(Ordering::Relaxed) {
                         return;
                     }
+
                     let (counts, failure) = one(seed, campaign.mutant);
                     if failure.is_some() && !campaign.keeps_going {
                         stop.store(true, Ordering::Relaxed);
                     }
+
                     let mut results = results.lock();
                     results.n_run += 1;
                     results.failures.extend(failure);
+
                     for (what, n) in counts {
                         *results.counts.entry(what).or_default() += n;
                     }
@@ -88,9 +93,11 @@ pub fn run(campaign: &Campaign) -> Results {
             });
         }
     });
+
     let mut results = results.into_inner();
     results.failures.sort_by_key(|failure| failure.seed);
     results.took = began.elapsed();
+
     results
 }
 
@@ -101,6 +108,7 @@ fn one(seed: u64, mutant: Option<Mutant>) -> (BTreeMap<&'static str, u64>, Optio
         invariant: violation.invariant.to_owned(),
         report: report(&outcome, &violation.to_string(), mutant),
     });
+
     (outcome.summary.counts, failure)
 }
 
@@ -108,6 +116,7 @@ fn report(outcome: &Outcome, what: &str, mutant: Option<Mutant>) -> String {
     let landmarks = outcome.summary.landmarks.join("\n");
     let events = outcome.summary.last_events.join("\n");
     let with = mutant.map(|mutant| format!(" --mutant {mutant:?}")).unwrap_or_default();
+
     format!(
         "the last faults:\n{landmarks}\nthe last events:\n{events}\nseed {}: {what}\n\
          replay: cargo run -p dm-sim -- --seed {}{with}",

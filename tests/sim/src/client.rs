@@ -65,15 +65,18 @@ impl Client {
         let value = format!("{}-{}", self.number, self.next_op).into_bytes();
         let seq = self.next_seq;
         self.next_seq += 1;
+
         let what = Op::Put { key: key.clone(), value: value.clone(), seq };
         let op = self.begin(&what);
         let mut is_unknown = false;
+
         for _ in 0..TRIES {
             let client = ClientSeq { client: ClientId(format!("c{}", self.number)), seq };
             let command = Command::PutMeta(PutMeta { key: key.clone(), value: value.clone() });
             let act = |service: Arc<Service>| async move {
                 service.propose(None, Some(client), command).await
             };
+
             let call = network::call(Addr::Client(self.number), Addr::Master(self.master), act);
             match timeout(WAIT_LIMIT, call).await {
                 Ok(Ok(Outcome::Done { index, reply: Reply::Done })) => {
@@ -84,6 +87,7 @@ impl Client {
                         index,
                         seen: None,
                     });
+
                     history::count("writes");
                     return;
                 }
@@ -100,8 +104,10 @@ impl Client {
                     self.turn_to(None);
                 }
             }
+
             sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(10..=100)))).await;
         }
+
         let client = self.number;
         history::record(if is_unknown {
             Event::Unknown { client, op }
@@ -117,6 +123,7 @@ impl Client {
             let state = service.read().await?;
             Some((state.applied().0, state.meta(&key).map(|value| value.value.clone())))
         };
+
         let random = runtime::draw(|rng| {
             (rng.u64(..RANDOM_READS) == 0).then(|| rng.u64(1..=self.n_masters))
         });

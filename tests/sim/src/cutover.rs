@@ -137,27 +137,34 @@ pub fn run(
     coverage: &mut Coverage,
 ) -> Result<(), Violation> {
     runtime::begin(seed);
+
     let n_sources = if path == Path::Proxies {
         1
     } else {
         runtime::draw(|rng| [1, 1, 1, 1, 2, 3][rng.usize(..6)])
     };
+
     world::begin(World::new(n_sources, mutant, std::mem::take(coverage)));
     log::bootstrap();
     runtime::spawn(clients::application());
     runtime::spawn(clients::worker());
     runtime::spawn(clients::monitor());
+
     if path == Path::Proxies {
         proxies::start();
     }
+
     runtime::spawn(nemesis::run(path));
     runtime::run(RUN_LIMIT, || world::with(|world| world.is_over || world.violation.is_some()));
+
     let mut world = world::end();
     if !world.is_over {
         world.violate(Invariant::Ends, "the run has not ended".to_owned());
     }
+
     runtime::end();
     *coverage = world.coverage;
+
     let Some(invariant) = world.violation else { return Ok(()) };
     let events = world.events[world.events.len().saturating_sub(60)..].join("\n");
     Err(Violation {

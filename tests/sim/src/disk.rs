@@ -100,9 +100,11 @@ impl Disk {
         if state.fails {
             return false;
         }
+
         for write in std::mem::take(&mut state.unsafe_batches).into_iter().flatten() {
             state.safe.apply(write);
         }
+
         true
     }
 
@@ -128,6 +130,7 @@ impl Disk {
         for write in batches.into_iter().take(kept).flatten() {
             state.safe.apply(write);
         }
+
         n_batches - kept
     }
 

@@ -257,6 +257,7 @@ pub fn end() -> Summary {
     let Some(history) = HISTORY.with(|present| present.borrow_mut().take()) else {
         return Summary::default();
     };
+
     let text = |events: &VecDeque<(Duration, Event)>| {
         events.iter().map(|(at, event)| format!("{:>9.3} {event:?}", at.as_secs_f64())).collect()
     };
@@ -292,6 +293,7 @@ pub fn record(event: Event) {
             .map(|checker| (checker.name(), checker.event(at, &event)))
             .collect();
         history.judge(at, verdicts);
+
         let is_landmark = event.is_landmark();
         for (ring, is_wanted) in
             [(&mut history.landmarks, is_landmark), (&mut history.kept, !is_landmark)]
@@ -343,14 +345,17 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
         EntryPayload::Blank => (None, 1),
         EntryPayload::Membership(membership) => (None, hash_of(&format!("{membership:?}"))),
     };
+
     let answer = applied.apply(entry)?;
     let after = applied.state();
     let digest = after.digest();
     let at = runtime::world_time();
+
     runtime::note(digest);
     with(|history| {
         let is_first = log_id.index > history.highest;
         history.highest = history.highest.max(log_id.index);
+
         let shown = AppliedEntry {
             node,
             log_id,
@@ -362,6 +367,7 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
             digest,
             is_first,
         };
+
         let verdicts: Vec<_> = history
             .checkers
             .iter_mut()
@@ -369,6 +375,7 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
             .collect();
         history.judge(at, verdicts);
     });
+
     Ok(answer)
 }
 

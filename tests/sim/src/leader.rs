@@ -89,6 +89,7 @@ async fn lead(service: &Arc<Service>, token: LeaderToken, was_led: bool) {
         service.propose(Some(token), None, Command::Bootstrap(bootstrap)).await;
         sleep(Duration::from_millis(100)).await;
     }
+
     let grace = if was_led { Millis(ELECTION_MAX.as_millis() as u64 * 4) } else { TTL };
     let leading = Arc::new(Leading {
         service: Arc::clone(service),
@@ -98,14 +99,17 @@ async fn lead(service: &Arc<Service>, token: LeaderToken, was_led: bool) {
         is_over: AtomicBool::new(false),
         over: Notify::new(),
     });
+
     service.set_leading(Some(Arc::clone(&leading)));
     runtime::spawn(duties::reconcile(Arc::clone(&leading)));
     runtime::spawn(duties::push(Arc::clone(&leading)));
     runtime::spawn(duties::write_progress(Arc::clone(&leading)));
     runtime::spawn(duties::search(Arc::clone(&leading)));
+
     while service.token() == Some(token) {
         sleep(LOOK).await;
     }
+
     leading.is_over.store(true, Ordering::Relaxed);
     service.set_leading(None);
     leading.over.notify_waiters();

@@ -93,6 +93,7 @@ impl LogStore {
             }
             facts.entries.insert(*index, parts::decode_entry(bytes)?);
         }
+
         let shared = Shared {
             node,
             disk,
@@ -102,6 +103,7 @@ impl LogStore {
         };
         let store = Self { shared: Arc::new(shared) };
         runtime::spawn(write_all(Arc::clone(&store.shared)));
+
         Ok(store)
     }
 
@@ -133,6 +135,7 @@ async fn write_all(shared: Arc<Shared>) {
             shared.news.notified().await;
             continue;
         }
+
         let writes: Vec<Write> = jobs.iter().flat_map(|job| job.write.clone()).collect();
         if mutants::is(Mutant::AckBeforeSync) {
             shared.disk.write(writes.clone());
@@ -141,11 +144,13 @@ async fn write_all(shared: Arc<Shared>) {
             shared.disk.sync();
             continue;
         }
+
         if !failed {
             shared.disk.write(writes.clone());
             runtime::sleep(shared.disk.latency()).await;
             failed = !shared.disk.sync();
         }
+
         if !failed {
             for write in &writes {
                 if let Write::Vote(vote) = write {
@@ -158,6 +163,7 @@ async fn write_all(shared: Arc<Shared>) {
                 }
             }
         }
+
         answer(jobs, !failed);
     }
 }
@@ -217,12 +223,15 @@ impl RaftLogStorage<SimConfig> for LogStore {
                 voted_for: vote.leader_id.node_id,
                 committed: vote.committed,
             });
+
             // in memory only: what the next batch does not carry by chance is gone with the process
             self.shared.facts.lock().vote = Some(vote);
             return Ok(());
         }
+
         self.wait(Write::Vote(*vote)).await?;
         self.shared.facts.lock().vote = Some(*vote);
+
         Ok(())
     }
 
@@ -256,7 +265,9 @@ impl RaftLogStorage<SimConfig> for LogStore {
                 facts.entries.insert(entry.log_id.index, entry);
             }
         }
+
         self.send(writes, Done::Callback(callback));
+
         Ok(())
     }
 
@@ -269,6 +280,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
             }
             facts.entries.split_off(&from);
         }
+
         self.wait(Write::Truncate(from)).await
     }
 
@@ -278,6 +290,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
             facts.entries = facts.entries.split_off(&(upto.index + 1));
             facts.purged = Some(upto);
         }
+
         self.send(vec![Write::Purge(upto)], Done::Nobody);
         Ok(())
     }

@@ -34,9 +34,11 @@ fn act() {
     let masters = world::masters();
     let node = pick(&masters);
     let span = Duration::from_millis(runtime::draw(|rng| rng.u64(50..=2500)));
+
     if runtime::draw(|rng| rng.u64(..100) < 45) {
         return act_on_workers(&masters);
     }
+
     match runtime::draw(|rng| rng.u64(..16)) {
         0 | 1 => restart(vec![node], Power::Fails, span),
         2 => restart(vec![node], Power::Stays, span),
@@ -59,6 +61,7 @@ fn act_on_workers(masters: &[u64]) {
     let worker = 1 + runtime::draw(|rng| rng.u64(..operator::WORKERS));
     let span = Duration::from_millis(runtime::draw(|rng| rng.u64(50..=leader::TTL.0 * 3 / 2)));
     let me = Addr::Worker(worker);
+
     match runtime::draw(|rng| rng.u64(..7)) {
         0 => {
             fault(format!("kill w{worker} for {span:?}"));
@@ -127,6 +130,7 @@ fn restart(nodes: Vec<u64>, power: Power, span: Duration) {
     for node in &nodes {
         world::stop_master(*node, power);
     }
+
     spawn_in(ProcessId(0), async move {
         sleep(span).await;
         for node in nodes {
@@ -137,6 +141,7 @@ fn restart(nodes: Vec<u64>, power: Power, span: Duration) {
 
 fn pause(node: u64, span: Duration) {
     let Some(process) = world::master_process(node) else { return };
+
     fault(format!("pause m{node} for {span:?}"));
     runtime::pause(process);
     spawn_in(ProcessId(0), async move {
@@ -166,6 +171,7 @@ fn block_for(block: fn(Addr, Addr, bool), pairs: Vec<(Addr, Addr)>, span: Durati
 fn partition(masters: &[u64], span: Duration) {
     let mut order = masters.to_vec();
     runtime::draw(|rng| rng.shuffle(&mut order));
+
     let has_bridge = order.len() > 3 && runtime::draw(|rng| rng.u64(..100) < 40);
     let bridge = has_bridge.then(|| order.remove(0));
     let at = runtime::draw(|rng| rng.usize(1..order.len()));
@@ -174,6 +180,7 @@ fn partition(masters: &[u64], span: Duration) {
     fault(format!(
         "partition {one:?} from {other:?}, bridge {bridge:?}, rejects {rejects}, for {span:?}"
     ));
+
     let pairs = one
         .iter()
         .flat_map(|a| other.iter().map(|b| (Addr::Master(*a), Addr::Master(*b))))
@@ -204,6 +211,7 @@ fn weather() {
 
 fn slow_disk(node: u64, span: Duration) {
     let Some(disk) = world::master_disk(node) else { return };
+
     fault(format!("disk of m{node} is slow for {span:?}"));
     disk.set_latency(5_000, 120_000);
     spawn_in(ProcessId(0), async move {
@@ -272,24 +280,29 @@ async fn mend() {
     // what is under way ends by itself
     sleep(Duration::from_millis(2600)).await;
     network::heal_all();
+
     for node in world::masters() {
         if let Some(disk) = world::master_disk(node) {
             disk.set_failing(false);
             disk.set_latency(200, 1500);
         }
+
         if let Some(process) = world::master_process(node) {
             runtime::thaw(process);
             runtime::set_rate(process, 1000);
         }
         world::start_master(node);
     }
+
     for worker in 1..=operator::WORKERS {
         if let Some(process) = world::worker_process(worker) {
             runtime::thaw(process);
         }
         world::start_worker(worker);
     }
+
     world::set_calm();
+
     // a planned change of the leader, when nothing else is wrong
     sleep(Duration::from_secs(3)).await;
     let masters = world::masters();
@@ -303,6 +316,7 @@ async fn mend() {
         };
         let _ = network::call(Addr::Client(99), Addr::Master(from), act).await;
     }
+
     // what is left of the calm belongs to what has to end
     sleep(Duration::from_secs(2)).await;
     world::set_quiet();

@@ -148,11 +148,13 @@ where
     Fut: Future<Output = T> + Send + 'static,
 {
     let (answer, answered) = oneshot::channel();
+
     // couriers belong to the world: a message under way survives its sender
     spawn_in(ProcessId(0), async move {
         if !travel(from, to).await {
             return lost(answer).await;
         }
+
         let found = with(|net| {
             net.listening.get(&to).filter(|_| !net.rejected.contains(&(from, to))).cloned()
         });
@@ -164,12 +166,15 @@ where
             }
             Some(_) | None => Err(CallError::Refused),
         };
+
         if !travel(to, from).await {
             return lost(answer).await;
         }
+
         // a caller that has given up is fine
         let _ = answer.send(result);
     });
+
     answered.await.unwrap_or(Err(CallError::Broken))
 }
 

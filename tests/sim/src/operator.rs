@@ -33,6 +33,7 @@ pub async fn run(n_masters: u64) {
         };
         insist(n_masters, Command::PutSource(put)).await;
     }
+
     let subtasks = (1..=SOURCES).map(|number| NewSubtask::new(source(number))).collect();
     let task = TaskName::parse("t").expect("invariant: a good name");
     let create = CreateTask {
@@ -43,6 +44,7 @@ pub async fn run(n_masters: u64) {
         sharding: None,
     };
     insist(n_masters, Command::CreateTask(create)).await;
+
     while !world::is_calm() {
         sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(1_000..=6_000)))).await;
         let (from, to) = runtime::draw(|rng| (rng.u64(1..=SOURCES), rng.u64(1..=WORKERS)));

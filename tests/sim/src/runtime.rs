@@ -55,6 +55,7 @@ pub fn end() {
     if CORE.with(|core| core.borrow().is_none()) {
         return;
     }
+
     loop {
         let dropped = with(Core::take_all);
         if dropped.is_empty() {
@@ -62,6 +63,7 @@ pub fn end() {
         }
         drop(dropped);
     }
+
     let core = CORE.with(|core| core.borrow_mut().take());
     drop(core);
 }
@@ -147,6 +149,7 @@ pub fn spawn_in<T: Send + 'static>(
     });
     let refused = with(|core| core.spawn(process, future));
     drop(refused);
+
     Task::new(result)
 }
 

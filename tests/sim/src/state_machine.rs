@@ -76,11 +76,13 @@ impl RaftStateMachine<SimConfig> for Machine {
         let (_, state) = parts::decode_snapshot(&snapshot)?;
         publish(&self.disk, meta, snapshot).await?;
         self.applied.replace(meta, state.clone());
+
         // the index the snapshot claims: what its state says of itself would excuse a state of
         // another moment
         let index = meta.last_log_id.map_or(0, |last| last.index);
         history::record(Event::Installed { node: self.node, index, digest: state.digest() });
         self.revision.set(state.applied().0);
+
         Ok(())
     }
 
@@ -105,6 +107,7 @@ impl RaftSnapshotBuilder<SimConfig> for Builder {
             runtime::sleep(self.disk.latency() * 20).await;
             state = self.applied.state();
         }
+
         let snapshot = parts::encode_snapshot(&meta, &state)?;
         publish(&self.disk, &meta, snapshot.clone()).await?;
         Ok(Snapshot { meta, snapshot })
@@ -119,6 +122,7 @@ async fn publish(disk: &Disk, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<(
     {
         return Ok(());
     }
+
     if disk.put_snapshot(bytes) {
         Ok(())
     } else {

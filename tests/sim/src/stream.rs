@@ -30,11 +30,13 @@ pub fn pipe<T: Send + 'static>(
                 }
                 sleep(AGAIN).await;
             }
+
             let Some(message) = message else { return };
             if arriving.send(message).is_err() {
                 return;
             }
         }
     });
+
     (sender, receiver)
 }

@@ -124,6 +124,7 @@ impl Target {
         if let Some(open) = state.open.get_mut(&connection) {
             open.transaction = None;
         }
+
         drop(state);
         self.freed.notify_waiters();
     }
@@ -144,6 +145,7 @@ impl Target {
             {
                 let mut state = self.state.lock();
                 state.open.get_mut(&connection).ok_or(SqlError::Lost)?.last = runtime::now();
+
                 match state.locks.get(key) {
                     Some(holder) if *holder != connection => {}
                     Some(_) => return Ok(()),
@@ -153,6 +155,7 @@ impl Target {
                     }
                 }
             }
+
             if timeout(deadline - runtime::now(), freed).await.is_err() {
                 return Err(SqlError::LockTimeout);
             }
@@ -182,6 +185,7 @@ impl Target {
         let mut state = self.state.lock();
         let open = state.open.get_mut(&connection).ok_or(SqlError::Lost)?;
         open.last = runtime::now();
+
         let transaction = open.transaction.take().unwrap_or_default();
         let mut events = Vec::new();
         for (key, row) in transaction.rows {
@@ -191,6 +195,7 @@ impl Target {
                 .filter(|(of, _)| *of == key)
                 .map(|(_, transaction)| *transaction)
                 .collect();
+
             let before = state
                 .rows
                 .insert(key.clone(), row.clone())
@@ -206,16 +211,20 @@ impl Target {
                 transactions,
             });
         }
+
         if let Some((subtask, session)) = transaction.session {
             state.sessions.entry(subtask).or_default().push(session);
         }
+
         state.locks.retain(|_, holder| *holder != connection);
         drop(state);
         self.freed.notify_waiters();
+
         for event in events {
             history::record(event);
             history::count("target commits");
         }
+
         Ok(())
     }
 }

@@ -52,8 +52,10 @@ type Streams = (UnboundedSender<WorkerMessage>, UnboundedReceiver<LeaderMessage>
 pub async fn run(number: u64, n_masters: u64) {
     let instance = format!("w{number}-{}", runtime::this_process().0);
     history::record(Event::WorkerStarted { worker: number });
+
     // a port that takes connections, as a redial finds out
     network::listen(Addr::Worker(number), Arc::new(Mutex::new(())) as _);
+
     let mut worker = Worker {
         number,
         instance,
@@ -63,6 +65,7 @@ pub async fn run(number: u64, n_masters: u64) {
         wanted: BTreeMap::new(),
         lives: BTreeMap::new(),
     };
+
     let mut pauses = dm_model::Pauses::new(Duration::from_millis(50), Duration::from_millis(500));
     loop {
         let masters: Vec<u64> = worker.hint.into_iter().chain(1..=n_masters).collect();
@@ -74,6 +77,7 @@ pub async fn run(number: u64, n_masters: u64) {
                 break;
             }
         }
+
         sleep(pauses.after_failure()).await;
     }
 }
@@ -84,6 +88,7 @@ impl Worker {
         let it = Addr::Master(master);
         let (up, inbox) = pipe(me, it);
         let (outbox, mut down) = pipe(it, me);
+
         let hello = wire::Hello {
             worker: format!("w{}", self.number),
             instance_uuid: self.instance.clone(),
@@ -92,10 +97,12 @@ impl Worker {
             ..wire::Hello::default()
         };
         up.send(WorkerMessage { body: Some(Up::Hello(hello)) }).ok()?;
+
         let act = move |service: Arc<Service>| async move {
             runtime::spawn(worker_stream::serve(service, inbox, outbox));
         };
         timeout(ANSWER_LIMIT, network::call(me, it, act)).await.ok()?.ok()?;
+
         let first = timeout(ANSWER_LIMIT, down.recv()).await.ok()??;
         match first.body? {
             Body::Welcome(welcome) => {
@@ -132,6 +139,7 @@ impl Worker {
         let mut seq = 0;
         let mut next_beat = runtime::now();
         let mut last_heard = runtime::now();
+
         loop {
             let until = next_beat - runtime::now();
             match timeout(until, down.recv()).await {
@@ -148,11 +156,13 @@ impl Worker {
                     if last_heard.elapsed() > SILENCE {
                         return;
                     }
+
                     seq += 1;
                     self.supervise();
                     if up.send(self.heartbeat(seq)).is_err() {
                         return;
                     }
+
                     next_beat = SimInstant::max(next_beat, runtime::now()) + HEARTBEAT;
                 }
             }
@@ -163,6 +173,7 @@ impl Worker {
         if assignments.revision < self.revision {
             return;
         }
+
         self.revision = assignments.revision;
         self.wanted = assignments
             .subtasks
@@ -187,6 +198,7 @@ impl Worker {
                 life.stop();
             }
         }
+
         for (id, epoch) in &self.wanted {
             if !self.lives.contains_key(id) {
                 let life = Arc::new(Life::new(id.clone(), *epoch));
@@ -222,12 +234,14 @@ impl Worker {
                 }
             })
             .collect();
+
         let heartbeat = wire::Heartbeat {
             seq,
             revision: self.revision,
             subtasks,
             ..wire::Heartbeat::default()
         };
+
         WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }
     }
 }

@@ -92,17 +92,20 @@ fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
     runtime::begin(seed);
     network::reset();
     history::begin();
+
     if let Err(panic) = catch_unwind(AssertUnwindSafe(play)) {
         let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
         history::panicked(
             text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default(),
         );
     }
+
     let trace = runtime::trace();
     let n_polls = runtime::n_polls();
     network::reset();
     runtime::end();
     mutants::set(None);
+
     Outcome { seed, summary: history::end(), trace, n_polls }
 }
 
@@ -128,9 +131,11 @@ fn start_masters() -> u64 {
         world.masters =
             (1..=n_masters).map(|node| (node, Slot { disk: Disk::new(), process: None })).collect();
     });
+
     for node in 1..=n_masters {
         start_master(node);
     }
+
     n_masters
 }
 
@@ -138,6 +143,7 @@ fn play(settings: Settings) {
     mutants::set(settings.mutant);
     let n_masters = start_masters();
     with(|world| world.source_ends = settings.storm);
+
     let may_kill =
         !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
     let mut calm = settings.calm;
@@ -146,18 +152,22 @@ fn play(settings: Settings) {
         // what nobody may end, ends itself
         calm += target::IDLE;
     }
+
     spawn_in(runtime::new_process(1000), target::serve(may_kill));
     for worker in 1..=operator::WORKERS {
         start_worker(worker);
     }
+
     spawn_in(runtime::new_process(1000), operator::run(n_masters));
     for number in 0..2 {
         let process = runtime::new_process(1000);
         spawn_in(process, client::run(number, n_masters));
     }
+
     spawn_in(ProcessId(0), nemesis::run(settings.storm));
     spawn_in(ProcessId(0), ticks());
     runtime::run(settings.storm + calm, history::is_broken);
+
     if !history::is_broken() {
         history::finish();
     }
@@ -191,6 +201,7 @@ pub fn start_worker(worker: u64) {
     if worker_process(worker).is_some() {
         return;
     }
+
     let process = runtime::new_process(1000);
     with(|world| world.workers.insert(worker, Some(process)));
     let n_masters = masters().len() as u64;
@@ -259,6 +270,7 @@ pub fn start_master(node: u64) {
             slot.process = Some(process);
         }
     });
+
     let n_masters = masters().len() as u64;
     let life = spawn_in(process, master::start(node, n_masters, disk.clone()));
     spawn_in(ProcessId(0), async move {
@@ -285,6 +297,7 @@ pub fn stop_master(node: u64, power: Power) {
     let Some(process) = with(|world| world.masters.get_mut(&node)?.process.take()) else { return };
     network::close(Addr::Master(node));
     runtime::kill(process);
+
     let Some(disk) = master_disk(node) else { return };
     let n_lost = match power {
         Power::Stays => {
@@ -311,6 +324,7 @@ mod tests {
             });
             runtime::run(second * 5, || false);
         });
+
         let violation = outcome.summary.violation.unwrap();
         assert_eq!(
             (violation.invariant, violation.at, violation.message.as_str()),

@@ -21,12 +21,15 @@ fn run_seeds(path: Path) -> Coverage {
     for seed in first..first + n_seeds {
         run(seed, path, None, &mut coverage).unwrap_or_else(|violation| panic!("{violation}"));
     }
+
     let hits = std::mem::take(&mut coverage.hits);
     println!("{n_seeds} seeds: {coverage:?}");
+
     let (faults, aims) = Fault::with_aims(path);
     for pair in faults.into_iter().flat_map(|fault| aims.iter().map(move |step| (fault, *step))) {
         assert!(hits.contains(&pair), "no seed has {pair:?}");
     }
+
     coverage
 }
 
@@ -58,6 +61,7 @@ fn no_seed_breaks_an_invariant_of_the_proxies() {
 #[test]
 fn every_mutant_of_the_cutover_breaks_its_invariant() {
     use Invariant::*;
+
     for (mutant, invariant) in [
         (Mutant::OpenBeforeCommit, OneWritableSide),
         (Mutant::UndoAfterCommit, OneWritableSide),
@@ -84,6 +88,7 @@ fn every_mutant_of_the_cutover_breaks_its_invariant() {
         } else {
             Path::Direct
         };
+
         let breaks = |seed: &u64| {
             run(*seed, path, Some(mutant), &mut Coverage::default())
                 .is_err_and(|it| it.invariant == invariant)

@@ -28,6 +28,7 @@ fn probes<F: Future<Output = ()> + Send + 'static>(script: fn(LeaderToken) -> F)
             "seed {seed}: {:?}",
             outcome.summary.violation
         );
+
         let count = |what| outcome.summary.counts.get(what).copied().unwrap_or(0);
         (n_refused + count("refused probes"), n_others + count("other probes"))
     })
@@ -62,12 +63,14 @@ fn a_killed_leader_is_replaced_in_one_election_before_the_shortest_timeout() {
     probes(|leader| async move {
         let killed_at = runtime::world_time();
         world::stop_master(leader.node, Power::Stays);
+
         let next = leader_after(leader.term).await;
         let gap = runtime::world_time() - killed_at;
         assert!(
             gap < Duration::from_millis(280) && next.term == leader.term + 1,
             "{next:?} after {gap:?}"
         );
+
         sleep(SECOND).await;
         assert_eq!(leader_after(0).await, next);
     });

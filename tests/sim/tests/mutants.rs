@@ -15,6 +15,7 @@ fn every_mutant_is_caught_within_its_seeds() {
         let Some(caught) = results.failures.first() else {
             panic!("{mutant:?} was not caught within {} seeds", mutant.within());
         };
+
         let message = caught.report.lines().rev().nth(1).unwrap_or_default();
         println!("{mutant:?}: {} after {} seeds; {message}", caught.invariant, results.n_run);
     }

@@ -7,6 +7,7 @@ fn no_seed_breaks_an_invariant() {
     let asked = std::env::var("DM_SIM_SEEDS").ok().and_then(|n| n.parse().ok());
     let n_seeds = asked.unwrap_or(200);
     let first = std::env::var("DM_SEED").ok().and_then(|n| n.parse().ok()).unwrap_or(0);
+
     // whoever asks for many wants to know all that fail
     let results = campaign::run(&Campaign {
         first,

@@ -84,6 +84,7 @@ impl Dmctl {
         let lists = args.iter().filter_map(|word| word.strip_prefix(ACCEPT_ITEMS));
         let names: Vec<String> =
             lists.flat_map(|list| list.split(',')).map(str::to_owned).collect();
+
         let mut args: Vec<String> = args
             .iter()
             .filter(|word| !word.starts_with(ACCEPT_ITEMS))
@@ -94,6 +95,7 @@ impl Dmctl {
             // If the dry run is refused, the command itself shows why.
             args.extend(accept_flag(&dry_run.answer().unwrap_or_default(), &names));
         }
+
         Ok(args)
     }
 
@@ -104,6 +106,7 @@ impl Dmctl {
             .chain(flags)
             .chain(args.iter().map(String::as_str))
             .collect();
+
         run_program(&self.program, &words, "", &self.folder).await
     }
 
@@ -131,6 +134,7 @@ impl Dmctl {
         if answer["result"] != true || !parts_ok {
             bail!("dmctl {args:?} was refused: {answer:#}");
         }
+
         Ok(answer)
     }
 
@@ -167,6 +171,7 @@ fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
     let mut rest = args.iter();
     while let Some(word) = rest.next() {
         let flag = word.split('=').next().unwrap_or_default();
+
         // Only the findings of Data need a comparison.
         let is_needless = flag == "--recompare" && !names.iter().any(|name| name == "data");
         if NOT_FOR_DRY_RUN.contains(&word.as_str()) {
@@ -178,6 +183,7 @@ fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
             words.push(word.clone());
         }
     }
+
     words.push("--dry-run".to_owned());
     words
 }
@@ -230,9 +236,11 @@ pub async fn run_program(
         // a program that reads nothing may have ended already
         let _ = stdin.write_all(input.as_bytes()).await;
     }
+
     let output = tokio::time::timeout(LIMIT, child.wait_with_output())
         .await
         .with_context(|| format!("{program} {args:?} did not end within {LIMIT:?}"))??;
+
     Ok(Output {
         code: output.status.code(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -254,6 +262,7 @@ mod tests {
             (&check["result"], &check["msg"]),
             (&false.into(), &"no\n\tdetail: {\n\t\t\"a\": 1\n\t}".into())
         );
+
         let start = parse("{\n    \"msg\": \"\",\n    \"checkResult\": \"a \"b\"\"\n}").unwrap();
         assert_eq!((&start["msg"], &start["checkResult"]), (&"".into(), &"a \"b\"".into()));
         assert!(parse("Usage: dmctl").is_err());

@@ -178,13 +178,16 @@ async fn attach(
     let Ok(mut client) = SessionClient::connect(format!("http://{addr}")).await else {
         return false;
     };
+
     let (outbox, queue) = mpsc::channel(4);
     let up = |body| WorkerMessage { body: Some(body) };
     outbox.try_send(up(Up::Hello(hello.clone()))).expect("invariant: the queue is new");
+
     let Ok(stream) = client.attach(ReceiverStream::new(queue)).await else { return false };
     let mut stream = stream.into_inner();
     let mut beat = tokio::time::interval(period);
     let mut seq = 0;
+
     loop {
         tokio::select! {
             message = stream.message() => {
@@ -236,6 +239,7 @@ fn heartbeat(seq: u64, seen: &Seen) -> Heartbeat {
     let Some(assignments) = seen.assignments.last() else {
         return Heartbeat { seq, ..Heartbeat::default() };
     };
+
     let report = |one: &Assignment| SubtaskReport {
         task: one.task.clone(),
         source: one.source.clone(),
@@ -250,6 +254,7 @@ fn heartbeat(seq: u64, seen: &Seen) -> Heartbeat {
         desired_revision: one.desired_revision,
         ..SubtaskReport::default()
     };
+
     Heartbeat {
         seq,
         revision: assignments.revision,

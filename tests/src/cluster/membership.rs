@@ -18,6 +18,7 @@ impl Cluster {
             .filter(|(n, _)| *n != name)
             .map(|(_, p)| format!("127.0.0.1:{}", p.client_port))
             .collect();
+
         let place = match self.masters.get(name) {
             Some(place) => place.clone(),
             None => MasterPlace { client_port: free_port()?, peer_port: free_port()? },
@@ -32,10 +33,12 @@ impl Cluster {
             format!("--join={}", others.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
+
         let process =
             Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
         self.masters.insert(name.to_owned(), place);
         self.processes.insert(name.to_owned(), process);
+
         Ok(())
     }
 

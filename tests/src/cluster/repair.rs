@@ -45,6 +45,7 @@ impl Cluster {
             .iter()
             .map(|member| Ok(format!("{member}=http://{}", self.peer_addr(member)?)))
             .collect::<Result<Vec<_>>>()?;
+
         Ok(vec![
             format!("--name={name}"),
             format!("--master-addr=127.0.0.1:{}", place.client_port),

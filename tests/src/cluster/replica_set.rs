@@ -47,14 +47,17 @@ impl ReplicaSet {
         )?;
         let new = replica::start(&old).await?;
         new.execute(&["SET GLOBAL read_only = ON"]).await?;
+
         let table = "CREATE TABLE app.t (id INT PRIMARY KEY)";
         old.execute(&["CREATE DATABASE app", table, "INSERT INTO app.t VALUES (0)"]).await?;
+
         let source = config_text::source("set", &database(&[new.port(), old.port()]), true);
         std::fs::write(
             folder.path().join("set.yaml"),
             format!("{source}checker: {{backoff-min: 5m}}\n{keys}"),
         )?;
         cluster.dmctl().ok(&["operate-source", "create", "set.yaml"]).await?;
+
         Ok(Self { cluster, old, new, target, task_keys: "", _folder: folder })
     }
 

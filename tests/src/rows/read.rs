@@ -48,6 +48,7 @@ impl TableAt {
             result.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();
         result.drop_result().await?;
         conn.disconnect().await?;
+
         Ok(columns)
     }
 }
@@ -65,6 +66,7 @@ pub async fn keyed(sources: &[TableAt], target: &TableAt, key: &str) -> Result<D
     let sql = |table: &TableAt| {
         format!("SELECT {} FROM {} ORDER BY `{key}`", list(&columns), table.name())
     };
+
     let to_row = move |row: Row| {
         let text = match row.as_ref(key_column) {
             Some(Value::Bytes(bytes)) => std::str::from_utf8(bytes).ok(),
@@ -75,6 +77,7 @@ pub async fn keyed(sources: &[TableAt], target: &TableAt, key: &str) -> Result<D
     };
     let sources = sources.iter().map(|table| stream(table.clone(), sql(table), to_row)).collect();
     let target = stream(target.clone(), sql(target), to_row);
+
     tokio::task::spawn_blocking(move || compare_keyed(sources, target))
         .await
         .context("compare rows")?
@@ -91,6 +94,7 @@ pub async fn keyless(sources: &[TableAt], target: &TableAt) -> Result<Difference
     let sources: Vec<_> =
         sources.iter().map(|table| stream(table.clone(), sql(table), to_row)).collect();
     let target = stream(target.clone(), sql(target), to_row);
+
     tokio::task::spawn_blocking(move || compare_keyless(sources.into_iter().flatten(), target))
         .await
         .context("compare rows")?
@@ -104,6 +108,7 @@ async fn same_columns(sources: &[TableAt], target: &TableAt) -> Result<Vec<Strin
         sorted.sort_unstable();
         sorted
     };
+
     for source in sources {
         let found = source.columns().await?;
         if sorted(&found) != sorted(&columns) {
@@ -114,6 +119,7 @@ async fn same_columns(sources: &[TableAt], target: &TableAt) -> Result<Vec<Strin
             );
         }
     }
+
     Ok(columns)
 }
 
@@ -130,6 +136,7 @@ fn image(row: &Row) -> Result<RowImage> {
             other => bail!("the text protocol gave {other:?}"),
         }
     }
+
     Ok(image)
 }
 
@@ -168,6 +175,7 @@ where
             let _dropped = tx.send(Err(error.context(format!("read {}", table.name())))).await;
         }
     });
+
     Stream { batches, batch: Vec::new().into_iter() }
 }
 
@@ -183,6 +191,7 @@ where
     let mut conn = table.connect().await?;
     let mut result = conn.query_iter(sql).await?;
     let mut batch = Vec::with_capacity(BATCH_ROWS);
+
     while let Some(row) = result.next().await? {
         batch.push(to_row(row)?);
         if batch.len() == BATCH_ROWS {
@@ -192,10 +201,12 @@ where
             }
         }
     }
+
     drop(result);
     if !batch.is_empty() {
         let _dropped = tx.send(Ok(batch)).await;
     }
     conn.disconnect().await?;
+
     Ok(())
 }

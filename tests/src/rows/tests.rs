@@ -122,6 +122,7 @@ fn null_is_neither_empty_nor_its_name() {
     ] {
         assert_ne!(null, other);
     }
+
     assert_eq!(format!("{null:?}"), "NULL | x");
 }
 
@@ -138,6 +139,7 @@ fn samples_are_bounded_and_sums_add_up() {
     let many: Vec<_> = (0..100).map(|key| row(key, "a")).collect();
     let mut found = compare_keyed(vec![many.into_iter()], keyed(&[])).unwrap();
     assert_eq!(found.samples.len(), Differences::MAX_SAMPLES);
+
     found.add(compare_keyless(keyless(&["a"]), keyless(&["b", "b"])).unwrap());
     assert_eq!(counts(&found), (101, 0, 2));
     assert_eq!((found.n_sources, found.n_target), (101, 2));

@@ -47,6 +47,7 @@ impl DelayProxy {
                 tokio::spawn(serve(client, server_port, round_trip, Arc::clone(&counter)));
             }
         });
+
         Ok(Self { port, n_requests, listener })
     }
 
@@ -78,6 +79,7 @@ async fn serve(
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     let n_replies = AtomicUsize::new(0);
@@ -85,6 +87,7 @@ async fn serve(
         forward(from_client, to_server, round_trip / 2, &n_requests),
         forward(from_server, to_client, round_trip / 2, &n_replies)
     )?;
+
     Ok(())
 }
 
@@ -107,6 +110,7 @@ async fn forward(
             }
         }
     };
+
     let write = async {
         while let Some((arrival, bytes)) = in_flight.recv().await {
             sleep_until(arrival).await;
@@ -114,5 +118,6 @@ async fn forward(
         }
         to.shutdown().await
     };
+
     tokio::try_join!(read, write).map(drop)
 }

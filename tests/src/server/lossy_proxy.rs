@@ -73,6 +73,7 @@ impl LossyProxy {
         let script =
             Arc::new(Mutex::new(Script { text: b"COMMIT".to_vec(), next: VecDeque::new() }));
         let shared = Arc::clone(&script);
+
         let seen = watch::Sender::new(Seen::Answering);
         let seen_by_all = seen.clone();
         let accepting = tokio::spawn(async move {
@@ -86,6 +87,7 @@ impl LossyProxy {
                 });
             }
         });
+
         Ok(Self { port, script, seen, accepting })
     }
 
@@ -151,15 +153,18 @@ async fn relay(
     if *changes.borrow_and_update() != Seen::Answering {
         return Ok(());
     }
+
     let mut hangs_next = false;
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (mut client_read, mut client_write) = client.split();
     let (mut server_read, mut server_write) = server.split();
     let mut pending = Vec::new();
     let mut from_client = [0; 16 * 1024];
     let mut from_server = [0; 16 * 1024];
+
     loop {
         tokio::select! {
             // clients of a hung server give up sooner or later; here at once
@@ -171,6 +176,7 @@ async fn relay(
                 if n == 0 {
                     return Ok(());
                 }
+
                 pending.extend_from_slice(&from_client[..n]);
                 while let Some(packet) = take_packet(&mut pending) {
                     if hangs_next {
@@ -181,6 +187,7 @@ async fn relay(
                         let _n_swallowed = server_read.read(&mut from_server).await?;
                         return Ok(());
                     }
+
                     match fate(&script, &packet) {
                         Loss::Pass => server_write.write_all(&packet).await?,
                         Loss::Hang => {
@@ -220,6 +227,7 @@ pub(super) fn take_packet(pending: &mut Vec<u8>) -> Option<Vec<u8>> {
 fn fate(script: &Mutex<Script>, packet: &[u8]) -> Loss {
     let mut script = script.lock().expect("invariant: no holder panics");
     let has = |text: &[u8]| packet.windows(text.len()).any(|window| window == text);
+
     // The text of a DDL travels in hexadecimal.
     let in_hex = || has(quoting::binary(&script.text).trim_matches(['x', '\'']).as_bytes());
     if has(&script.text) || (!script.next.is_empty() && has(b";PREPARE ") && in_hex()) {

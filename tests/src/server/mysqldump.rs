@@ -19,6 +19,7 @@ pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
     let mut command = Command::new(program);
     command.args(["--no-defaults", "-h127.0.0.1", "-udm", "-pdm", "--single-transaction"]);
     command.arg(format!("-P{}", server.port())).arg("--result-file").arg(file).args(args);
+
     let output = command.output().await?;
     ensure!(output.status.success(), "mysqldump: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
@@ -34,6 +35,7 @@ pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> 
         ServerKind::MariaDb => PathBuf::from("mariadb"),
         ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysql"),
     };
+
     let mut command = Command::new(program);
     command.args([
         "--no-defaults",
@@ -45,6 +47,7 @@ pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> 
     command
         .arg("--init-command=SET time_zone = '+00:00', sql_mode = ''")
         .arg(format!("-P{}", server.port()));
+
     let output = command.args(args).stdin(std::fs::File::open(file)?).output().await?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(
@@ -53,5 +56,6 @@ pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> 
         file.display(),
         errors.lines().last().unwrap_or_default()
     );
+
     Ok(())
 }

@@ -70,6 +70,7 @@ impl ServerOptions {
         .to_vec();
         arguments.push(format!("--server-id={}", self.server_id));
         arguments.push(format!("--innodb-flush-log-at-trx-commit={}", self.flush_log_at_commit));
+
         match kind {
             ServerKind::MariaDb => {
                 arguments.push("--log-slave-updates=ON".to_owned());
@@ -81,15 +82,18 @@ impl ServerOptions {
                 // 5.7 lacks some of these
                 arguments.push("--loose-mysqlx=OFF".to_owned());
                 arguments.push("--loose-log-slave-updates=ON".to_owned());
+
                 // The built-in folder is the packager's and is not there.
                 arguments.push("--secure-file-priv=".to_owned());
                 arguments.push("--loose-innodb-redo-log-capacity=8M".to_owned());
+
                 if self.gtid {
                     arguments.push("--gtid-mode=ON".to_owned());
                     arguments.push("--enforce-gtid-consistency=ON".to_owned());
                 }
             }
         }
+
         arguments.extend(self.extra.iter().cloned());
         arguments
     }

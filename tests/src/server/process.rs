@@ -55,6 +55,7 @@ impl Instance {
             ensure!(data.is_none(), "TiDB cannot start on a copy of a data folder");
             return Self::create_tidb(options).await;
         }
+
         let programs = tokio::task::spawn_blocking(move || version.get()).await??;
         let template = data.map_or_else(|| programs.data(), Path::to_owned);
         let dir = tempfile::Builder::new().prefix("dm-server-").tempdir()?;
@@ -62,20 +63,24 @@ impl Instance {
         let copied = Command::new("cp").arg("-a").arg(&template).arg(&data).status()?;
         ensure!(copied.success(), "cannot copy {}", template.display());
         fs::write(dir.path().join("seed.sql"), SEED)?;
+
         // a server that starts removes the temporary tables that others have in a common folder
         fs::create_dir(dir.path().join("tmp"))?;
         let mut arguments = Vec::new();
         let at = |name: &str| dir.path().join(name).display().to_string();
+
         arguments.push(format!("--datadir={}", data.display()));
         arguments.push(format!("--socket={}", at("s")));
         arguments.push(format!("--pid-file={}", at("pid")));
         arguments.push(format!("--log-error={}", at("error.log")));
         arguments.push(format!("--init-file={}", at("seed.sql")));
         arguments.push(format!("--tmpdir={}", at("tmp")));
+
         if nix::unistd::Uid::current().is_root() {
             arguments.push("--user=root".to_owned());
         }
         arguments.extend(options.arguments(version.kind));
+
         let instance = Self {
             version,
             dir,
@@ -87,6 +92,7 @@ impl Instance {
             child: None,
             external: None,
         };
+
         instance.start_on_free_port().await
     }
 
@@ -98,6 +104,7 @@ impl Instance {
         )?;
         let dir = tempfile::Builder::new().prefix("dm-server-").tempdir()?;
         fs::create_dir(dir.path().join("tmp"))?;
+
         let mut instance = Self {
             version: Version::TIDB,
             arguments: [tidb::arguments(dir.path())?, options.extra].concat(),
@@ -109,6 +116,7 @@ impl Instance {
             child: None,
             external: None,
         };
+
         match origin {
             tidb::Origin::Program(program) => {
                 instance.program = program;
@@ -169,6 +177,7 @@ impl Instance {
             .spawn()
             .with_context(|| format!("start {}", self.program.display()))?;
         self.child = Some(child);
+
         let begun = Instant::now();
         loop {
             if let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
@@ -178,12 +187,14 @@ impl Instance {
             if self.answers().await {
                 return Ok(());
             }
+
             ensure!(
                 begun.elapsed() < START_LIMIT,
                 "{} does not answer:\n{}",
                 self.version,
                 self.log()
             );
+
             tokio::time::sleep(POLL).await;
         }
     }
@@ -218,6 +229,7 @@ impl Instance {
                 tokio::time::sleep(POLL).await;
             }
         }
+
         Ok(())
     }
 
@@ -238,18 +250,21 @@ impl Instance {
     /// signal.
     pub(super) fn freeze(&self) -> Result<()> {
         const TRIES: u32 = 10_000;
+
         self.signal(Signal::SIGSTOP)?;
         let threads = format!("/proc/{}/task", self.pid().context("the server does not run")?);
         let runs = |thread: fs::DirEntry| {
             fs::read_to_string(thread.path().join("status"))
                 .is_ok_and(|status| !status.contains("State:\tT"))
         };
+
         for _ in 0..TRIES {
             if !fs::read_dir(&threads)?.flatten().any(runs) {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(1));
         }
+
         bail!("the server does not stop")
     }
 

@@ -24,6 +24,7 @@ pub async fn start(source: &Server) -> Result<Server> {
              GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1"
         ),
     };
+
     // the statements that created the server's users are in its own binlog, where they would
     // disturb the test
     let clean = match kind {
@@ -31,6 +32,7 @@ pub async fn start(source: &Server) -> Result<Server> {
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
     };
     replica.execute(&[clean, &follow, "START REPLICA"]).await?;
+
     Ok(replica)
 }
 
@@ -42,6 +44,7 @@ async fn gtids(server: &Server) -> Result<String> {
     let mut conn = server.session().await?;
     let set: Option<String> = conn.query_first(format!("SELECT @@GLOBAL.{variable}")).await?;
     conn.disconnect().await?;
+
     Ok(set.unwrap_or_default())
 }
 
@@ -57,6 +60,7 @@ pub async fn caught_up(source: &Server, replica: &Server) -> Result<()> {
         let status: Option<Row> = conn.query_first("SHOW REPLICA STATUS").await?;
         eprintln!("{wanted} against {}: {status:?}", gtids(replica).await?);
     }
+
     done
 }
 

@@ -42,11 +42,13 @@ impl S3Server {
             "identities": [{"name": "dm", "credentials": credentials, "actions": ["Admin"]}],
         });
         fs::write(folder.path().join("s3.json"), users.to_string())?;
+
         let port = free_port()?;
         let fixed = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
                      -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=32 \
                      -volume.minFreeSpace=0 -filer.localSocket=filer.sock -s3 -s3.config=s3.json \
                      -s3.localSocket=s3.sock -s3.port.iceberg=0";
+
         let mut args: Vec<String> = fixed.split(' ').map(str::to_owned).collect();
         let mut sockets = Vec::new();
         for part in ["master", "volume", "filer", "s3"] {
@@ -55,8 +57,10 @@ impl S3Server {
             args.push(format!("-{part}.port.grpc={grpc_port}"));
             sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{grpc_port}.sock"));
         }
+
         let process = Process::start(folder.path(), "seaweedfs", &program()?, &args, &[])?;
         let server = Self { process, port, _folder: folder, sockets };
+
         // The first write of an administrator creates the bucket.
         let storage =
             &Storage::open(&Address::parse(&format!("{}&timeout=1s", server.url("ready")))?)?;
@@ -65,6 +69,7 @@ impl S3Server {
         wait::until("the S3 server", Duration::from_secs(180), write)
             .await
             .with_context(|| server.process.log_tail(30))?;
+
         Ok(server)
     }
 
@@ -112,5 +117,6 @@ fn program() -> Result<String> {
         "cannot get SeaweedFS: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(format!("{}/root/bin/weed", String::from_utf8(output.stdout)?.trim()))
 }

@@ -56,6 +56,7 @@ impl Middleman {
         let plan = Arc::new(Mutex::new(None));
         let (cut, cuts) = watch::channel(0);
         let (held, holds) = watch::channel(None);
+
         let to = Arc::clone(&server);
         let harms = Arc::clone(&plan);
         let accepting = tokio::spawn(async move {
@@ -64,6 +65,7 @@ impl Middleman {
                 let harms = Arc::clone(&harms);
                 let mut cuts = cuts.clone();
                 cuts.mark_unchanged();
+
                 let holds = holds.clone();
                 tokio::spawn(async move {
                     // after an error, the connection is closed
@@ -74,6 +76,7 @@ impl Middleman {
                 });
             }
         });
+
         Ok(Self { port, server, plan, cut, held, accepting })
     }
 
@@ -139,35 +142,43 @@ async fn relay(
     let server = TcpStream::connect(("127.0.0.1", server)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (mut client_read, mut client_write) = client.into_split();
     let (mut server_read, mut server_write) = server.into_split();
     let up = async move {
         tokio::io::copy(&mut client_read, &mut server_write).await.context("to the server")?;
         anyhow::Ok(())
     };
+
     let down = async move {
         loop {
             let mut head = [0; 4];
             server_read.read_exact(&mut head).await?;
+
             let len = usize::from(head[0]) | usize::from(head[1]) << 8 | usize::from(head[2]) << 16;
             let mut body = vec![0; len];
             server_read.read_exact(&mut body).await?;
+
             let is_absent =
                 |text: &str| body.windows(text.len()).all(|window| window != text.as_bytes());
+
             // The wait also ends when the proxy is dropped.
             drop(held.wait_for(|text| text.is_none_or(is_absent)).await);
             let ends = apply(&plan, &mut body);
+
             // if the connection is to end inside the packet, the header still has the full length
             let len = if ends { len } else { body.len() }.to_le_bytes();
             let mut packet = vec![len[0], len[1], len[2], head[3]];
             packet.extend(body);
             client_write.write_all(&packet).await?;
+
             if ends {
                 client_write.shutdown().await?;
                 return anyhow::Ok(());
             }
         }
     };
+
     tokio::select! {
         done = up => done,
         done = down => done,
@@ -178,8 +189,10 @@ async fn relay(
 /// end.
 fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
     const HEADER: usize = 19;
+
     let mut plan = plan.lock().expect("invariant: no holder panics");
     let Some(Plan { text, harm, always }) = plan.as_ref() else { return false };
+
     // the packet has an OK byte, the event's header and its body
     if body.first() != Some(&0) || body.len() < 1 + HEADER {
         return false;
@@ -187,10 +200,12 @@ fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
     let Some(at) = body.windows(text.len()).position(|window| window == text.as_slice()) else {
         return false;
     };
+
     let harm = *harm;
     if !always {
         *plan = None;
     }
+
     match harm {
         Harm::Flip => body[at] ^= 0x20,
         Harm::Shorten => body.truncate(body.len() - 9),
@@ -206,6 +221,7 @@ fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
             body[end..].copy_from_slice(&crc.to_le_bytes());
         }
     }
+
     false
 }
 

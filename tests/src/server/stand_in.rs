@@ -60,6 +60,7 @@ impl Answer {
                 row.iter().map(|value| literal_or_null(value.as_deref())).collect();
             format!("SELECT {}", values.join(", "))
         };
+
         match self {
             Self::Rows(rows) if rows.is_empty() => "DO 0".to_owned(),
             Self::Rows(rows) => rows.iter().map(select).collect::<Vec<_>>().join(" UNION ALL "),
@@ -105,11 +106,13 @@ impl StandIn {
                 tokio::spawn(relay(client, mysql_port, Arc::clone(&shared)));
             }
         });
+
         let stand_in = Self { port, script, accepting };
         stand_in.replay("SELECT VERSION(), @@version_comment", "version")?;
         stand_in.replay("SHOW GLOBAL VARIABLES", "variables")?;
         stand_in.replay("SELECT MAX(job_id)", "newest job")?;
         stand_in.replay("KILL", "kill without effect")?;
+
         Ok(stand_in)
     }
 
@@ -150,6 +153,7 @@ async fn relay(mut client: TcpStream, mysql_port: u16, script: Arc<Mutex<Script>
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, mysql_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
     let requests = async {
@@ -172,10 +176,12 @@ fn rewritten(script: &Mutex<Script>, packet: &[u8]) -> Option<Vec<u8>> {
     let sql = format!(";{}", String::from_utf8_lossy(sql));
     let mut script = script.lock();
     script.received.push_str(&sql);
+
     let mut active = script.rules.iter_mut().filter(|(_, (_, n_left))| *n_left > 0);
     let (at, (instead, n_left)) =
         active.find_map(|(start, rule)| Some((sql.find(start.as_str())?, rule)))?;
     *n_left -= 1;
+
     let sql = format!("{}{instead}", &sql[1..=at]);
     let [low, middle, high, ..] = (sql.len() + 1).to_le_bytes();
     Some([&[low, middle, high, 0, COM_QUERY], sql.as_bytes()].concat())

@@ -50,6 +50,7 @@ pub(super) fn arguments(dir: &Path) -> Result<Vec<String>> {
     let at = |name: &str| dir.join(name).display().to_string();
     fs::write(at("seed.sql"), SEED.join(";\n") + ";\n")?;
     fs::write(at("tidb.toml"), format!("tmp-storage-path = '{}'\n", at("tmp")))?;
+
     Ok(vec![
         "--host=127.0.0.1".to_owned(),
         // TiDB reads the `cluster_` tables of information_schema through the status port, even its
@@ -85,6 +86,7 @@ impl External {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = listener.local_addr()?.port();
         let context = format!("prepare the TiDB at {address}");
+
         let forwarding = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(forward(client, address.clone()));
@@ -92,6 +94,7 @@ impl External {
         });
         let external = Self { port, forwarding, _lock: lock };
         empty(port).await.context(context)?;
+
         Ok(external)
     }
 }
@@ -117,17 +120,21 @@ async fn empty(port: u16) -> Result<()> {
         ["information_schema", "metrics_schema", "performance_schema", "mysql", "sys", "test"];
     let mut schemas: Vec<String> = conn.query("SHOW DATABASES").await?;
     schemas.retain(|schema| !built_in.contains(&schema.to_lowercase().as_str()));
+
     ensure!(
         schemas.is_empty() || schemas.iter().any(|schema| schema == MARKER),
         "it has the databases {schemas:?}, and tests drop all databases: \
          name an empty TiDB in TIDB_ADDR"
     );
+
     conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {MARKER}")).await?;
     for schema in schemas.iter().filter(|schema| *schema != MARKER) {
         conn.query_drop(format!("DROP DATABASE `{}`", schema.replace('`', "``"))).await?;
     }
+
     for sql in SEED {
         conn.query_drop(sql).await?;
     }
+
     Ok(conn.disconnect().await?)
 }

@@ -70,6 +70,7 @@ impl Version {
             .context("run tests/servers/get.sh")?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "cannot get {self}: {}", said.trim());
+
         eprint!("{said}");
         Ok(Programs { folder: PathBuf::from(String::from_utf8(output.stdout)?.trim()) })
     }

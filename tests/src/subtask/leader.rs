@@ -43,6 +43,7 @@ impl Leader {
             .or_default();
         let leader = known.upgrade().map_or_else(Self::start, Self);
         *known = Arc::downgrade(&leader.0);
+
         leader.with(|locks| {
             locks.set_sources(
                 task.instances.iter().map(|instance| instance.source_id.clone()).collect(),
@@ -55,6 +56,7 @@ impl Leader {
                 Some(ShardMode::Pessimistic) | None => Mode::Pessimistic,
             });
         });
+
         leader
     }
 
@@ -79,11 +81,13 @@ impl Leader {
             is_reachable: true,
             client,
         }));
+
         let weak = Arc::downgrade(&state);
         let ask = move |question: LockQuestion| {
             ready(weak.upgrade().and_then(|state| Self(state).answer(question)))
         };
         tokio::spawn(lock_client::serve(requests, ask));
+
         Self(state)
     }
 
@@ -95,6 +99,7 @@ impl Leader {
         if !state.is_reachable || state.locks.has_report(&id.source, epoch, version + 1) {
             return None;
         }
+
         if !state.locks.has_report(&id.source, epoch, version) {
             state.locks.on_report(
                 &id.source,
@@ -102,6 +107,7 @@ impl Leader {
                 ShardReport { version, ..Arc::unwrap_or_clone(report) },
             );
         }
+
         Some(state.locks.answer(&id.source))
     }
 }

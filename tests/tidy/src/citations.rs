@@ -41,11 +41,13 @@ impl Page {
                     page.labels.insert(format!("rule {number}"));
                 }
             }
+
             if let Some((cell, _)) = line.strip_prefix("| ").and_then(|rest| rest.split_once(" |"))
             {
                 page.labels.insert(cell.to_owned());
             }
         }
+
         page
     }
 }
@@ -67,6 +69,7 @@ static CITATION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!(r"([\w./-]*\w\.md)\b(?:#([\w-]+))?(?:,? ({rules}|{labels}))?"))
         .expect("invariant: it is constant")
 });
+
 static NUMBER: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"[A-Z]?\d+").expect("invariant: it is constant"));
 static ISSUE: LazyLock<Regex> =
@@ -93,15 +96,18 @@ pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
                 {
                     continue; // another site, other people's pages, or a pattern
                 }
+
                 let Some(page) = find(&pages, &source.path, name) else {
                     found.push(format!("{at}: there is no `{name}`"));
                     continue;
                 };
+
                 if let Some(anchor) =
                     citation.get(2).filter(|anchor| !page.anchors.contains(anchor.as_str()))
                 {
                     found.push(format!("{at}: `{name}` has no heading `#{}`", anchor.as_str()));
                 }
+
                 let behind = citation.get(3).map_or("", |m| m.as_str());
                 for number in NUMBER.find_iter(behind) {
                     let label = if behind.starts_with("rule") {
@@ -116,6 +122,7 @@ pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -129,6 +136,7 @@ fn find<'a>(pages: &'a [Page], citing: &Path, name: &str) -> Option<&'a Page> {
     if let Some(page) = exact(&beside).or_else(|| exact(Path::new(name))) {
         return Some(page);
     }
+
     let mut ending = pages.iter().filter(|page| page.path.ends_with(name));
     ending.next().filter(|_| ending.next().is_none())
 }
@@ -143,6 +151,7 @@ pub fn normal(path: &Path) -> PathBuf {
             _ => parts.push(part),
         }
     }
+
     parts.iter().collect()
 }
 

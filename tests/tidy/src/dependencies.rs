@@ -463,9 +463,11 @@ pub fn violations(graph: &Graph) -> Vec<String> {
                 ));
             }
         }
+
         if OUTSIDE.contains(&name.as_str()) {
             continue;
         }
+
         let Some(law) = known.get(name.as_str()) else {
             found.push(format!(
                 "{name} is not in the table of laws: say in tests/tidy/src/dependencies.rs \
@@ -473,18 +475,21 @@ pub fn violations(graph: &Graph) -> Vec<String> {
             ));
             continue;
         };
+
         for dep in ours {
             if !OUTSIDE.contains(&dep.as_str()) && !law.may_use.contains(&dep.as_str()) {
                 found
                     .push(format!("{name} uses {dep}: the table allows it only {:?}", law.may_use));
             }
         }
+
         if law.purity == Purity::Pure {
             for (dep, why) in IMPURE.iter().filter(|(dep, _)| uses.contains(*dep)) {
                 found.push(format!("{name} is pure and uses {dep}: {why}"));
             }
         }
     }
+
     for (library, homes) in ONLY_IN {
         for (name, uses) in graph {
             if uses.contains(*library) && !homes.contains(&name.as_str()) {
@@ -492,6 +497,7 @@ pub fn violations(graph: &Graph) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -514,6 +520,7 @@ pub fn worker_links(graph: &Graph, worker_crates: &BTreeSet<String>) -> Vec<Stri
             }
         }
     }
+
     found
 }
 
@@ -557,6 +564,7 @@ mod tests {
             ("dm-new", &[]),
         ]);
         let found = violations(&bad).join("\n");
+
         for part in [
             "dm-model is pure and uses tokio",
             "dm-state uses dm-binlog",

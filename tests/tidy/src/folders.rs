@@ -27,6 +27,7 @@ pub fn upward_imports(crates: &Crates) -> Vec<String> {
         else {
             continue;
         };
+
         for used in uses {
             let is_beside = used.components().next() == folder.components().next();
             let is_below =
@@ -40,6 +41,7 @@ pub fn upward_imports(crates: &Crates) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -62,11 +64,13 @@ mod tests {
         let n_found = |folder: &str, used: &str| {
             upward_imports(&Crates::from([(folder.into(), [used.into()].into())])).len()
         };
+
         for (folder, used) in
             [("master/state", "cutover/machine"), ("core/a", "core/b"), ("tests", "master")]
         {
             assert_eq!(n_found(folder, used), 0, "{folder} uses {used}");
         }
+
         for (folder, used) in
             [("core/a", "cutover/rules"), ("cutover", "master/state"), ("ctl", "worker/copy")]
         {

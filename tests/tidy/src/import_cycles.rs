@@ -47,6 +47,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
     };
     let found =
         find(sources).into_iter().filter(|(folder, circle)| !is_known(folder, &circle.modules));
+
     found
         .map(|(folder, circle)| {
             format!("{folder}: these modules use each other in a circle: {circle}")
@@ -92,10 +93,12 @@ fn find(sources: &[Source]) -> Vec<(String, Circle)> {
         else {
             continue;
         };
+
         let module = module_of(Path::new(file));
         crates.entry(folder.to_owned()).or_default().modules.insert(module.clone());
         files.push((folder.to_owned(), module, source));
     }
+
     for (folder, module, source) in files {
         // What does not parse is the compiler's to refuse.
         if let (Some(found), Ok(parsed)) = (crates.get_mut(&folder), syn::parse_file(&source.text))
@@ -103,6 +106,7 @@ fn find(sources: &[Source]) -> Vec<(String, Circle)> {
             Visitor { module, found }.visit_file(&parsed);
         }
     }
+
     crates
         .iter()
         .flat_map(|(folder, krate)| {
@@ -126,11 +130,13 @@ impl Crate {
         let mut uses = BTreeSet::new();
         let is_for_tests =
             |module: &Module| (1..=module.len()).any(|n| self.for_tests.contains(&module[..n]));
+
         for (from, path) in &self.uses {
             let to = self.owner(path, 8);
             if is_for_tests(from) || is_for_tests(&to) {
                 continue;
             }
+
             let n_common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
             if n_common < from.len() && n_common < to.len() {
                 let user = from[..=n_common].to_vec();
@@ -143,6 +149,7 @@ impl Crate {
                 edges.entry(user).or_default().insert(used);
             }
         }
+
         let reached: BTreeMap<&Module, BTreeSet<&Module>> =
             edges.keys().map(|from| (from, reachable(&edges, from))).collect();
         let circles: BTreeSet<Circle> = reached
@@ -154,6 +161,7 @@ impl Crate {
                 };
                 let inside =
                     uses.iter().filter(|(user, used, _)| is_inside(user) && is_inside(used));
+
                 Circle {
                     modules: seen
                         .iter()
@@ -164,6 +172,7 @@ impl Crate {
                 }
             })
             .collect();
+
         circles.into_iter().collect()
     }
 
@@ -180,6 +189,7 @@ impl Crate {
                 return self.owner(&[real.as_slice(), &path[n + 1..]].concat(), n_hops - 1);
             }
         }
+
         let n = (0..=path.len()).rev().find(|n| self.modules.contains(&path[..*n])).unwrap_or(0);
         path[..n].to_vec()
     }
@@ -218,12 +228,14 @@ impl Visitor<'_> {
                     .then(|| [self.module.as_slice(), path].concat());
             }
         };
+
         let mut rest = &path[1..];
         while let Some((up, after)) = rest.split_first().filter(|(first, _)| *first == "super") {
             let _ = up;
             base.pop();
             rest = after;
         }
+
         base.extend_from_slice(rest);
         Some(base)
     }
@@ -248,6 +260,7 @@ impl Visitor<'_> {
                 Some(renamed.rename.to_string())
             }
         };
+
         if let Some(absolute) = self.absolute(&path) {
             if let Some(name) = name {
                 self.found.imports.insert((self.module.clone(), name), absolute.clone());
@@ -276,6 +289,7 @@ impl<'ast> Visit<'ast> for Visitor<'_> {
             Item::Impl(item) => &item.attrs,
             _ => return syn::visit::visit_item(self, item),
         };
+
         match item {
             Item::Mod(module) if is_for_tests(attributes) => {
                 let name = module.ident.to_string();
@@ -299,6 +313,7 @@ impl<'ast> Visit<'ast> for Visitor<'_> {
         {
             self.found.uses.push((self.module.clone(), absolute));
         }
+
         syn::visit::visit_path(self, path);
     }
 }

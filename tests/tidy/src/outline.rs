@@ -25,6 +25,7 @@ fn without_bodies(tokens: TokenStream) -> TokenStream {
             } else {
                 without_bodies(group.stream())
             };
+
             let mut outline = Group::new(Delimiter::Brace, content);
             outline.set_span(group.span());
             outline.into()
@@ -35,5 +36,6 @@ fn without_bodies(tokens: TokenStream) -> TokenStream {
             other
         }
     };
+
     tokens.into_iter().map(outline).collect()
 }

@@ -53,15 +53,18 @@ pub fn measure(sources: &[Source]) -> Sizes {
             sizes.n_test_lines += n_lines;
             continue;
         }
+
         let n_prod =
             source.text.lines().position(|l| l.trim() == "#[cfg(test)]").unwrap_or(n_lines);
         sizes.n_test_lines += n_lines - n_prod;
+
         let name = source.path.display().to_string();
         sizes.file_lines.push((n_prod, name.clone()));
         for item in outline::parse(&source.text) {
             Functions { file: &name, out: &mut sizes.fn_lines }.visit_item(&item);
         }
     }
+
     sizes.file_lines.sort();
     sizes.fn_lines.sort();
     sizes
@@ -83,6 +86,7 @@ impl fmt::Display for Sizes {
             self.file_lines.len(),
             self.n_test_lines
         )?;
+
         writeln!(
             f,
             "file lines: median {}, p90 {}, max {}",
@@ -97,6 +101,7 @@ impl fmt::Display for Sizes {
             at(&self.fn_lines, 0.9),
             self.fn_lines.len()
         )?;
+
         for (title, list) in
             [("longest files", &self.file_lines), ("longest functions", &self.fn_lines)]
         {
@@ -105,6 +110,7 @@ impl fmt::Display for Sizes {
                 writeln!(f, "  {n:>5} {name}")?;
             }
         }
+
         Ok(())
     }
 }

@@ -35,11 +35,13 @@ pub fn violations(frozen: &str, sources: &[Source]) -> Vec<String> {
     let shapes = shapes(sources);
     let check = |(name, words): (&str, &str)| {
         let old = words.split_whitespace().map(str::to_owned).collect();
+
         // Names are not unique. Other crates count only if the type has left its own.
         let has_moved = shapes.iter().all(|it| it.0 != name);
         let is_same = |other: &str| {
             other == name || (has_moved && other.split(' ').nth(1) == name.split(' ').nth(1))
         };
+
         match shapes
             .iter()
             .filter(|it| is_same(&it.0))
@@ -50,6 +52,7 @@ pub fn violations(frozen: &str, sources: &[Source]) -> Vec<String> {
             None => Some(format!("{name} is gone")),
         }
     };
+
     frozen.lines().filter_map(|line| line.split_once(": ")).filter_map(check).collect()
 }
 
@@ -74,6 +77,7 @@ fn shapes(sources: &[Source]) -> BTreeSet<(String, Shape)> {
             shapes.extend(found.map(|(name, shape)| (format!("{folder} {name}"), shape)));
         }
     }
+
     shapes
 }
 
@@ -81,6 +85,7 @@ fn shapes_of(item: &Item) -> Vec<(String, Shape)> {
     let is_read = |attributes: &[Attribute]| {
         options(attributes, "derive").keys().any(|it| it.ends_with("Deserialize"))
     };
+
     match item {
         Item::Struct(item) if is_read(&item.attrs) => {
             let own = options(&item.attrs, "serde");
@@ -97,6 +102,7 @@ fn shapes_of(item: &Item) -> Vec<(String, Shape)> {
                     .push((format!("{type_name}::{variant_name}"), fields(&variant.fields, &own)));
                 shapes[0].1.insert(variant_name);
             }
+
             shapes
         }
         Item::Macro(item) if item.ident.is_none() => {
@@ -114,11 +120,13 @@ fn fields(fields: &Fields, outer: &Options) -> Shape {
     if outer.contains_key("try_from") || outer.contains_key("transparent") {
         return shape;
     }
+
     for (idx, field) in fields.iter().enumerate() {
         let own = options(&field.attrs, "serde");
         if own.contains_key("skip") || own.contains_key("flatten") {
             continue;
         }
+
         let is_option =
             matches!(&field.ty, Type::Path(it) if it.path.segments[0].ident == "Option");
         let mark = if is_option || own.contains_key("default") || outer.contains_key("default") {
@@ -126,6 +134,7 @@ fn fields(fields: &Fields, outer: &Options) -> Shape {
         } else {
             "!"
         };
+
         shape.insert(
             field
                 .ident
@@ -134,6 +143,7 @@ fn fields(fields: &Fields, outer: &Options) -> Shape {
         );
         shape.extend(own.get("alias").map(|alias| format!("alias={alias}")));
     }
+
     shape
 }
 
@@ -144,6 +154,7 @@ fn name(ident: &syn::Ident, own: &Options, outer: &Options) -> String {
         .char_indices()
         .flat_map(|(at, c)| [(at > 0 && c.is_uppercase()).then_some('_'), Some(c)]);
     let snake_case = separated.flatten().collect::<String>().to_lowercase();
+
     own.get("rename").cloned().unwrap_or_else(|| {
         match outer.get("rename_all").map(String::as_str) {
             None => text,
@@ -167,6 +178,7 @@ fn options(attributes: &[Attribute], attribute: &str) -> Options {
         .join(",")
         .replace([' ', '"'], "");
     let entries = text.split(',').map(|entry| entry.split_once('=').unwrap_or((entry, "")));
+
     entries.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
@@ -184,6 +196,7 @@ fn spellings(tokens: TokenStream) -> Shape {
         }
         follows_arrow = matches!(token, TokenTree::Punct(it) if it.as_char() == '>');
     }
+
     shape
 }
 

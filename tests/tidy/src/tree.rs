@@ -84,7 +84,9 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<Source>> {
             }
         }
     }
+
     found.sort_by(|a, b| a.path.cmp(&b.path));
+
     Ok(found)
 }
 
@@ -114,18 +116,22 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         if EMPTY_NAMES.contains(&stem.as_str()) {
             found.push(format!("{path}: `{stem}` says nothing about what the file holds"));
         }
+
         let first = source.text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
         let says = first.starts_with("//!") || first.starts_with("#![");
+
         // a `tests.rs` is told by the file whose tests it holds
         if !says && stem != "tests" {
             found.push(format!(
                 "{path}: a file opens with `//!`: what it owns, what it never does, how it fails"
             ));
         }
+
         // this crate has to spell what it forbids
         if source.path.starts_with("tests/tidy") {
             continue;
         }
+
         let must_use_feed =
             source.path.starts_with("worker") && !source.path.starts_with("worker/source/feed");
         for (i, line) in source.unwrapped_lines() {
@@ -136,6 +142,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
                     i + 1
                 ));
             }
+
             for forbidden in ["todo!(", "unimplemented!(", "#[ignore]", "dbg!("] {
                 if code.contains(forbidden) {
                     found.push(format!("{path}:{}: `{forbidden}` must not be committed", i + 1));
@@ -143,6 +150,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -155,6 +163,7 @@ mod tests {
         let n_found = |path: &str, code: &str| {
             violations(&[Source { path: path.into(), text: format!("//! A.\n{code}") }]).len()
         };
+
         for code in ["source.replica(LIMIT)", "START TRANSACTION WITH \\\n  CONSISTENT SNAPSHOT"] {
             assert_eq!(n_found("worker/validator/src/a.rs", code), 1);
             assert_eq!(n_found("worker/source/feed/src/a.rs", code), 0);

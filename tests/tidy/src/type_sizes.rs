@@ -36,6 +36,7 @@ fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
         let key = |name: &syn::Ident| {
             (path.split("/src/").next().unwrap_or_default().to_owned(), name.to_string())
         };
+
         for item in outline::parse(&source.text) {
             if let Item::Struct(definition) = &item {
                 let size = types.entry(key(&definition.ident)).or_default();
@@ -56,6 +57,7 @@ fn measure(sources: &[Source]) -> BTreeMap<(String, String), TypeSize> {
             }
         }
     }
+
     types
 }
 
@@ -69,6 +71,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
                 size.n_methods
             ));
         }
+
         if size.n_fields > MAX_FIELDS && size.holds_state {
             found.push(format!(
                 "{folder}: `{name}` has {} fields, more than {MAX_FIELDS}",
@@ -76,6 +79,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             ));
         }
     }
+
     let mut folders: BTreeMap<_, usize> = BTreeMap::new();
     let is_module =
         |source: &&Source| !source.path.ends_with("lib.rs") && !source.path.ends_with("main.rs");
@@ -87,6 +91,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
     {
         *folders.entry(folder).or_default() += 1;
     }
+
     for (folder, n_modules) in folders.into_iter().filter(|(_, n_modules)| *n_modules > MAX_MODULES)
     {
         found.push(format!(
@@ -94,6 +99,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             folder.display()
         ));
     }
+
     found
 }
 

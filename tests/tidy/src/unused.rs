@@ -36,6 +36,7 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
             Some(File::parse(source, folders().find(|it| source.path.starts_with(it))?))
         })
         .collect();
+
     let test_modules: Vec<_> = files.iter().flat_map(|file| &file.test_modules).collect();
     let is_unit_test = |file: &File<'_>| {
         test_modules.iter().any(|it| file.path.with_extension("").starts_with(it))
@@ -47,6 +48,7 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
             mentions.entry(&mention.name).or_default().push((file, mention));
         }
     }
+
     let mut found = Vec::new();
     for home in files.iter().filter(|file| file.is_product && !is_unit_test(file)) {
         for item in &home.definitions {
@@ -59,6 +61,7 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
                     && !is_unit_test(file)
                     && !file.tests.iter().any(|it| it.contains(&mention.line))
             };
+
             let same_name = mentions.get(item.name.as_str()).into_iter().flatten();
             if !same_name
                 .filter(|(file, mention)| item.fits(mention, file.impl_at(mention.line)))
@@ -73,6 +76,7 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -89,6 +93,7 @@ fn depends_on(crates: &Crates, user: &Path, used: &Path) -> bool {
                 .filter(|it| seen.insert(*it)),
         );
     }
+
     seen.contains(used)
 }
 
@@ -174,11 +179,13 @@ impl<'a> File<'a> {
             tests: Vec::new(),
             test_modules: Vec::new(),
         };
+
         let tokens: TokenStream = source.text.parse().unwrap_or_default();
         if source.path.starts_with(folder.join("src")) {
             outline::from_tokens(tokens.clone()).iter().for_each(|item| file.add_item(item));
         }
         file.add_mentions(tokens);
+
         file
     }
 
@@ -205,6 +212,7 @@ impl<'a> File<'a> {
                     self.path.with_extension("")
                 };
                 self.test_modules.push(parent.join(it.ident.to_string()));
+
                 return self.tests.push(lines_of(it));
             }
             Item::Mod(it) => {
@@ -222,6 +230,7 @@ impl<'a> File<'a> {
         let kind_of = |sig: &Signature| {
             if sig.receiver().is_some() { Kind::Method } else { Kind::Associated }
         };
+
         for item in &block.items {
             if let ImplItem::Fn(it) = item {
                 self.define(&it.attrs, &it.vis, &it.sig.ident, kind_of(&it.sig)(owner.clone()), it);
@@ -229,6 +238,7 @@ impl<'a> File<'a> {
                 self.define(&it.attrs, &it.vis, &it.ident, Kind::Associated(owner.clone()), it);
             }
         }
+
         self.impls.push((lines_of(block), owner));
     }
 
@@ -299,6 +309,7 @@ impl<'a> File<'a> {
         for argument in text.split('{').skip(1).filter_map(|it| it.split(|c| !is_name(c)).next()) {
             self.mention(argument.to_owned(), literal.span(), Form::Bare);
         }
+
         if let Some((_, name)) = text.trim_matches('"').rsplit_once("::").filter(|_| is_value) {
             self.mention(name.to_owned(), literal.span(), Form::UnknownPath);
         }
@@ -366,6 +377,7 @@ mod tests {
         let crates = [("a", None), ("b", Some("a")), ("c", None)];
         let crates = crates
             .map(|(folder, used)| (folder.into(), used.into_iter().map(PathBuf::from).collect()));
+
         violations(&sources, &crates.into())
             .iter()
             .map(|it| it.split('`').nth(1).unwrap().to_owned())
@@ -377,6 +389,7 @@ mod tests {
                          pub enum E {}\npub struct A;\nimpl A {\npub fn new() -> A { A }\n\
                          pub fn m(&self) { self.m() }\n}\n\
                          #[cfg(test)]\nmod checks;";
+
     const ALL: [&str; 8] = ["f", "C", "S", "T", "E", "A", "new", "m"];
     const USES: &str =
         r#"fn main(_: &dyn T, _: E) { a::f(); assert!(A::new().m(), "{C}"); let _ = S; }"#;

@@ -34,6 +34,7 @@ fn crates(wanted: impl Fn(&Dependency) -> bool) -> unused::Crates {
         let uses = uses.filter_map(|dep| Some(folder(dep.path.as_ref()?.as_std_path())));
         (folder(package.manifest_path.parent().unwrap().as_std_path()), uses.collect())
     });
+
     crates.collect()
 }
 
@@ -70,16 +71,19 @@ fn crates_depend_downwards_only() {
             (package.name.to_string(), uses)
         })
         .collect();
+
     assert!(
         graph.len() >= dependencies::LAWS.len(),
         "the workspace has lost crates: {:?}",
         graph.keys()
     );
+
     let of_worker =
         packages.iter().filter(|package| package.manifest_path.starts_with(root().join("worker")));
     let worker_crates: BTreeSet<String> =
         of_worker.map(|package| package.name.to_string()).collect();
     assert!(worker_crates.contains("dm-worker"), "{worker_crates:?}");
+
     let found =
         [dependencies::violations(&graph), dependencies::worker_links(&graph, &worker_crates)]
             .concat();
@@ -99,6 +103,7 @@ fn released_types_keep_their_serialized_names() {
     let mut lists = tree::files(&root().join("tests/releases"), &["txt"]).unwrap();
     lists.retain(|list| list.path.ends_with("names.txt"));
     assert!(!lists.is_empty());
+
     let frozen: String = lists.into_iter().map(|list| list.text).collect();
     let found = stored_names::violations(&frozen, &tree::sources(&root()).unwrap());
     assert!(
@@ -118,6 +123,7 @@ fn modules_do_not_use_each_other_in_circles() {
 fn cited_pages_and_rules_exist() {
     let pages = tree::files(&root(), &["md"]).unwrap();
     let citing = tree::files(&root(), &["md", "rs", "toml", "proto", "yaml", "sh"]).unwrap();
+
     // The unit tests of the checkers cite pages that do not exist.
     let is_checker =
         |path: &Path| path.starts_with("tests/tidy") || path.ends_with("tests/manual/src/book.rs");

@@ -218,6 +218,7 @@ pub(super) async fn pair(
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
+
         let next = if readers.is_some() { round.jobs.next(&round) } else { Next::End };
         let (job, table) = match next {
             Next::Job(job, table) => (*job, table),
@@ -232,6 +233,7 @@ pub(super) async fn pair(
                         break end;
                     }
                 }
+
                 (*job, table)
             }
             Next::End => {
@@ -247,12 +249,14 @@ pub(super) async fn pair(
                 end => break end,
             },
         };
+
         debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
         match chunk_pair(&round, table, job, &mut readers, &mut writer, &mut small).await {
             None => {}
             Some(end) => break end,
         }
     };
+
     drop(readers);
     (writer, end)
 }
@@ -283,8 +287,10 @@ async fn chunk_pair<'a>(
                 () = round.jobs.expired() => *readers = None,
             }
         }
+
         end
     });
+
     transfer(round, name, read, pin!(small.write(job, &table.copy, writer, rx))).await
 }
 
@@ -311,6 +317,7 @@ async fn transfer(
         },
         read = &mut read => (Some(read), write.await),
     };
+
     match (write, read) {
         (WriteEnd::Left(early_end), _) => Some(PairEnd::Left(early_end)),
         (WriteEnd::TargetAltered(error), _) => Some(PairEnd::TargetAltered(error)),
@@ -349,6 +356,7 @@ async fn read_chunk(
     if readers.is_shared() {
         pages.shorten_to(table.n_queued_rows(round.n_shrinks));
     }
+
     let mut tx = BatchSender { tx, can_resume: false };
     while let Some(sql) = pages.next_select().await {
         let mut reader = match tx.borrow_reader(readers, &round.jobs).await {
@@ -374,6 +382,7 @@ async fn read_chunk(
             Err(end) => return end,
         }
     }
+
     ReadEnd::Complete
 }
 
@@ -389,18 +398,22 @@ async fn read_page(
 ) -> Result<(), ReadEnd> {
     let failed = |error| ReadEnd::Failed(Error::of_row(&chunk.table, chunk.chunk, error));
     Box::pin(round.ddl_guard.lock(reader, &chunk.table, table, &round.jobs)).await?;
+
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {
         let Some(row) = answer.next().await.map_err(ReadEnd::of)? else {
             break open.finish(None, true);
         };
+
         let values = values(&row);
         let before = open.n_bytes;
         open.add(&values, table, round.statement_bytes).map_err(failed)?;
+
         if chunk.is_replicated {
             open.delete_first(&values, &table.copy).map_err(failed)?;
         }
+
         let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
         if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
             let key = pages.key_of(&values).map_err(failed)?.filter(|_| table.one_view.is_none());
@@ -410,16 +423,19 @@ async fn read_page(
             if next == AfterRow::EndPage && !is_expired {
                 break batch;
             }
+
             tx.send(batch, &round.jobs).await?;
             if is_expired {
                 return Err(ReadEnd::Expired);
             }
         }
     };
+
     answer.drop_result().await.map_err(ReadEnd::of)?;
     if last.is_last {
         round.ddl_guard.confirm_chunk(reader, &chunk.table, &table.identity).await?;
     }
+
     // A proxy or a watchdog may have closed the connection while the last rows were in socket
     // buffers. They are valid.
     let released = read_view::release(reader).await.map_err(ReadEnd::of);
@@ -507,6 +523,7 @@ impl OpenBatch {
         {
             self.close_statement();
         }
+
         let before = self.sql.len();
         if self.n_rows_of_statement == 0 {
             self.sql = table.copy.insert(Verb::Insert);
@@ -514,10 +531,12 @@ impl OpenBatch {
         } else {
             self.sql.push(b',');
         }
+
         table.copy.row(values, &mut self.sql)?;
         self.n_rows_of_statement += 1;
         self.n_rows += 1;
         self.n_bytes += self.sql.len() - before;
+
         Ok(())
     }
 
@@ -579,6 +598,7 @@ async fn write_chunk(
             }
         }
     };
+
     let mut stop = pin!(stop);
     let mut fallback = None;
     loop {
@@ -592,6 +612,7 @@ async fn write_chunk(
                 continue;
             }
         };
+
         let Some(mut batch) = batch else { return WriteEnd::Cut };
         let _writing = round.cell.copy_activity().begin(Activity::Writing);
         let mut turn = pin!(round.write_limit.turn(pair));
@@ -603,8 +624,10 @@ async fn write_chunk(
                 () = tokio::time::sleep(Applier::PING_INTERVAL) => writer.ping().await,
             }
         };
+
         let mut row = batch.checkpoint(round, &job);
         dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
+
         let written =
             write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
         if let Err(refusal) = Box::pin(written).await {
@@ -616,32 +639,38 @@ async fn write_chunk(
                 WriteRefusal::Data { number, message } => {
                     let error =
                         Error::Refused { table: row.table, chunk: row.chunk, number, message };
+
                     // Another source has added a NOT NULL column. The next round fills it with its
                     // implicit default.
                     if number == ER_NO_DEFAULT_FOR_FIELD && copy.mapping().is_shard() {
                         return WriteEnd::TargetAltered(error);
                     }
+
                     if error_number::is_too_large(number)
                         && batch.n_rows > 1
                         && round.n_shrinks < MAX_SHRINKS
                     {
                         return WriteEnd::TooLarge(error);
                     }
+
                     refused(round, copy, &batch.statements, writer, error).await
                 }
             });
         }
+
         turn.committed(batch.n_rows);
         dm_subtask::fail_point::pass(if batch.is_last {
             "chunk-checkpoint-done"
         } else {
             "chunk-done"
         });
+
         {
             let mut ledger = round.ledger.lock();
             job.split_from.take().into_iter().for_each(|split| ledger.put(split));
             ledger.put(row.clone());
         }
+
         job.row = row;
         if batch.is_last {
             return WriteEnd::Complete;
@@ -668,12 +697,14 @@ async fn write_batch(
     };
     let n_inserts = statements.len();
     statements.extend(checkpoints(row));
+
     let message = match writer.write(statements).await {
         Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
             message
         }
         written => return written.map(drop),
     };
+
     // A duplicate key. The rules choose REPLACE or INSERT IGNORE for a second attempt, or report a
     // `Collision` if the copy must stop instead.
     let verb = match *fallback {
@@ -686,6 +717,7 @@ async fn write_batch(
             }
         },
     };
+
     let verb = match verb {
         Ok(verb) => *fallback.insert(verb),
         Err(error @ Error::Collision { .. }) => {
@@ -698,6 +730,7 @@ async fn write_batch(
         }
         Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
     };
+
     statements.truncate(n_inserts);
     let mapping = copy.mapping();
     if mapping.may_merge_keys() {
@@ -706,11 +739,14 @@ async fn write_batch(
     } else {
         statements.iter_mut().for_each(|statement| copy.change_verb(&mut statement.sql, verb));
     }
+
     let n_writes = statements.len();
+
     // One duplicate is certain and is committed with the rows. Only the answer, which may be lost,
     // has their number.
     row.n_duplicates += 1;
     statements.extend(checkpoints(row));
+
     let affected = match writer.write(statements).await {
         Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
             let error = Error::Collision {
@@ -724,6 +760,7 @@ async fn write_batch(
         }
         written => written?,
     };
+
     // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it
     // skips.
     let n_sent = row.n_rows - job.row.n_rows;
@@ -733,6 +770,7 @@ async fn write_batch(
         row.n_duplicates += n_duplicates - 1;
         writer.write(&[checkpoint::put(&round.target, row)]).await?;
     }
+
     Ok(())
 }
 
@@ -749,10 +787,12 @@ async fn refused(
     if matches!(error, Error::Collision { .. }) {
         report.workaround = copy.mapping().with_collation_hint(&report.workaround);
     }
+
     if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
         round.cell.refused_rows().record(row);
         report.workaround =
             refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
     }
+
     report.into()
 }

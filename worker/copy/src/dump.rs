@@ -49,10 +49,12 @@ pub fn run<'a>(
             view.unit = Some(UnitKind::Dump);
             view.unit_view = UnitView::Load(LoadView::default());
         });
+
         let address = match resolved.config.load.address() {
             Ok(address) => address,
             Err(error) => return UnitEnd::Failed(Report::of(&error, Retry::Never).into()),
         };
+
         let mut uncommitted = None;
         let dump = async {
             let storage = Storage::open(&address).map_err(dm_dump::Error::from)?;
@@ -66,11 +68,13 @@ pub fn run<'a>(
                 Err(error) => UnitEnd::Failed(Report::of(&error, error.retry()).into()),
             },
         };
+
         if let Some(attempt) = uncommitted
             && let Ok(Err(error)) = timeout(DISCARD_LIMIT, attempt.discard()).await
         {
             warn!(error = %Chain(&error), "cannot delete the files of the interrupted dump");
         }
+
         end
     })
 }
@@ -89,6 +93,7 @@ async fn dump(
         created: context.assignment.created,
         epoch: context.assignment.epoch,
     };
+
     match directory::open(storage.clone(), owner).await? {
         Opened::Complete(summary) => show(&context.cell, view_of(summary)),
         Opened::Begun(attempt) => {
@@ -101,6 +106,7 @@ async fn dump(
             attempt.commit(summary).await?;
         }
     }
+
     Ok(())
 }
 
@@ -116,6 +122,7 @@ async fn stage(
     let Snapshot { mut view, databases, tables } =
         Box::pin(Snapshot::open(context, resolved, files.n_threads, options.consistency)).await?;
     let location = view.location;
+
     let estimated = tables
         .iter()
         .map(|it| (it.entry.name.clone(), (it.entry.rows, it.entry.data_bytes)))
@@ -125,13 +132,16 @@ async fn stage(
         ChunkQueue::plan(&mut view.readers[0], tables, &options, files, Arc::clone(attempt))
             .await?,
     );
+
     for (name, create_sql) in &databases {
         queue.store(File::database(name, create_sql)).await?;
     }
+
     let mut readers = JoinSet::new();
     for reader in view.readers {
         readers.spawn(Arc::clone(&queue).work(reader, context.cell.clone()));
     }
+
     let begun = Instant::now();
     let mut meter = CopyMeter::default();
     while !readers.is_empty() {
@@ -141,9 +151,11 @@ async fn stage(
         let now_ms = dm_subtask::log_field::millis(begun.elapsed());
         show(&context.cell, meter.view(now_ms, &queue.counts(), &estimated, location.clone()));
     }
+
     let metadata = File::metadata(&location, &queue.manifest(), &started_at, &now());
     attempt.write(metadata).await?;
     let counts = queue.counts();
+
     Ok(Summary {
         location,
         n_tables: counts.n_tables,

@@ -17,6 +17,7 @@ use dm_subtask::{
 
 /// DM's code for whatever goes wrong while reading the source.
 const READ: Code = Code::new(32001, Class::DumpUnit, Scope::Internal, Level::High, "");
+
 const LOCK: Code = Code::new(
     32004,
     Class::DumpUnit,
@@ -25,6 +26,7 @@ const LOCK: Code = Code::new(
     "Grant LOCK TABLES on the migrated databases of the source. `--consistency flush` needs \
      RELOAD instead.",
 );
+
 /// The copy of a table has to begin again, but its rows in the target cannot be distinguished from
 /// other rows.
 pub const CANNOT_EMPTY: Code = Code::new(
@@ -36,6 +38,7 @@ pub const CANNOT_EMPTY: Code = Code::new(
      from the target tables (all rows, where nobody else has any there) and start it again with \
      --remove-meta.",
 );
+
 /// The target table cannot be created from the source's statement.
 pub const CANNOT_CREATE: Code = Code::new(
     60053,
@@ -45,6 +48,7 @@ pub const CANNOT_CREATE: Code = Code::new(
     "The cause has what the target said. Fix that, or create the target table manually with a \
      definition that the target accepts, then `resume-task`.",
 );
+
 /// The copy would lack rows that replication does not bring.
 const PREPARED: Code = Code::new(
     60056,
@@ -54,6 +58,7 @@ const PREPARED: Code = Code::new(
     "The copy begins automatically when they are decided. `XA RECOVER` on the source lists them; \
      one that nobody will decide any more is ended with `XA COMMIT` or `XA ROLLBACK`.",
 );
+
 /// An option of the dump that is not supported.
 pub const BAD_OPTION: Code = Code::new(
     60054,
@@ -62,6 +67,7 @@ pub const BAD_OPTION: Code = Code::new(
     Level::High,
     "Remove it from `extra-args` in `mydumpers`; `block-allow-list` says which tables are copied.",
 );
+
 /// The target can keep only one of two rows.
 pub const COLLISION: Code = Code::new(
     60823,
@@ -74,6 +80,7 @@ pub const COLLISION: Code = Code::new(
      wizard: \"Add the shard's name to the keys\"). If one row may be lost, run `stop-task`, \
      set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
 );
+
 /// The target refused the ALTER TABLE that adds deferred indexes.
 const INDEX_BUILD: Code = Code::new(
     61130,

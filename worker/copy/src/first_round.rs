@@ -46,6 +46,7 @@ impl Copier {
         Box::pin(async move {
             let mut round = Round::new(self, ownership, stop, RoundKind::First)?;
             round.rows.clone_from(&ownership.takeover.taken.rows);
+
             let copy = stop.kill.run_until_cancelled(Box::pin(round.run_first())).await;
             let (copy, Round { rows, is_doubtful, .. }) =
                 (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
@@ -57,8 +58,10 @@ impl Copier {
                 );
                 return Err(EarlyEnd::TakeOverAgain(report));
             }
+
             ownership.know_rows(&rows);
             ownership.copy = Some(copy);
+
             Ok(())
         })
     }
@@ -68,40 +71,49 @@ impl Round<'_> {
     async fn run_first(&mut self) -> Result<FullCopy, EarlyEnd> {
         let Ownership { config, takeover, context, .. } = self.ownership;
         let resume = &takeover.taken.resume;
+
         if !self.options.ignored.is_empty() {
             let options = self.options.ignored.join(" ");
             warn!(options, "extra-args that only concern files are ignored: the copy writes none");
         }
+
         let mut conn = self.target_conn().await?;
         self.load_stored(&mut conn).await?;
+
         let is_fresh = resume.location.is_empty() || self.has_rows_left(&mut conn).await?;
         Box::pin(self.discard_dm_load(&mut conn)).await?;
         self.load_deferred_indexes(&mut conn).await?;
+
         let _closed = conn.disconnect().await;
         show_duplicates(&context.cell, &self.copier.ledger);
+
         let is_fresh = is_fresh || !self.copier.indexes.tables().is_empty();
         if !is_fresh && config.mode.has_sync() {
             let n_bytes = self.ledger().counts().n_bytes;
             context.cell.update(|view| view.counts.copied_bytes = n_bytes);
             return Ok(FullCopy { location: resume.location.clone(), is_fresh, is_running: false });
         }
+
         context.start_turn.end();
         context.cell.announce(|view| {
             (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
             view.unit_view = UnitView::Load(LoadView::default());
         });
+
         let stored = SnapshotPosition {
             server: resume.source_uuid.clone(),
             location: resume.location.clone(),
         };
         let oldest = self.ledger().oldest_position().filter(|_| resume.location.is_empty());
         let start = oldest.map_or(stored, |(position, _)| position);
+
         if self.copier.may_use_binlog && is_fresh {
             match self.unless_stopped(Box::pin(self.reason_for_one_view(&start))).await?? {
                 Some(reason) => info!(reason, "the copy keeps one read view"),
                 None => self.follows_binlog = true,
             }
         }
+
         // The next view follows a catch-up. Until then, a copy without estimates would look
         // complete.
         if self.follows_binlog && self.ledger().has_copied_rows() {
@@ -110,29 +122,35 @@ impl Round<'_> {
                 self.estimate(&tables, &start);
             }
         }
+
         self.copier.estimated.lock().view = start;
         self.ignore_start_time().await?;
         if resume.location.is_empty() && config.mode.reads_dump() {
             Box::pin(load::plan::ensure(self)).await?;
         }
+
         self.copier.begin_reports();
         if resume.location.is_empty() || !(config.mode.has_sync() || self.follows_binlog) {
             Box::pin(self.copy_rows()).await?;
         }
         self.start_builders().await?;
+
         let has_all_rows = self.ledger().is_complete();
         if !has_all_rows && resume.location.is_empty() {
             Box::pin(self.note_other_writers()).await?;
         }
+
         let is_running = !(has_all_rows && self.wait_for_indexes().await?);
         let position = self.copier.estimated.lock().view.clone();
         if resume.location.is_empty() {
             self.store_start(position.clone()).await?;
         }
+
         if !is_running {
             self.copier.end_reports().await;
             info!(location = %position.location, "full copy complete");
         }
+
         Ok(FullCopy { location: position.location, is_fresh, is_running })
     }
 
@@ -154,6 +172,7 @@ impl Round<'_> {
         if note.is_none() {
             return Ok(());
         }
+
         warn!("--start-time is ignored: replication starts at the position of the full copy");
         self.write(&[task_fact::put(&self.ownership.target, &Fact::StartTime(note))]).await
     }
@@ -163,6 +182,7 @@ impl Round<'_> {
     async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
         let reads_dump = self.ownership.config.mode.reads_dump();
         self.ownership.context.cell.copy_activity().set_reads_dump(reads_dump);
+
         let mut error = None;
         for n_failures in 0.. {
             let has_rows = self.ledger().has_copied_rows();
@@ -173,9 +193,11 @@ impl Round<'_> {
                 // Without an error, the source's tables keep changing while they are copied.
                 return Err(Report::of(&error.unwrap_or(Error::ListMoves), Retry::Backoff).into());
             }
+
             if n_failures > 0 {
                 self.unless_stopped(tokio::time::sleep(PAUSE_AFTER_FAILURE)).await?;
             }
+
             let ended = if reads_dump {
                 Box::pin(load::round(self)).await
             } else {
@@ -186,7 +208,9 @@ impl Round<'_> {
                 RoundEnd::Again(cause) => error = cause,
             }
         }
+
         self.ownership.context.cell.copy_activity().set_reads_dump(false);
+
         Ok(())
     }
 
@@ -196,10 +220,12 @@ impl Round<'_> {
         let is_mixed = self.ledger().oldest_position().is_some_and(|(_, has_others)| has_others);
         let has_sync = self.ownership.config.mode.has_sync();
         dm_subtask::fail_point::pass("copy-complete");
+
         if is_mixed || position.location.is_empty() {
             let error = if is_mixed { Error::SeveralPositions } else { Error::NoBinlog };
             return if has_sync { Err(error.into()) } else { Ok(()) };
         }
+
         let mut writer = self.writer(0)?;
         let row = writer.row();
         let progress = Progress {
@@ -211,6 +237,7 @@ impl Round<'_> {
             source_uuid: position.server,
             src_ts: row.src_ts,
         };
+
         let advanced = writer.advance(progress, &[]).await;
         self.park(writer).await;
         advanced.map_err(WriteRefusal::into_early_end)

@@ -61,6 +61,7 @@ pub(super) async fn all(
 ) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
     const TIMES: &str =
         "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables";
+
     let schemas = SelectedSchemas::from_iter(listed.iter().map(|entry| &entry.name.schema));
     let mut times: Vec<(String, String, Option<String>)> = Vec::new();
     for condition in schemas.conditions("table_schema") {
@@ -68,12 +69,14 @@ pub(super) async fn all(
             &mut conn.query(format!("{TIMES} WHERE {condition}")).await.map_err(Error::Read)?,
         );
     }
+
     let numbers = numbers(conn).await.map_err(Error::Read)?;
     let identity = |(schema, table, created): (String, String, Option<String>)| {
         let table = TableName { schema, table };
         let number = innodb_name(&table).and_then(|name| numbers.get(&name).copied());
         (table, TableIdentity { created, number })
     };
+
     Ok(times.into_iter().map(identity).collect())
 }
 
@@ -125,6 +128,7 @@ impl CreateTimes {
                 query(source, &mut *conn.lock().await, &sql).await?
             }
         };
+
         Ok(created.is_some_and(|created| TableIdentity { created, number: None }.may_be(identity)))
     }
 }
@@ -142,12 +146,14 @@ async fn query(
         *idle = Some(conn);
         return Ok(created);
     }
+
     let mut conn = source.connect().await?;
     let created = conn
         .query_first(sql)
         .await
         .map_err(dm_mysql::Error::query("read a table's create_time"))?;
     *idle = Some(conn);
+
     Ok(created)
 }
 
@@ -189,6 +195,7 @@ impl IdCheck {
         else {
             return Ok(true);
         };
+
         let numbers = numbers(conn).await?;
         self.n_server_tables.store(numbers.len(), Ordering::Relaxed);
         Ok(numbers.get(&name).is_none_or(|now| *now == number))
@@ -219,6 +226,7 @@ async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, mysql_async::
             Err(error) => return Err(error),
         }
     }
+
     Ok(BTreeMap::new())
 }
 

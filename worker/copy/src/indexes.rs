@@ -41,10 +41,12 @@ impl Round<'_> {
         if takeover.facts.is_tidb {
             return Ok(());
         }
+
         self.copier.indexes.load(conn, &takeover.taken.intents).await?;
         for (target, shards) in self.shards_by_target()? {
             self.copier.indexes.claim(&target, &shards);
         }
+
         Ok(())
     }
 
@@ -56,16 +58,19 @@ impl Round<'_> {
         to: &mut Conn,
     ) -> Result<Vec<(TableName, Vec<TableName>)>, EarlyEnd> {
         let mut new = Vec::new();
+
         // TiDB's LSM trees have no random writes to save.
         if self.ownership.takeover.facts.is_tidb || self.kind != RoundKind::First {
             return Ok(new);
         }
+
         for (target, shards) in self.shards_by_target()? {
             let n_bytes = shards
                 .iter()
                 .filter_map(|shard| tables.get(shard))
                 .map(|it| it.entry.data_bytes)
                 .sum();
+
             // Another source could be replicating rows and DDL into the table while this one still
             // copies.
             let is_wanted = options::defers_indexes(&self.ownership.config, n_bytes)
@@ -77,6 +82,7 @@ impl Round<'_> {
             if !(is_wanted || is_pending) || target::table_def(to, &target).await?.is_some() {
                 continue;
             }
+
             if is_pending {
                 // The table was dropped. This deletes its row, so that its successor does not get
                 // its indexes.
@@ -85,8 +91,10 @@ impl Round<'_> {
                 self.park(writer).await;
                 removed?;
             }
+
             new.extend(is_wanted.then_some((target, shards)));
         }
+
         Ok(new)
     }
 
@@ -99,6 +107,7 @@ impl Round<'_> {
         let n_writers = self.options.n_readers.min(new.len()).min(self.rows.len());
         let mut writers =
             (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
+
         let queue = Mutex::new(new);
         let indexes = &self.copier.indexes;
         let next = || queue.lock().pop();
@@ -109,9 +118,11 @@ impl Round<'_> {
             Ok(())
         }));
         let results: Vec<Result<(), EarlyEnd>> = self.unless_stopped(all).await?;
+
         for writer in writers {
             self.park(writer).await;
         }
+
         results.into_iter().collect::<Result<(), _>>()?;
         self.start_builders().await
     }
@@ -123,6 +134,7 @@ impl Round<'_> {
         if copier.indexes.tables().is_empty() || !copier.builders.lock().is_empty() {
             return Ok(());
         }
+
         let slicing = self.ownership.takeover.taken.resume.slicing;
         self.write(&stream::reset(
             target,
@@ -133,6 +145,7 @@ impl Round<'_> {
         ))
         .await?;
         let rows = stream::rows(&mut self.target_conn().await?, target, StreamId::INDEXES).await?;
+
         // An empty fenced transaction proves that no other owner took over before the rows were
         // read.
         self.write(&[]).await?;
@@ -144,6 +157,7 @@ impl Round<'_> {
             );
             copier.builders.lock().spawn(builder.in_current_span());
         }
+
         Ok(())
     }
 
@@ -153,6 +167,7 @@ impl Round<'_> {
         let indexes = &self.copier.indexes;
         let since = Instant::now();
         indexes.build_all();
+
         while !indexes.are_built()? {
             let config = &self.ownership.config;
             if self.follows_binlog
@@ -161,8 +176,10 @@ impl Round<'_> {
             {
                 return Ok(false);
             }
+
             self.unless_stopped(sleep(POLL / 10)).await?;
         }
+
         Ok(true)
     }
 }
@@ -201,5 +218,6 @@ async fn build(indexes: Arc<PendingIndexes>, ledger: Arc<Mutex<Ledger>>, mut wri
             }
         }
     }
+
     writer.close().await;
 }

@@ -204,6 +204,7 @@ impl Copier {
                 let now_ms = dm_subtask::log_field::millis(begin.elapsed());
                 let counts = ledger.lock().counts();
                 show_duplicates(&cell, &ledger);
+
                 let known = estimated.lock().clone();
                 show(&cell, meter.view(now_ms, &counts, &known.tables, known.view.location));
                 tokio::time::sleep(
@@ -260,6 +261,7 @@ impl<'a> Round<'a> {
             );
             newest.insert(row.table.clone(), row);
         }
+
         for row in ledger
             .tables()
             .filter_map(|it| newest.get(it))
@@ -267,16 +269,20 @@ impl<'a> Round<'a> {
         {
             self.known.insert(row.table.clone(), PlannedTable::read(row, &self.prefilled)?);
         }
+
         let is_dropped = |table: &&TableName| {
             !self.ownership.rules.block_allow.allows_table(table)
                 || newest.get(table).is_none_or(|row| row.existence.is_over())
         };
         self.dropped = ledger.unfinished().filter(is_dropped).cloned().collect();
+
         if !ledger.is_empty() {
             self.incidents = copy_incident::load(conn, target).await?;
         }
+
         *self.ledger() = ledger;
         self.show_incidents();
+
         Ok(())
     }
 
@@ -292,6 +298,7 @@ impl<'a> Round<'a> {
             let routed = self.ownership.rules.router.route_table(table, source_id)?;
             shards.entry(routed.table).or_default().push(table.clone());
         }
+
         Ok(shards)
     }
 
@@ -351,8 +358,10 @@ fn show(cell: &StatusCell, load: LoadView) {
         if view.replication().is_none() {
             view.progress.location.clone_from(&load.location);
         }
+
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;
+
         // `PendingIndexes` publishes this part.
         let indexes = view.load().map(|old| old.indexes.clone()).unwrap_or_default();
         view.unit_view =

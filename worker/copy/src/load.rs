@@ -38,6 +38,7 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let tables = route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
     let position = run.copier.estimated.lock().view.clone();
     run.estimate(&tables, &position);
+
     let (copies, targets) = prepare(run, &tables, &ledger).await?;
     let round = run.new_round(
         position,
@@ -50,12 +51,14 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     chunks.retain(|(row, _)| row.state != ChunkState::Done);
     let n_bytes: u64 = chunks.iter().map(|(_, segment)| segment.size_bytes).sum();
     let writers = Box::pin(writers::provide(run, chunks.len(), n_bytes)).await?;
+
     let (storage, _) = reader::open_storage(&run.ownership.config).map_err(Error::from)?;
     let queue = Arc::new(SegmentQueue::new(storage, chunks));
     let mut pairs = JoinSet::new();
     for (number, writer) in (0..).zip(writers) {
         pairs.spawn(Arc::clone(&queue).load(Arc::clone(&round), number, writer));
     }
+
     run.join_pairs(&round, pairs).await
 }
 
@@ -81,10 +84,12 @@ fn route<'a>(
             rows: 0,
             data_bytes: 0,
         };
+
         let entry = entries.entry(name).or_insert_with(empty);
         entry.rows += segment.n_rows;
         entry.data_bytes += segment.size_bytes;
     }
+
     run.route(entries.into_values().collect(), BTreeMap::new())
 }
 
@@ -101,6 +106,7 @@ async fn prepare(
     if let Some(found) = triggers::find(&mut to, &targets, &run.ownership.takeover.facts).await? {
         return Err(Error::from(found).into());
     }
+
     let mut wanted = Vec::new();
     for row in table_def::load(&mut to, &run.ownership.target).await? {
         if let Some((table, routed)) =
@@ -109,10 +115,12 @@ async fn prepare(
             wanted.push(Wanted { table, create_sql: row.create_sql, target: &routed.target.table });
         }
     }
+
     let to_defer = run.tables_to_defer(tables, &mut to).await?;
     let prepared = run.create_targets(tables, &wanted, &mut to).await?;
     let _closed = to.disconnect().await;
     run.defer_indexes(to_defer).await?;
+
     for Wanted { table, create_sql, .. } in &wanted {
         if let Some(regions) = prepared.0.get(*table).and_then(|copy| copy.regions.as_ref())
             && !ledger.is_partially_copied(table)
@@ -125,5 +133,6 @@ async fn prepare(
             target::regions::split(&run.ownership.target, table, regions.statements(&bounds)).await;
         }
     }
+
     Ok(prepared)
 }

@@ -46,6 +46,7 @@ impl CopyOptions {
         let extra =
             ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;
         let n_writers = n_writers(config);
+
         Ok(Self {
             n_readers: n_threads(config).min(*n_writers.end()),
             n_writers,
@@ -130,6 +131,7 @@ mod tests {
             on_duplicate: OnDuplicate::Replace,
             ignored: Vec::new(),
         };
+
         let estimate = dm_copy_plan::Estimate { n_rows: 1_000_000, n_bytes: 100_000_000 };
         assert_eq!(options.chunk_bytes_of(estimate), 100_000);
     }

@@ -41,6 +41,7 @@ pub(crate) async fn conditions(
     to: &mut Conn,
 ) -> Result<BTreeMap<TableName, String>, Error> {
     let Ownership { target, others, rules, config, .. } = ownership;
+
     // A table leaves `unseen` only when it is in `stored`.
     let unseen = task_fact::unseen_tables(to, target).await?;
     let stored = table_def::tables_of_task(to, target).await?;
@@ -50,9 +51,11 @@ pub(crate) async fn conditions(
             all.filter(|(_, it)| **it != Existence::Gone).map(|(table, _)| table.clone()),
         )
     };
+
     let fold = |name: &TableName| name.to_string().to_lowercase();
     let mut elsewhere = BTreeSet::new();
     let mut not_started = Vec::new();
+
     for SourceRules { source, router, allowed } in others.rules() {
         let source = source.as_str();
         if !unseen.contains_key(source) && stored.get(source).is_none_or(|it| !it.is_copied) {
@@ -62,9 +65,11 @@ pub(crate) async fn conditions(
             elsewhere.extend(router.route_table(table, source).ok().map(|it| fold(&it.table)));
         }
     }
+
     if shards == Shards::Any {
         tables.extend(stored_of(config.id.source.as_str()));
     }
+
     let mut marks = ShardMarks::default();
     let mut routes = BTreeMap::new();
     for table in tables {
@@ -74,6 +79,7 @@ pub(crate) async fn conditions(
         marks.add(&table, &route.table, &route.extracted);
         routes.insert(table, route);
     }
+
     routes.retain(|table, route| {
         let target = &route.table;
         let is_shared = others.name_table(target)
@@ -86,11 +92,14 @@ pub(crate) async fn conditions(
                 && others.way_to(target) == Reachability::Route);
         let writers =
             OtherWriters { in_this_source: false, in_other_sources: is_shared.then_some(others) };
+
         marks.distinguish(&rules.router, table, target, writers)
     });
+
     let and = |sql, (column, value): &(String, String)| {
         format!("{sql} AND {} = {}", quote_identifier(column), literal(value))
     };
+
     Ok(routes
         .into_iter()
         .map(|(table, route)| (table, route.extracted.iter().fold(ALL_ROWS.to_owned(), and)))
@@ -110,17 +119,20 @@ impl Round<'_> {
         let n_written = self.ledger().n_written(name);
         let condition = routed.own_rows.as_deref().unwrap_or(ALL_ROWS);
         let is_marked = condition != ALL_ROWS;
+
         // A RENAME may have left rows with the mark of the old name, or brought the older rows of
         // another target table.
         if routed.own_rows.is_none() || (is_marked && n_written == 0 && !self.dropped.is_empty()) {
             return Ok(!target::has_more_than(to, &routed.target.table, ALL_ROWS, 0).await?);
         }
+
         // A cascade leaves the same marker as a RENAME.
         let is_cascade = self.incidents.contains_key(&(name.clone(), Incident::CascadeRestart));
         let may_be_renamed = n_written == 0
             && !is_cascade
             && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
         let had_rows = may_be_renamed || known.is_some_and(|it| !it.found_empty);
+
         // Otherwise replication has inserted an unknown number of rows. A table with bounded chunks
         // may have had rounds before its cycle was given one view.
         let is_one_scan = self
@@ -131,11 +143,13 @@ impl Round<'_> {
             || (n_written > 0
                 && is_one_scan
                 && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
+
         let n_ours = match (is_counted, had_rows) {
             (false, false) => return Ok(true),
             (true, _) if is_marked || !had_rows => n_written,
             _ => 0,
         };
+
         Ok(!target::has_more_than(to, &routed.target.table, condition, n_ours).await?)
     }
 
@@ -146,6 +160,7 @@ impl Round<'_> {
         let ledger = self.ledger().clone();
         let mut to = self.target_conn().await?;
         let own = conditions(ownership, Vec::new(), Shards::Any, &mut to).await?;
+
         for mut row in table_def::load(&mut to, &ownership.target).await? {
             let name = &row.table;
             if ledger.is_partially_copied(name)
@@ -161,7 +176,9 @@ impl Round<'_> {
                 self.write(&[table_def::put(&ownership.target, &row)]).await?;
             }
         }
+
         let _closed = to.disconnect().await;
+
         Ok(())
     }
 }

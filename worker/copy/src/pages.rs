@@ -88,6 +88,7 @@ impl<'a> Pages<'a> {
         let rest = chunk.clone();
         let max_rows = u64::MAX;
         let max_page_rows = u64::MAX;
+
         Self {
             query,
             filter,
@@ -112,11 +113,13 @@ impl<'a> Pages<'a> {
         if !std::mem::take(&mut self.has_more) {
             return None;
         }
+
         self.pacer.rest().await;
         let is_seekable = self.query.can_seek(&self.rest);
         let limit =
             is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS).min(self.max_page_rows));
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
+
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());
         Some(sql)
@@ -132,19 +135,23 @@ impl<'a> Pages<'a> {
         self.n_rows += 1;
         self.n_bytes += n_bytes as u64;
         self.limiter.charge(1, n_bytes as u64);
+
         // The margin keeps rows that are slightly larger than expected from being read twice.
         if self.n_rows < self.max_rows
             && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2)
         {
             return Ok(AfterRow::Continue);
         }
+
         let Some(key) = self.key_of(values)?.filter(|_| self.query.can_seek(&self.rest)) else {
             (self.n_rows, self.n_bytes) = (0, 0);
             self.limiter.ready().await;
             return Ok(AfterRow::Flush);
         };
+
         dm_subtask::fail_point::pass("page");
         (self.rest.lower, self.has_more) = (Some(key), true);
+
         Ok(AfterRow::EndPage)
     }
 

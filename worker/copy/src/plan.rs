@@ -72,10 +72,12 @@ impl Round<'_> {
             *n_feeders.entry(to.table.clone()).or_default() += 1;
             routed.push((entry, to));
         }
+
         let with_feeders = routed.into_iter().map(|(entry, target)| {
             let has_others = self.ownership.others.way_to(&target.table) != Reachability::None;
             let is_alone = !has_others && n_feeders.get(&target.table) == Some(&1);
             let identity = identities.remove(&entry.name).unwrap_or_default();
+
             (
                 entry.name.clone(),
                 RoutedTable {
@@ -87,6 +89,7 @@ impl Round<'_> {
                 },
             )
         });
+
         Ok(with_feeders.collect())
     }
 
@@ -101,6 +104,7 @@ impl Round<'_> {
     ) -> Result<Vec<TableName>, EarlyEnd> {
         self.order = Box::pin(self.order_of(view, to)).await?;
         self.limit_cascade_restarts();
+
         let ledger = self.ledger().clone();
         if self.kind == RoundKind::First && !ledger.has_copied_rows() {
             let from = &mut view.readers[0];
@@ -112,26 +116,33 @@ impl Round<'_> {
             target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources)
                 .await?;
             target::ensure_sequences(from, to, self.ownership).await?;
+
             let old = Vec::from_iter(ledger.tables().cloned());
             let all = Vec::from_iter(view.tables.keys().cloned());
             self.plan_tables(view, &old, &all, to, writer).await?;
             self.limit_cascade_restarts();
+
             return Ok(all);
         }
+
         let all = Vec::from_iter(view.tables.keys().cloned());
         let mut own = Box::pin(own_rows::conditions(self.ownership, all, Shards::Any, to)).await?;
         view.tables.iter_mut().for_each(|(name, routed)| routed.own_rows = own.remove(name));
+
         let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
         let (listed, mut gone): (Vec<_>, Vec<_>) =
             unfinished.partition(|it| view.tables.contains_key(it));
+
         let mut ready = Vec::new();
         let mut again = Vec::new();
         let found =
             target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect())
                 .await?;
+
         for name in listed {
             let routed = &view.tables[&name];
             let Some(now) = view.table_def(&name) else { continue };
+
             if self
                 .known
                 .get(&name)
@@ -139,9 +150,11 @@ impl Round<'_> {
             {
                 self.untracked.insert(name.clone());
             }
+
             if !Box::pin(self.plan_partitions(&name, routed, to, writer)).await? {
                 continue;
             }
+
             let obstacle =
                 self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
             if let Some(reason) = &obstacle
@@ -149,6 +162,7 @@ impl Round<'_> {
             {
                 continue;
             }
+
             // The estimate of a table that was just filled may be far too low.
             let needs_split = ledger.is_unplanned(&name)
                 && (self.kind != RoundKind::Later
@@ -156,6 +170,7 @@ impl Round<'_> {
             again.extend((obstacle.is_some() || needs_split).then(|| name.clone()));
             ready.push(name);
         }
+
         if self.follows_binlog {
             // Any other may have been renamed just after the view's position, or be between the two
             // renames of gh-ost.
@@ -171,17 +186,20 @@ impl Round<'_> {
             again.extend(new.clone().cloned());
             ready.extend(new.cloned());
         }
+
         for table in &gone {
             warn!(
                 %table,
                 "the table is gone from the source or from the rules; its copy stays as it is"
             );
         }
+
         gone.extend_from_slice(&again);
         if !gone.is_empty() {
             self.plan_tables(view, &gone, &again, to, writer).await?;
         }
         ready.retain(|it| !self.ledger().must_begin_again(it));
+
         Ok(ready)
     }
 
@@ -193,9 +211,11 @@ impl Round<'_> {
             }
             false => ForeignKeys::Ignored,
         };
+
         let mut tables = Vec::from_iter(
             view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())),
         );
+
         if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty())
         {
             let all = Vec::from_iter(view.tables.keys().cloned());
@@ -206,6 +226,7 @@ impl Round<'_> {
                 .filter(|(name, _)| !own.contains_key(*name))
                 .for_each(|(_, it)| it.foreign_keys.clear());
         }
+
         // A `table copy` is meant to bring the table to the source's current state, whatever the
         // filters have omitted.
         let follows_filters = self.follows_binlog && self.kind != RoundKind::TableCopy;
@@ -214,6 +235,7 @@ impl Round<'_> {
             true => self.ownership.rules.filtered_changes(table, case_sensitive),
             false => FilteredChanges::default(),
         };
+
         Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys, filters))
     }
 
@@ -239,9 +261,11 @@ impl Round<'_> {
         let found =
             target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect())
                 .await?;
+
         for name in tables {
             let routed = &view.tables[name];
             let (create_sql, now) = &view.table_defs[name];
+
             // The bounds of chunks are key values, and are stored in the target.
             self.ownership.rules.ignored_columns.check_new_table(name, now).map_err(Error::from)?;
             let is_empty =
@@ -251,6 +275,7 @@ impl Round<'_> {
                 old.retain(|it| it != name);
                 continue;
             }
+
             // Without a NOT NULL unique key, rows that the target has already could be duplicated
             // unnoticed.
             if self.kind == RoundKind::First
@@ -264,27 +289,33 @@ impl Round<'_> {
                 }
                 .into());
             }
+
             let mut rows =
                 planned(name, &self.chunks(name, now, &routed.entry, &mut view.readers[0]).await?);
             let is_replicated = self.ledger().chunks(name).map(|it| it.is_replicated).eq([true]);
             rows.iter_mut().for_each(|row| row.is_replicated = is_replicated);
+
             let known = PlannedTable {
                 table_def: now.clone(),
                 identity: routed.identity.clone(),
                 found_empty: is_empty,
             };
+
             plans.push(TablePlan {
                 name: name.clone(),
                 rows,
                 create_sql: create_sql.clone(),
                 known,
             });
+
             if self.stop.is_requested() {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
         }
+
         let n_chunks: usize = plans.iter().map(|plan| plan.rows.len()).sum();
         info!(n_tables = plans.len(), n_chunks, "plan made");
+
         let stored = self.store(&old, plans, writer).await;
         dm_subtask::fail_point::pass("plan");
         stored
@@ -308,8 +339,10 @@ impl Round<'_> {
                 })
             ]);
         }
+
         let chunks = source::split(from, name, now, entry, &self.options).await;
         read_view::release(from).await.map_err(Error::Read)?;
+
         match chunks {
             // The table was altered after the view began. The next round splits it.
             Err(error) if error.retry() == Retry::Backoff => Ok(vec![Chunk::ALL]),
@@ -327,6 +360,7 @@ impl Round<'_> {
         let target = &self.ownership.target;
         let mut statements: Vec<SqlWrite> =
             old.iter().map(|table| chunk::remove(target, table)).collect();
+
         // A plan that replaces all others determines where replication starts. Store the databases'
         // default charsets as of then, which a later CREATE TABLE in the binlog inherits.
         let is_first = self.kind == RoundKind::First;
@@ -334,16 +368,19 @@ impl Round<'_> {
             let from = self.ownership.takeover.taken.resume.low_watermark;
             statements.extend(dm_subtask::schema_defaults::put_all(self.ownership, from).await?);
         }
+
         for plan in &plans {
             statements.extend(is_first.then(|| self.table_def_row(plan)));
             statements.extend(chunk::put_all(target, &plan.rows));
         }
+
         if !statements.is_empty() {
             statements.extend(is_first.then(|| {
                 task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))
             }));
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
+
         let mut ledger = self.ledger();
         for table in old {
             ledger.remove(table);
@@ -351,11 +388,13 @@ impl Round<'_> {
                 self.known.remove(table);
             }
         }
+
         for plan in plans {
             plan.rows.into_iter().for_each(|row| ledger.put(row));
             self.changed.remove(&plan.name);
             self.known.extend(is_first.then_some((plan.name, plan.known)));
         }
+
         Ok(())
     }
 
@@ -369,6 +408,7 @@ impl Round<'_> {
         to: &mut Conn,
     ) -> Result<Option<String>, Error> {
         const ALTERED: &str = "it was altered or replaced in the source";
+
         let then = self.known.get(name);
         if self.ledger().must_begin_again(name) {
             let was_interrupted = self.ledger().n_written(name) > 0;
@@ -378,6 +418,7 @@ impl Round<'_> {
                 |it| it.to_string(),
             )));
         }
+
         let same_table = then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity));
         let is_begun = self.ledger().is_partially_copied(name);
         let reason = match self.kind {
@@ -405,6 +446,7 @@ impl Round<'_> {
                 && self.owns_rows(name, routed, to).await?)
                 .then_some("DM needs the PROCESS privilege to rule out a TRUNCATE"),
         };
+
         Ok(reason.map(str::to_owned))
     }
 
@@ -430,11 +472,13 @@ impl Round<'_> {
             }
             .into());
         }
+
         writer
             .write(&[chunk::put(&self.ownership.target, &row)])
             .await
             .map_err(WriteRefusal::into_early_end)?;
         self.ledger().put(row);
+
         let cause = self
             .copier
             .interruption
@@ -447,6 +491,7 @@ impl Round<'_> {
             let restarts = view.progress.restarted_tables.entry(name.clone()).or_default();
             *restarts = (restarts.0 + 1, reason);
         });
+
         Ok(deletes)
     }
 
@@ -465,12 +510,14 @@ impl Round<'_> {
             .map(|found| found.table_def.clone())
             .map(|there| self.copier.indexes.complete(target, there));
         let is_empty = found.is_none_or(|found| !found.has_rows);
+
         // The target's table was created from the translated definition.
         let translated = |table: &Table| {
             let table = self.ownership.rules.ignored_columns.of(name).table(table);
             let table = ShardKeys::of_source(&self.ownership.rules.router, name).table(&table);
             self.ownership.translator.table_def(name, &table).unwrap_or_else(|| table.into_owned())
         };
+
         let then = self.known.get(name).map(|then| translated(&then.table_def));
         let leftover = Leftover {
             then: then.as_ref(),
@@ -481,6 +528,7 @@ impl Round<'_> {
             is_empty,
             needs_binary: self.needs_binary(name, there.as_ref()),
         };
+
         // Once replication runs, it alters the target table itself.
         let leftover = Leftover {
             now: if self.kind == RoundKind::First {
@@ -490,6 +538,7 @@ impl Round<'_> {
             },
             ..leftover
         };
+
         match revision::clear(&leftover) {
             Clearing::Nothing => return Ok(is_empty),
             Clearing::Drop => {
@@ -510,6 +559,7 @@ impl Round<'_> {
                 return self.delete_rows(&target.to_string(), routed, writer).await;
             }
         }
+
         Ok(true)
     }
 
@@ -549,6 +599,7 @@ impl Round<'_> {
                 return Ok(false);
             }
         }
+
         Ok(true)
     }
 
@@ -560,6 +611,7 @@ impl Round<'_> {
         view: &SnapshotPosition,
     ) {
         let ledger = self.ledger();
+
         // A task that reads no binlog reports the position from which none of the changes is
         // missing.
         let oldest = ledger.oldest_position().filter(|_| self.kind == RoundKind::First);
@@ -572,6 +624,7 @@ impl Round<'_> {
                 .tables
                 .insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
         }
+
         drop(ledger);
         *self.copier.estimated.lock() = estimated;
     }

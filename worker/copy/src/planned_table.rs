@@ -47,6 +47,7 @@ impl PlannedTable {
                 .and_then(|it| it.table_def.column(&column.name))
                 .is_some_and(|(_, it)| it.left_out);
         }
+
         Self {
             table_def,
             identity: identity.clone(),

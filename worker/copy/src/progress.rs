@@ -51,18 +51,21 @@ impl CopyMeter {
         {
             self.seen.pop_front();
         }
+
         let bps = match self.seen.front() {
             Some((at, bytes)) if *at < now_ms => {
                 counts.n_bytes.saturating_sub(*bytes) * 1000 / (now_ms - at)
             }
             Some(_) | None => 0,
         };
+
         let total_rows = counts
             .tables
             .iter()
             .map(|table| total_rows(table, estimated))
             .sum::<u64>()
             .max(counts.n_rows);
+
         let total_bytes = counts
             .tables
             .iter()
@@ -70,6 +73,7 @@ impl CopyMeter {
             .sum::<u64>()
             .max(counts.n_bytes);
         counts.tables.iter().for_each(|table| self.time(now_ms, table));
+
         LoadView {
             finished_bytes: counts.n_bytes,
             total_bytes,
@@ -111,11 +115,13 @@ fn total_rows(table: &TableCounts, estimated: &BTreeMap<TableName, (u64, u64)>) 
     if table.n_chunks_done == table.n_chunks {
         return table.n_rows;
     }
+
     let total = if table.n_chunks_done >= MIN_CHUNKS && !table.is_split_lazily {
         scale(table.n_rows_done, table.n_chunks, table.n_chunks_done)
     } else {
         estimated.get(&table.table).map_or(0, |(rows, _)| *rows)
     };
+
     total.max(table.n_rows)
 }
 
@@ -147,11 +153,13 @@ fn tables(
     };
     let mut tables: Vec<&TableCounts> = counts.tables.iter().collect();
     tables.sort_by_key(|table| rank(table));
+
     let view = |table: &TableCounts| {
         let timer = timers.get(&table.table).copied().unwrap_or_default();
         let total_rows = total_rows(table, estimated);
         let n_copied = table.n_rows.saturating_sub(timer.n_rows_before);
         let n_left = total_rows - table.n_rows;
+
         TableView {
             table: table.table.clone(),
             finished_rows: table.n_rows,
@@ -164,6 +172,7 @@ fn tables(
                 .then(|| scale(timer.elapsed_ms, n_left, n_copied) / 1_000),
         }
     };
+
     tables.into_iter().map(view).collect()
 }
 
@@ -205,10 +214,12 @@ mod tests {
         let mut meter = CopyMeter::default();
         let first = view(&mut meter, 0, vec![table("t", 0, 0)]);
         assert_eq!((first.eta_seconds, first.total_rows, first.total_bytes), (None, 100, 7_777));
+
         let next = view(&mut meter, 2_000, vec![table("t", 20, 1)]);
         assert_eq!((next.total_rows, next.total_bytes), (100, 1_000), "bytes as they are written");
         assert_eq!((next.bps, next.eta_seconds), (100, Some(8)));
         assert_eq!((next.tables[0].elapsed_seconds, next.tables[0].eta_seconds), (2, Some(8)));
+
         view(&mut meter, 11_000, vec![table("t", 20, 1)]);
         let still = view(&mut meter, 30_000, vec![table("t", 20, 1)]);
         assert_eq!(

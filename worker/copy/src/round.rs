@@ -87,6 +87,7 @@ impl<'a> Round<'a> {
         Box::pin(async move {
             self.rows = rows;
             self.load_stored(&mut self.target_conn().await?).await?;
+
             let before = self.ledger().clone();
             let end = Box::pin(self.run(view, tables)).await?;
             match (end, *self.ledger() != before) {
@@ -106,10 +107,12 @@ impl<'a> Round<'a> {
             }
             opened => opened?,
         };
+
         dm_subtask::fail_point::pass("view");
         let gone = Vec::from_iter(self.known.keys().filter(|name| !view.tables.contains_key(name)));
         let ignored = &self.ownership.rules.ignored_columns;
         ignored.check_list(&Vec::from_iter(view.tables.keys()), &gone).map_err(Error::from)?;
+
         let planned = self.ledger().tables().cloned().collect();
         Box::pin(self.run(view, &planned)).await
     }
@@ -120,6 +123,7 @@ impl<'a> Round<'a> {
         tables: &BTreeSet<TableName>,
     ) -> Result<RoundEnd, EarlyEnd> {
         let mut to = self.target_conn().await?;
+
         // It is idle while the source's tables are planned. A lost connection shows in the next
         // query.
         let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
@@ -130,37 +134,45 @@ impl<'a> Round<'a> {
         {
             return Err(Error::from(found).into());
         }
+
         let mut writer = self.writer(0)?;
         let planned = Box::pin(self.plan(&mut view, tables, &mut to, &mut writer)).await;
         self.park(writer).await;
+
         let mut ready = planned?;
         self.order.sort(&mut ready);
         Box::pin(self.record_unfiltered(&ready)).await?;
+
         let mut wanted = Vec::new();
         for table in &ready {
             let routed = &view.tables[table];
             let (create_sql, now) = &view.table_defs[table];
             let known = PlannedTable::updated(self.known.get(table), now, &routed.identity);
             self.known.insert(table.clone(), known);
+
             wanted.push(target::Wanted {
                 table,
                 create_sql: create_sql.clone(),
                 target: &routed.target.table,
             });
         }
+
         let to_defer = self.tables_to_defer(&view.tables, &mut to).await?;
         let (mut copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
         let _closed = to.disconnect().await;
         self.defer_indexes(to_defer).await?;
         self.estimate(&view.tables, &view.position);
+
         let mut jobs = Box::pin(self.chunk_jobs(&ready, &mut copies, &mut view)).await?;
         Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
         Box::pin(self.split_regions(&copies, &jobs)).await;
+
         let n_jobs = if copies.values().any(|table| table.split.is_some()) {
             usize::MAX
         } else {
             jobs.len()
         };
+
         let n_bytes: u64 = ready.iter().map(|table| view.tables[table].entry.data_bytes).sum();
         let writers = Box::pin(writers::provide(self, n_jobs, n_bytes)).await?;
         let duplicates = self.duplicate_rules(&view.tables, targets);
@@ -168,6 +180,7 @@ impl<'a> Round<'a> {
             self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
         let end = self.copy_chunks(&round, view, writers).await;
         self.show_incidents();
+
         end
     }
 
@@ -184,6 +197,7 @@ impl<'a> Round<'a> {
             if is_begun || self.stop.is_requested() {
                 continue;
             }
+
             let bounds: Vec<_> = jobs
                 .iter()
                 .filter(|job| job.row.table == *name)
@@ -204,6 +218,7 @@ impl<'a> Round<'a> {
         let mut copies = BTreeMap::new();
         let mut targets = Vec::new();
         let mut found = target::ensure_tables(to, wanted, self.ownership).await?;
+
         if self.kind == RoundKind::First && self.has_shard_ddls() {
             let mut shards = Vec::new();
             for (wanted, target_def) in wanted.iter().zip(&found) {
@@ -217,10 +232,12 @@ impl<'a> Round<'a> {
                     extracted,
                 }));
             }
+
             if Box::pin(target::merged::add_columns(to, &shards, self.ownership)).await? {
                 found = target::ensure_tables(to, wanted, self.ownership).await?;
             }
         }
+
         for (table_def, wanted) in found.into_iter().zip(wanted) {
             let name = wanted.table;
             copies.insert(
@@ -229,6 +246,7 @@ impl<'a> Round<'a> {
             );
             targets.push((name.clone(), table_def));
         }
+
         Ok((copies, targets))
     }
 
@@ -253,6 +271,7 @@ impl<'a> Round<'a> {
             dm_model::Flavor::MySql => Dialect::MySql,
             dm_model::Flavor::MariaDb => Dialect::MariaDb,
         };
+
         let spec = Spec {
             source: name,
             source_table_def: table_def,
@@ -266,6 +285,7 @@ impl<'a> Round<'a> {
             rewrites_json_doubles: false,
             ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
         };
+
         let mapping =
             if self.has_shard_ddls() { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
         let refused = |source| Error::Mapping {
@@ -273,8 +293,10 @@ impl<'a> Round<'a> {
             target: routed.target.table.clone(),
             source,
         };
+
         let is_large = routed.entry.data_bytes > self.options.chunk_bytes;
         let regions = || Regions::new(table_def, spec.target, target_table_def, spec.extracted);
+
         Ok(TableCopy {
             copy: Copy::with_mapping(&spec, mapping.map_err(|error| refused(error.into()))?),
             identity: routed.identity.clone(),
@@ -308,18 +330,21 @@ impl<'a> Round<'a> {
             let shard = CopiedShard { name: name.clone(), table_def, extracted };
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
+
         let collided = tables.iter().filter(|(name, _)| self.ledger().has_collided(name));
         let collided: BTreeSet<&TableName> =
             collided.map(|(_, routed)| &routed.target.table).collect();
         let begun = tables.iter().filter(|(name, _)| self.ledger().is_partially_copied(name));
         let begun: BTreeSet<&TableName> = begun.map(|(_, routed)| &routed.target.table).collect();
         let mut actions = BTreeMap::new();
+
         // A dump has one snapshot position, and its shards cannot be queried for equal keys.
         let reads_dump = self.ownership.config.mode.reads_dump();
         for (name, target) in targets {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else {
                 continue;
             };
+
             // A unique value can move to another row only through a second key or another shard.
             let may_move = begun.contains(&routed.target.table)
                 && (!routed.is_alone || target.unique_keys().count() > 1);
@@ -338,6 +363,7 @@ impl<'a> Round<'a> {
                 // The copy of one of the shards has stopped at a duplicate key before.
                 has_collided: collided.contains(&routed.target.table),
             };
+
             let action = match self.options.on_duplicate {
                 _ if self.kind == RoundKind::Repair => DuplicateAction::Replace,
                 _ if self.kind == RoundKind::TableCopy || overwrites => DuplicateAction::Stop,
@@ -349,6 +375,7 @@ impl<'a> Round<'a> {
             };
             actions.insert(name, (action, target));
         }
+
         DuplicateRules {
             source: self.ownership.source.rows.clone(),
             filter: self.options.filter.clone(),
@@ -369,6 +396,7 @@ impl<'a> Round<'a> {
         for (number, writer) in (0..).zip(writers) {
             pairs.spawn(pair(Arc::clone(round), number, Arc::clone(&readers), writer));
         }
+
         // The view is closed as soon as no pair needs it.
         drop(readers);
         let ownership = self.ownership;
@@ -380,6 +408,7 @@ impl<'a> Round<'a> {
             view_limit::wait_for_filtered(round, filtered).await;
             reached
         });
+
         let mut joined = Box::pin(self.join_pairs(round, pairs));
         let end = tokio::select! {
             biased;
@@ -390,6 +419,7 @@ impl<'a> Round<'a> {
                 joined.await
             }
         };
+
         let view_age_ms = dm_subtask::log_field::millis(view.opened_at.elapsed());
         info!(location = %view.position.location, view_age_ms, limit, "round ended");
         end
@@ -413,6 +443,7 @@ impl<'a> Round<'a> {
         jobs: VecDeque<ChunkJob>,
     ) -> Arc<CopyRound> {
         let statement_bytes = super::options::statement_bytes(&self.ownership.config);
+
         // Stops the pairs of this round, but not the unit.
         let stop = Stop { drain: self.stop.drain.child_token(), kill: self.stop.kill.clone() };
         Arc::new(CopyRound {
@@ -444,6 +475,7 @@ impl<'a> Round<'a> {
         // new view.
         let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
+
         // Wait for all pairs. The first failure asks the others to stop.
         while let Some(ended) = pairs.join_next().await {
             let end = match ended {
@@ -457,6 +489,7 @@ impl<'a> Round<'a> {
                     PairEnd::Left(Failure::new(report).into())
                 }
             };
+
             match end {
                 PairEnd::Done | PairEnd::Drained => continue,
                 PairEnd::ReaderLost(error) | PairEnd::TargetAltered(error) => lost = Some(error),
@@ -466,23 +499,28 @@ impl<'a> Round<'a> {
                 }
                 PairEnd::Left(early_end) => left = Some(worse(left.take(), early_end)),
             }
+
             round.stop.drain.cancel();
         }
+
         if self.kind != RoundKind::Repair {
             show_duplicates(&round.cell, &round.ledger);
         }
+
         if let Some(early_end) = left {
             return Err(early_end);
         }
         if self.stop.is_requested() {
             return Err(EarlyEnd::End(UnitEnd::Drained));
         }
+
         let changed = std::mem::take(&mut *round.changed.lock());
         let is_changed = !changed.is_empty();
         self.changed.extend(changed);
         if lost.is_none() && !is_changed && self.ledger().is_complete() {
             return Ok(RoundEnd::Complete);
         }
+
         Ok(self.interrupted(lost))
     }
 }

@@ -47,6 +47,7 @@ pub(super) async fn list(
             TableKind::Ghost | TableKind::Trash => false,
         })
     };
+
     Ok(all
         .into_iter()
         .filter(|entry| {
@@ -108,9 +109,11 @@ pub(super) async fn split(
             "the source table belongs to no consistent view: do not write to it while it is copied"
         );
     }
+
     let Some(key) = ChunkKey::of(table_def).filter(|key| key.order == Order::Integer) else {
         return Ok(vec![Chunk::ALL]);
     };
+
     let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
     let mut ranges =
         Ranges::new(table, table_def, &key, estimate, options.chunk_bytes_of(estimate));
@@ -126,6 +129,7 @@ pub(super) async fn split(
         };
         ranges.answer(&numbers);
     }
+
     Ok(ranges.finish())
 }
 

@@ -72,12 +72,15 @@ pub(super) async fn missing_schemas(
     for schema in sources {
         wanted.push((schema.clone(), ownership.rules.router.route_schema(schema)?));
     }
+
     wanted.extend_from_slice(targets);
     wanted.sort_by(|a, b| a.1.cmp(&b.1));
     wanted.dedup_by(|a, b| a.1 == b.1);
+
     let listed: BTreeSet<String> = schema::schemas(to).await?.into_iter().collect();
     let folded: BTreeSet<String> = listed.iter().map(|name| fold(name)).collect();
     let mut missing = Vec::new();
+
     for (schema, target) in wanted {
         let may_exist = folded.contains(&fold(&target)) || schema::is_system(&target);
         if listed.contains(&target)
@@ -87,6 +90,7 @@ pub(super) async fn missing_schemas(
         }
         missing.push((schema, target));
     }
+
     Ok(missing)
 }
 
@@ -103,10 +107,12 @@ pub(super) async fn create_schemas(
         statements.push(create.rename_database(&|_| target.clone()));
         missing.push(target);
     }
+
     for (outcome, target) in run_all(to, &statements).await?.into_iter().zip(missing) {
         outcome.map_err(|source| Error::CreateSchema { schema: target.clone(), source })?;
         info!(schema = %target, "target schema created");
     }
+
     Ok(())
 }
 
@@ -121,6 +127,7 @@ pub(super) async fn ensure_sequences(
     if !has_sequences(&ownership.source.facts) {
         return Ok(());
     }
+
     let is_replicated = |name: &TableName| ownership.rules.block_allow.allows_table(name);
     let selected = source::selected_schemas(from, &ownership.rules).await?;
     for entry in selected
@@ -137,6 +144,7 @@ pub(super) async fn ensure_sequences(
             info!(sequence = %target, "target sequence created");
         }
     }
+
     Ok(())
 }
 
@@ -153,6 +161,7 @@ async fn make_sequence(
     let next: Option<i64> =
         from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let (Some((_, create)), Some(next)) = (found, next) else { return Ok(()) };
+
     create_sequence(to, name, &create, Some(next), ownership).await
 }
 
@@ -187,8 +196,10 @@ pub(super) async fn ensure_table(
         &[],
     )
     .await?;
+
     let is_new = table_def(&mut to, target).await?.is_none();
     let there = ensure_tables(&mut to, std::slice::from_ref(&wanted), ownership).await?.pop();
+
     if is_new
         && let Ok((_, warnings)) = ownership.translator.translate_create(create_sql, &table.schema)
     {
@@ -196,7 +207,9 @@ pub(super) async fn ensure_table(
             ownership.context.cell.recent_ddls().push_translation(&format!("{table}: {warning}"));
         }
     }
+
     let _closed = to.disconnect().await;
+
     Ok(there.expect("invariant: each wanted table has a definition"))
 }
 
@@ -217,6 +230,7 @@ pub(super) async fn ensure_tables(
             .into_owned();
         projected.push(Wanted { create_sql, ..*table });
     }
+
     let mut found = table_defs(to, wanted.iter().map(|it| it.target).collect()).await?;
     let mut seen = BTreeSet::new();
     let missing: Vec<_> = projected
@@ -230,9 +244,11 @@ pub(super) async fn ensure_tables(
             found.insert(target, source::parse(target, &sql.unwrap_or_default())?);
         }
     }
+
     for (target, table_def) in &found {
         refuse_engine(target, table_def)?;
     }
+
     Ok(wanted.iter().map(|it| found[it.target].clone()).collect())
 }
 
@@ -246,8 +262,10 @@ async fn create_tables(
             if name == it.table { it.target.clone() } else { target_of(ownership, name) }
         })
     };
+
     let mut creates = Vec::new();
     let mut statements = Vec::new();
+
     for wanted in tables {
         let sql = ShardKeys::of_source(&ownership.rules.router, wanted.table)
             .create_sql(&wanted.create_sql);
@@ -259,6 +277,7 @@ async fn create_tables(
         statements.push(routed(&create, wanted));
         creates.push((*wanted, create));
     }
+
     for (mut outcome, (wanted, create)) in run_all(to, &statements).await?.into_iter().zip(creates)
     {
         let Wanted { table, target, .. } = *wanted;
@@ -271,6 +290,7 @@ async fn create_tables(
             );
             outcome = run(to, &routed(&unnamed, wanted)).await;
         }
+
         outcome.map_err(|source| Error::CreateTable {
             table: table.clone(),
             target: target.clone(),
@@ -279,6 +299,7 @@ async fn create_tables(
         info!(%table, %target, "target table created");
         dm_subtask::fail_point::pass("target-table");
     }
+
     Ok(())
 }
 
@@ -307,6 +328,7 @@ pub(super) async fn table_defs<'a>(
             schema::table_names(to).await?.iter().map(|entry| key(&entry.name)).collect();
         targets.retain(|name| listed.contains(&key(name)) || schema::is_system(&name.schema));
     }
+
     let found = schema::create_tables(to, &targets).await?.into_iter().zip(targets);
     found.filter_map(|(sql, target)| Some(parse(target, &sql?).map(|it| (target, it)))).collect()
 }
@@ -356,6 +378,7 @@ fn target_of(ownership: &Ownership, table: &TableName) -> TableName {
         .allows_table(table)
         .then(|| rules.router.route_table(table, source).ok())
         .flatten();
+
     routed.map_or_else(|| table.clone(), |target| target.table)
 }
 
@@ -367,6 +390,7 @@ fn translated(ownership: &Ownership, sql: &str, name: &TableName) -> Result<Piec
     for warning in warnings {
         warn!(difference = %format_args!("{name}: {warning}"), "DDL translated for the target");
     }
+
     Ok(piece)
 }
 
@@ -386,6 +410,7 @@ async fn run_all(
         source,
     };
     let replies = pipeline::run(conn, &requests).await.map_err(lost)?;
+
     Ok(replies
         .into_iter()
         .zip(statements)

@@ -96,12 +96,14 @@ impl Round<'_> {
     ) -> BoxFuture<'a, Result<View, Error>> {
         Box::pin(async move {
             let Ownership { source, context, config, .. } = self.ownership;
+
             // Replication finds the PREPARE of a later XA transaction, but that of an older one may
             // be purged.
             if self.kind == RoundKind::First && config.mode.has_sync() {
                 read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?)
                     .await?;
             }
+
             for _ in 0..LIST_TRIES {
                 let before = self.listing(tables).await?;
                 let names = Vec::from_iter(before.statements.keys().cloned());
@@ -116,17 +118,20 @@ impl Round<'_> {
                 if config.mode.has_sync() && location.is_empty() {
                     return Err(Error::NoBinlog);
                 }
+
                 let has_binlog = self.follows_binlog || self.kind == RoundKind::Repair;
                 let ddl_watch =
                     has_binlog.then(|| DdlWatch::start(source, &server, location.position.clone()));
                 let opened_at = Instant::now();
                 let after = self.listing(tables).await?;
                 let mut table_defs = BTreeMap::new();
+
                 for (name, sql) in after.statements {
                     let table_def = source::parse(&name, &sql)?;
                     let Some(earlier) = before.statements.get(&name) else {
                         continue;
                     };
+
                     // The texts also differ by the AUTO_INCREMENT counter.
                     let is_same =
                         *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
@@ -134,10 +139,12 @@ impl Round<'_> {
                         table_defs.insert(name, (sql, table_def));
                     }
                 }
+
                 if let Some(watch) = &ddl_watch {
                     let logged = watch.catch_up().await.map_err(Error::DdlWatch)?;
                     table_defs.retain(|name, _| !logged.may_have_changed(name));
                 }
+
                 if tables.is_some()
                     || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2]
                 {
@@ -151,8 +158,10 @@ impl Round<'_> {
                         table_defs,
                     });
                 }
+
                 info!("tables came, went or changed while the view was opened; opening another");
             }
+
             Err(Error::ListMoves)
         })
     }
@@ -167,6 +176,7 @@ impl Round<'_> {
         let statements = schema::create_tables(&mut conn, &names).await?.into_iter().zip(names);
         let statements = statements.filter_map(|(sql, name)| Some((name.clone(), sql?))).collect();
         let _closed = conn.disconnect().await;
+
         Ok(Listing { tables, statements })
     }
 
@@ -180,7 +190,9 @@ impl Round<'_> {
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
+
         let entries = source::list(conn, rules, online_ddl.as_ref()).await?;
+
         // `task-mode: full` may have to continue without the binlog, even if it has begun with it.
         let may_lack_binlog =
             self.kind == RoundKind::First && !self.ownership.config.mode.has_sync();
@@ -190,9 +202,11 @@ impl Round<'_> {
         if source.facts.lower_case_table_names == 0 {
             return Ok(tables);
         }
+
         // Replication looks chunks up by the names in row events.
         let logged =
             |name: TableName| TableName::new(target::fold(&name.schema), target::fold(&name.table));
+
         Ok(tables.into_iter().map(|(name, routed)| (logged(name), routed)).collect())
     }
 }

@@ -104,6 +104,7 @@ impl Coordinator {
             checks: BTreeMap::new(),
             revision: 0,
         };
+
         coordinator.committed(stored);
         coordinator
     }
@@ -112,6 +113,7 @@ impl Coordinator {
     /// in any order.
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
+
         // An entry with an empty table name describes a database.
         for entry in metadata.table_defs.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
@@ -120,9 +122,11 @@ impl Coordinator {
                 entry.from_sequence_number,
                 entry.existence,
             );
+
             if entry.needs_check {
                 self.add_checks([(entry.table.clone(), entry.from_sequence_number)]);
             }
+
             if self
                 .table_defs
                 .get(&table)
@@ -131,6 +135,7 @@ impl Coordinator {
                 self.table_defs.insert(table, entry);
             }
         }
+
         for row in metadata.suspended {
             self.waits.remove(&row.table);
             if !row.is_detached() {
@@ -202,6 +207,7 @@ impl Coordinator {
     fn fk_groups(&self) -> FkGroups {
         let config = &self.config;
         let merged = self.merged_targets();
+
         // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays
         // their cascades. In a merged table DM does so only if columns filled by the route
         // (`extracted`) identify the shard's rows.
@@ -210,6 +216,7 @@ impl Coordinator {
             config.parent_keys
                 || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
         };
+
         FkGroups::by_foreign_keys(config, self.existing().filter(is_connected))
     }
 
@@ -226,16 +233,19 @@ impl Coordinator {
         let suspend = |table: TableName| {
             let old = self.rows.get(&table);
             let Some(stream) = self.stream_of(&table) else { return old.cloned() };
+
             // The table has what its stream committed, plus what earlier streams committed for it.
             let mut progress = TableProgress::of_stream(closed.get(&stream)?);
             if let Some(old) = old {
                 progress = progress.union(&old.progress);
             }
+
             let since = old.filter(|old| old.is_detached()).map_or(now, |old| old.reason.since);
             let mut row = TableStream::new(table, progress, TableState::Ready, since);
             row.reason.partners = fk_groups.neighbours(&row.table).to_vec();
             Some(row)
         };
+
         fk_groups.of(tables).into_iter().filter_map(suspend).collect()
     }
 
@@ -254,10 +264,12 @@ impl Coordinator {
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > main_watermark);
+
         // With no table behind, no stream will ask again which tables existed before the watermark.
         if self.rows.is_empty() && self.history.has_old_entries() {
             Arc::make_mut(&mut self.history).forget_up_to(main_watermark);
         }
+
         self.rows.len() < n_before
     }
 
@@ -267,11 +279,13 @@ impl Coordinator {
         if let Some(target) = self.target_of(table) {
             self.refused_targets.remove(&target);
         }
+
         let mut row = self.rows.get(table).filter(|row| row.stream().is_none())?.clone();
         row.reason.is_paused = false;
         if matches!(row.reason.state, TableState::Refused(_)) {
             row.reason.state = TableState::Ready;
         }
+
         Some(row)
     }
 }

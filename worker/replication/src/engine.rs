@@ -97,6 +97,7 @@ impl Engine {
         // built before `correct_start` normalizes their letter case.
         let stored = SchemaVersions::new(&start.table_defs).keeping_drops_of(&config.merges.unseen);
         Spelling::new(&config).correct_start(&mut start);
+
         if start.role.combines {
             config.limits = Limits {
                 batch_rows: usize::MAX,
@@ -105,7 +106,9 @@ impl Engine {
                 ..config.limits
             };
         }
+
         let config = Arc::new(config);
+
         Self {
             // A catch-up stream never passes the main stream.
             limit: (start.role.stream != StreamId::MAIN).then_some(start.resume.low_watermark),
@@ -129,27 +132,34 @@ impl Engine {
         if self.ending == Ending::Ended {
             return Ok(());
         }
+
         self.reader.sequencer.on_time(now);
+
         let outcome = self.pass_on(now, input).and_then(|()| {
             self.complete_postponed();
             self.read();
             self.complete_postponed();
             self.commit_what_was_read();
+
             // A detached table resumes at an older position, and needs the table definitions of
             // that time.
             self.committer.keeps_history = self.reader.detached.is_in_use();
+
             // A stream that `combines` all changes into one batch sends nothing while it can still
             // read more.
             if !(self.combines && self.wants_events()) {
                 self.committer.dispatch(now, self.idle_progress());
             }
+
             self.end_if_settled()
         });
+
         if outcome.is_err() {
             self.ending = Ending::Ended;
             self.reader.forget_questions();
             self.committer.forget_commands();
         }
+
         // Not under `debug_assertions`: the cost grows with what is in flight.
         #[cfg(test)]
         assert_eq!(self.validate(), Ok(()));
@@ -207,6 +217,7 @@ impl Engine {
             }
             Input::Drain => self.drain(),
         }
+
         Ok(())
     }
 
@@ -261,12 +272,14 @@ impl Engine {
         let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else {
             return Ok(());
         };
+
         if let Some(part) = step.executed {
             self.reader.schemas.target_changed(&part.targets, &part.target_schemas);
         }
         if step.is_last {
             self.reader.sequencer.pending.ddl_over(transaction);
         }
+
         Ok(())
     }
 
@@ -278,8 +291,10 @@ impl Engine {
             if !self.reader.has_more() || self.limit_reached().is_some() {
                 return;
             }
+
             let turn = self.reader.read_event();
             self.commit_what_was_read();
+
             match turn {
                 Ok(Turn::Read) => {}
                 Ok(Turn::Idle) => return,
@@ -313,6 +328,7 @@ impl Engine {
         if self.is_at_limit() || self.is_at_stop() {
             return Some(Blocked::OtherStream);
         }
+
         self.committer.limit_reached(self.reader.n_bytes())
     }
 

@@ -58,9 +58,11 @@ impl Spelling {
         for entry in &mut start.table_defs {
             entry.table = self.of_table(&entry.table);
         }
+
         let unfinished = std::mem::take(&mut start.unfinished).into_iter();
         start.unfinished =
             unfinished.map(|(table, coverage)| (self.of_table(&table), coverage)).collect();
+
         for table in &mut start.children {
             *table = self.of_table(table);
         }

@@ -65,6 +65,7 @@ impl Coded for StatementFormatRefusal {
                  If only a tool uses the table, leave it out in `block-allow-list`",
             ),
         };
+
         Code::new(number, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
     }
 }
@@ -103,6 +104,7 @@ impl Tracer {
         if let Some(table) = replicated_table(&direct, config) {
             return Verdict::Stop(StatementFormatRefusal::Changes { table });
         }
+
         let mut pending = Vec::from_iter(&direct);
         let mut seen = BTreeSet::new();
         while let Some(effect) = pending.pop() {
@@ -112,6 +114,7 @@ impl Tracer {
             {
                 continue;
             }
+
             let effect = spelled(effect, config);
             match self.known.get(&effect) {
                 None => return Verdict::LookUp(self.asked.insert(effect).clone()),
@@ -127,6 +130,7 @@ impl Tracer {
                 },
             }
         }
+
         Verdict::Ignore
     }
 
@@ -145,8 +149,10 @@ impl Tracer {
         if self.asked.take_if(|asked| *asked == effect).is_none() {
             return;
         }
+
         let object = effect.object().clone();
         let is_write = matches!(effect, Effect::Write(..));
+
         // The source shows only current definitions. After a later DROP TRIGGER, for example, they
         // are incomplete.
         let is_redefined =
@@ -166,6 +172,7 @@ impl Tracer {
             }
             Consequences::Unreadable => Err(StatementFormatRefusal::Unreadable),
         };
+
         self.known.insert(effect, found);
     }
 
@@ -175,20 +182,24 @@ impl Tracer {
         use StatementKind::{
             AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger,
         };
+
         let adds_foreign_key = |it: &Statement| {
             it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent)
         };
+
         // A new trigger or foreign key may give consequences to any write, so forget everything.
         let Some(statement) = statement.filter(|it| it.kind != Trigger && !adds_foreign_key(it))
         else {
             *self = Self::default();
             return;
         };
+
         if statement.treatment() == Treatment::Ddl
             || matches!(statement.kind, CreateView | AlterView | DropView | Function | Procedure)
         {
             self.known.clear();
         }
+
         for removed in statement.removed(schema) {
             match removed {
                 Removed::Table(table) => drop(self.plain_tables.take(&table)),
@@ -196,6 +207,7 @@ impl Tracer {
                 Removed::View(_) | Removed::Routine(_) | Removed::Trigger(_) => {}
             }
         }
+
         // A new table has no triggers. With IF NOT EXISTS (`is_guarded`), the table may be an old
         // one.
         if statement.kind == CreateTable && !statement.is_guarded() {
@@ -228,6 +240,7 @@ fn replicated_table(effects: &BTreeSet<Effect>, config: &Config) -> Option<Table
             Operation::Delete => EventName::Delete,
         };
         let is_filtered = config.event_filter.evaluate_dml(&table, event) == FilterDecision::Drop;
+
         (config.block_allow.allows_table(&table) && !is_filtered).then_some(table)
     })
 }

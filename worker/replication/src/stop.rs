@@ -208,6 +208,7 @@ impl Coded for Error {
     fn code(&self) -> Code {
         use Class::{BinlogOp, Functional, SyncUnit};
         use Scope::{Downstream, Internal, Upstream};
+
         match self {
             Self::Decode(cause) => cause.code(),
             Self::UnknownEvent { .. } => Code::new(
@@ -496,6 +497,7 @@ impl RunError {
             "startLocation: [{}], endLocation: [{}]: {}",
             span.start, span.end, report.message
         );
+
         Self {
             report,
             start: Some(span.start),
@@ -516,10 +518,12 @@ impl RunError {
             };
             report.workaround = format!("{}{more}{SKIP}", report.workaround);
         }
+
         report.message = format!(
             "startLocation: [{}], endLocation: [{}], origin SQL: [{sql}]: {}",
             span.start, span.end, report.message
         );
+
         Self {
             report,
             start: Some(span.start),

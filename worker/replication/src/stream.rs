@@ -66,6 +66,7 @@ impl Stream {
         if !self.server_uuid.is_empty() && self.server_uuid != server_uuid {
             self.former_uuid.get_or_insert_with(|| self.server_uuid.clone());
         }
+
         self.server_uuid = server_uuid;
         self.event_start = self.read.position.clone();
         self.event_end = self.read.position.clone();
@@ -123,10 +124,12 @@ impl Stream {
         if artificial && file == self.event_end.file {
             return None;
         }
+
         self.event_end = BinlogPosition::new(file, offset);
         if artificial || self.phase != TransactionPhase::Between {
             return None;
         }
+
         self.former_uuid = None;
         self.read.position = self.event_end.clone();
         Some(self.event_end.clone())
@@ -208,12 +211,15 @@ impl Stream {
                 transaction.gtid
             }
         };
+
         self.former_uuid = None;
         self.read.position.clone_from(&self.event_end);
+
         if let (Some(set), Some(gtid)) = (&mut self.read.gtid, &gtid) {
             // The decoder and the set have the same flavor.
             let _is_same_flavor = set.follow(gtid);
         }
+
         Boundary { position: self.event_end.clone(), gtid }
     }
 
@@ -251,6 +257,7 @@ impl Stream {
         {
             let _is_same_flavor = set.follow(gtid);
         }
+
         EventSpan {
             start: Location::new(self.event_start.clone(), self.read.gtid.clone()),
             end: Location::new(self.event_end.clone(), end_gtid),
@@ -297,10 +304,12 @@ mod tests {
         stream.announce(Some(gtid(6)));
         stream.enter(&header(200), true);
         stream.open();
+
         let span = stream.span();
         assert_eq!(span.start.to_string(), "position: (b.000001, 100), gtid-set: 0-1-5");
         assert_eq!(span.end.to_string(), "position: (b.000001, 200), gtid-set: 0-1-6");
         assert_eq!(stream.read().position.offset, 4);
+
         stream.enter(&header(300), true);
         let boundary = stream.finish();
         assert_eq!((boundary.position.offset, boundary.gtid), (300, Some(gtid(6))));
@@ -329,6 +338,7 @@ mod tests {
         stream.restart("uuid".into());
         stream.enter(&header(256), true);
         assert_eq!((stream.pass().offset, stream.read().position.offset), (900, 900));
+
         // on another server the same file name means another position
         stream.restart("other".into());
         stream.enter(&header(256), true);
@@ -343,6 +353,7 @@ mod tests {
         stream.finish();
         stream.restart("other".into());
         stream.rotate("a.000007", 4, true);
+
         stream.enter(&header(300), true);
         stream.announce(Some(gtid(7)));
         assert_eq!(stream.read().to_string(), "position: (b.000001, 900), gtid-set: 0-1-6");

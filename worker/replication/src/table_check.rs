@@ -48,16 +48,19 @@ impl Unchecked {
         let mut changed: BTreeMap<TableName, bool> = BTreeMap::new();
         for piece in pieces {
             let Some(table) = piece.target() else { continue };
+
             let is_unchecked = |it: &TableName| {
                 changed
                     .get(it)
                     .copied()
                     .unwrap_or_else(|| self.committed.contains_key(it) || self.own.contains_key(it))
             };
+
             let partner = piece
                 .tables()
                 .find(|(role, _)| *role == TableRole::ExchangePartner)
                 .map(|(_, it)| it);
+
             match (piece.renamed_to(), partner) {
                 (Some(to), _) => {
                     let is_doubtful = is_unchecked(&table) || renumbers(piece);
@@ -69,9 +72,11 @@ impl Unchecked {
                 (None, _) => changed.extend(renumbers(piece).then_some((table, true))),
             }
         }
+
         let tables: BTreeSet<TableName> =
             changed.into_iter().filter_map(|(table, is)| is.then_some(table)).collect();
         self.own.extend(tables.iter().map(|table| (table.clone(), ddl)));
+
         tables
     }
 }
@@ -116,9 +121,11 @@ mod tests {
             follow(&mut unchecked, 5, "ALTER TABLE t ADD no INT AUTO_INCREMENT UNIQUE"),
             ["t"]
         );
+
         unchecked.notify(of_t(1));
         unchecked.notify(TablesToCheck::new());
         assert_eq!(follow(&mut unchecked, 6, "RENAME TABLE t TO u"), ["u"]);
+
         unchecked.notify(of_t(5));
         unchecked.notify(TablesToCheck::new());
         assert!(follow(&mut unchecked, 7, "RENAME TABLE t TO v").is_empty());

@@ -142,6 +142,7 @@ impl DueTable {
     ) -> TargetKind {
         let table = &self.row.table;
         let target = &self.target.table;
+
         // Whether another source's rules lead to this target: never, by an unrouted table of that
         // name, or by a route.
         let in_other_sources = match config.merges.others.way_to(target) {
@@ -150,8 +151,10 @@ impl DueTable {
             Reachability::SameName => others_have || self.row.reason.rows == TargetRows::None,
             Reachability::Route => true,
         };
+
         let mut marks = ShardMarks::default();
         let mut in_this_source = self.is_merged;
+
         for shard in known.iter().chain([table]) {
             let routed = config.router.route_table(shard, config.source.as_str());
             let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else {
@@ -160,10 +163,12 @@ impl DueTable {
             marks.add(shard, target, &routed.extracted);
             in_this_source |= shard != table;
         }
+
         let others = OtherWriters {
             in_this_source,
             in_other_sources: in_other_sources.then_some(&config.merges.others),
         };
+
         if !in_this_source && !in_other_sources {
             TargetKind::Own
         } else if marks.distinguish(&config.router, table, target, others) {
@@ -178,9 +183,11 @@ impl DueTable {
     /// the rows of an interrupted copy (`Partial`), or rows that have missed changes (`Unknown`).
     pub fn method(&self, config: &Config, found: CopyConditions<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
+
         if self.row.is_to_repair() {
             return self.method_of_repair(config, found);
         }
+
         // The table is new to the task, so no operator has agreed to delete rows that its target
         // already has.
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
@@ -231,11 +238,13 @@ impl DueTable {
                 Err(self.refusal("the source has dropped or renamed it"))
             };
         };
+
         let written = self.to_store(&config.ignored_columns.of(&self.row.table).table(now));
         let is_written = |name: &str| {
             written.column(name).is_some_and(|(_, it)| !it.left_out)
                 || self.target.extracted.iter().any(|(it, _)| it.eq_ignore_ascii_case(name))
         };
+
         // The columns of the unique key by which rows are matched.
         let key = now.identity().unwrap_or_default();
         let obstacle = if found.kind != TargetKind::Own {
@@ -252,6 +261,7 @@ impl DueTable {
         } else {
             self.obstacle(config, now, found)
         };
+
         obstacle.map_or(Ok(Method::Repair), |why| Err(self.refusal(why)))
     }
 
@@ -309,6 +319,7 @@ impl DueTable {
                 .and_then(|it| it.column(&column.name))
                 .is_some_and(|(_, it)| it.left_out);
         }
+
         table_def
     }
 

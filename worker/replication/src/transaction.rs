@@ -62,6 +62,7 @@ impl Transaction {
         {
             keys.remove(key);
         }
+
         keys
     }
 
@@ -262,9 +263,11 @@ impl Intake {
         self.safe |= safe;
         self.n_bytes +=
             row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
+
         if !self.postponed_tables.contains(&row.routed.target) {
             self.postponed_tables.insert(row.routed.target.clone());
         }
+
         self.postponed.push(PostponedRow { at: self.changes.len(), ..row });
         self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
     }
@@ -278,6 +281,7 @@ impl Intake {
     pub(crate) fn savepoint(&self) -> Savepoint {
         let n_changes = self.changes.len();
         let n_postponed = self.postponed.len();
+
         Savepoint {
             slice: self.next,
             n_changes,
@@ -337,6 +341,7 @@ impl Intake {
     fn clear(&mut self) -> Collected {
         self.raw = RawSize::default();
         self.kept.clear();
+
         Collected {
             changes: std::mem::take(&mut self.changes),
             postponed: std::mem::take(&mut self.postponed),
@@ -360,8 +365,10 @@ mod tests {
             assert!(!intake.is_full());
             intake.count_row(1);
         }
+
         assert!(intake.is_full() && !intake.is_full_of_bytes());
         assert_eq!(intake.cut().0, SequenceNumber(8));
+
         intake.count_row(1);
         assert_eq!(intake.transaction_first(), SequenceNumber(8));
         assert_eq!(intake.end().0, SequenceNumber(9));
@@ -374,6 +381,7 @@ mod tests {
         let sizes = [60, 60, 1, 1, 1, 1, 500, 1];
         let mut preview = intake.preview();
         let mut n_cuts = 0;
+
         for size in sizes {
             preview.count_row(size);
             if intake.is_full() {
@@ -383,6 +391,7 @@ mod tests {
             intake.count_row(size);
             assert_eq!(preview.n_cuts, n_cuts);
         }
+
         assert_eq!((n_cuts, intake.current()), (3, SequenceNumber(4)));
     }
 

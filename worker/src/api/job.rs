@@ -23,6 +23,7 @@ async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, S
         Ok(resolved) => resolved.config,
         Err(report) => return respond::<()>(&Err(report)),
     };
+
     match job
         .ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))?
     {

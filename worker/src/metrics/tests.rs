@@ -70,6 +70,7 @@ fn parse(text: &str) -> Scrape {
             scrape.samples.entry(name.to_owned()).or_default().push(labels.collect());
         }
     }
+
     scrape
 }
 
@@ -92,6 +93,7 @@ fn every_label_value_is_escaped_once() {
     for (_, cell) in board.cells() {
         cell.metrics().add("syncer_added_jobs_total", &["insert", "q_0", "a\"b\\c\nd", "e\"f"], 1);
     }
+
     let text = metrics.render();
     assert!(
         text.contains(r#",worker="w1",target_schema="a\"b\\c\nd",target_table="e\"f"} 1"#),
@@ -107,12 +109,14 @@ fn the_first_scrape_has_every_series_of_the_spec() {
         view.unit_view = UnitView::Sync(SyncView::default());
         view.progress.applied_until = Some(clock::wall());
     });
+
     let scrape = parse(&metrics.render());
     for line in SPEC.lines().filter(|line| !line.is_empty()) {
         let words: Vec<&str> = line.split(' ').collect();
         let name = format!("dm_{}", words[0]);
         let kind = words[1];
         assert_eq!(scrape.types.get(&name).map(String::as_str), Some(kind), "{name}");
+
         let sample = if kind == "histogram" { format!("{name}_bucket") } else { name.clone() };
         let samples = scrape.samples.get(&sample).unwrap_or_else(|| panic!("no sample of {name}"));
         let mut wanted: Vec<&str> = words[2].split(',').filter(|label| *label != "-").collect();
@@ -120,16 +124,19 @@ fn the_first_scrape_has_every_series_of_the_spec() {
             wanted.push("le");
         }
         wanted.sort_unstable();
+
         for labels in samples {
             let found: Vec<&str> = labels.keys().map(String::as_str).collect();
             assert_eq!(found, wanted, "{name}");
         }
+
         if let [first, second, n] = words.get(3..).unwrap_or_default() {
             let same = |labels: &BTreeMap<String, String>| {
                 labels
                     .iter()
                     .all(|(label, value)| label == "le" || samples[0].get(label) == Some(value))
             };
+
             let mut bounds: Vec<f64> = samples
                 .iter()
                 .filter(|labels| same(labels))
@@ -137,6 +144,7 @@ fn the_first_scrape_has_every_series_of_the_spec() {
                 .collect();
             bounds.retain(|bound: &f64| bound.is_finite());
             assert_eq!(bounds.len(), n.parse::<usize>().unwrap(), "buckets of {name}");
+
             let first_two: [f64; 2] = [first.parse().unwrap(), second.parse().unwrap()];
             assert_eq!(bounds[..2], first_two, "buckets of {name}");
         }
@@ -147,6 +155,7 @@ fn the_first_scrape_has_every_series_of_the_spec() {
 fn every_operation_and_every_node_is_there_from_the_start() {
     let (metrics, board) = process();
     board.open(id("s1"), Epoch(7), 1);
+
     let text = metrics.render();
     for line in [
         r#"dm_worker_operate_error{worker="w1",type="AutoResume"} 0"#,
@@ -163,6 +172,7 @@ fn duplicate_rows_are_shown_by_table() {
     let (metrics, board) = process();
     let cell = board.open(id("s1"), Epoch(7), 1);
     cell.update(|view| view.duplicate_rows = [(dm_model::TableName::new("a", "t"), 2)].into());
+
     let text = metrics.render();
     assert!(
         text.contains(
@@ -189,6 +199,7 @@ fn a_copy_is_also_shown_under_the_names_of_dms_tools() {
             ..LoadView::default()
         });
     });
+
     let text = metrics.render();
     for line in [
         r#"dumpling_dump_finished_rows{task="shop",source_id="s1"} 10.0"#,
@@ -205,6 +216,7 @@ fn a_copy_is_also_shown_under_the_names_of_dms_tools() {
     ] {
         assert!(text.lines().any(|it| it == line), "{line} in:\n{text}");
     }
+
     cell.update(|view| view.unit_view = UnitView::Sync(SyncView::default()));
     assert!(!metrics.render().contains("lightning_chunks{"), "the copy is over");
 }
@@ -215,8 +227,10 @@ fn lag_that_is_not_known_is_no_lag_of_zero() {
     let cell = board.open(id("s1"), Epoch(7), 1);
     let samples = || parse(&metrics.render()).samples.remove("dm_syncer_replication_lag_gauge");
     assert_eq!(samples(), None);
+
     cell.update(|view| view.unit_view = UnitView::Sync(SyncView::default()));
     assert_eq!(samples(), None);
+
     cell.update(|view| view.progress.applied_until = Some(clock::wall()));
     assert_eq!(samples().unwrap().len(), 1);
 }
@@ -229,15 +243,18 @@ fn a_subtask_has_series_while_it_is_on_the_board() {
         cell.announce(|view| view.stage = Stage::Running);
         cell.metrics().add("syncer_exit_with_error_count", &["true"], 2);
     }
+
     let text = metrics.render();
     assert!(
         text.contains(r#"dm_worker_task_state{task="shop",source_id="s1",worker="w1"} 2"#),
         "{text}"
     );
+
     let exits =
         r#"dm_syncer_exit_with_error_count{task="shop",source_id="s1",resumable_err="true"} 2"#;
     assert!(text.contains(exits), "{text}");
     assert_eq!(text.matches("# HELP dm_worker_task_state").count(), 1, "{text}");
+
     board.close(&id("s1"), Epoch(7));
     let text = metrics.render();
     assert!(!text.contains(r#"source_id="s1""#) && text.contains(r#"source_id="s2""#), "{text}");
@@ -251,9 +268,11 @@ fn names_and_labels_of_the_table_are_in_order() {
         .map(|series| series.name)
         .collect();
     names.sort_unstable();
+
     let n_names = names.len();
     names.dedup();
     assert_eq!(names.len(), n_names, "a name is there twice");
+
     for series in COUNTED {
         let n_other = series
             .labels
@@ -274,6 +293,7 @@ fn a_lost_commit_is_counted_by_what_was_found() {
     cell.metrics().lost_commit(&found);
     cell.metrics().lost_commit(&ApplierOutcome::RowMissing);
     cell.metrics().taken_over(Duration::from_millis(300), 4);
+
     let text = metrics.render();
     for (outcome, n) in [("committed", 1), ("not_committed", 0), ("unresolved", 1)] {
         let line = format!(
@@ -281,6 +301,7 @@ fn a_lost_commit_is_counted_by_what_was_found() {
         );
         assert!(text.lines().any(|it| it == line), "{line} in:\n{text}");
     }
+
     let labels = r#"{task="shop",source_id="s1",worker="w1"}"#;
     for line in [
         format!("dm_fence_takeovers_total{labels} 1"),
@@ -298,6 +319,7 @@ fn tables_without_end_are_counted_together() {
     for n in 0..5_000 {
         cell.metrics().add("syncer_added_jobs_total", &["insert", "q_0", "s", &format!("t{n}")], 1);
     }
+
     assert!(cell.metrics().of("syncer_added_jobs_total").len() <= 4_100);
     assert!(cell.metrics().count("syncer_added_jobs_total", &["", "", "", ""]) > 800);
 }

@@ -53,6 +53,7 @@ mod tests {
         let after = |seconds| start + Duration::from_secs(seconds);
         let mut newest = Newest::default();
         assert!(newest.takes(leader(1, 1), start), "nothing is known yet");
+
         newest.confirmed(leader(5, 2), start);
         for (term, node, seconds, expected) in [
             (4, 3, 1, false),
@@ -68,8 +69,10 @@ mod tests {
             let takes = newest.takes(leader(term, node), after(seconds));
             assert_eq!(takes, expected, "node {node} of term {term} after {seconds} s");
         }
+
         newest.confirmed(leader(6, 1), after(1));
         assert!(!newest.takes(leader(5, 3), after(2)), "a newer one was confirmed");
+
         newest.confirmed(leader(2, 1), after(20));
         assert!(newest.takes(leader(2, 1), after(21)), "a restored cluster begins at lower terms");
     }

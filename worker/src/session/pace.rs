@@ -72,6 +72,7 @@ mod tests {
                 pauses_ms.push((pace.pause_end() - now).as_millis());
                 now = pace.pause_end();
             }
+
             assert_eq!(pauses_ms, [50, 50, 50, 50, 50, 250, 250]);
             now += BURST;
         }

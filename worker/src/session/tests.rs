@@ -13,9 +13,11 @@ fn service(is_welcomed: bool) -> SessionService {
         keepalive_ttl: Duration::from_secs(5),
         ephemeral: false,
     };
+
     let join = vec!["old:1".to_owned(), "a:1".to_owned()];
     let mut service =
         SessionService::new(identity, join, None, Board::new(), Arc::default(), None, None);
+
     if is_welcomed {
         service.on_welcome(wire::Welcome {
             session_id: 7,
@@ -24,6 +26,7 @@ fn service(is_welcomed: bool) -> SessionService {
             ..wire::Welcome::default()
         });
     }
+
     service
 }
 
@@ -51,6 +54,7 @@ fn masters_of_another_cluster_end_nothing_and_teach_nothing() {
         Reason::Retired,
     ]
     .into_iter();
+
     // the reason is enough, without the id of the cluster
     let answers =
         all.map(|reason| rejected(reason, "theirs")).chain([rejected(Reason::WrongCluster, "")]);
@@ -70,8 +74,10 @@ fn masters_of_ours_are_learned_and_the_configured_ones_stay_in_reserve() {
     service.on_rejected("a:1", rejected(Reason::NotLeader, OURS)).unwrap();
     assert_eq!(addresses(&service), ["x:1", "y:1", "old:1", "a:1"]);
     assert!(service.is_answered);
+
     let reserve: Vec<_> = service.candidates().into_iter().map(|(_, reserve)| reserve).collect();
     assert_eq!(reserve, [Reserve::No, Reserve::No, Reserve::Yes, Reserve::Yes]);
+
     let error = service.on_rejected("a:1", rejected(Reason::Retired, OURS)).unwrap_err();
     assert!(matches!(error, Error::Retired { .. }));
 }
@@ -88,6 +94,7 @@ fn a_worker_that_knows_no_cluster_yet_follows_who_answers() {
 fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
     let mut service = service(true);
     service.session_id = 7;
+
     let assignment = wire::Assignment {
         task: "t".into(),
         source: "s".into(),
@@ -95,11 +102,13 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
         desired_stage: dm_proto::pb::Stage::Running.into(),
         ..wire::Assignment::default()
     };
+
     service.on_assignments(wire::Assignments {
         revision: 9,
         subtasks: vec![assignment],
         ..wire::Assignments::default()
     });
+
     let desired = service.desired();
     let (id, epoch) = desired
         .borrow()
@@ -110,11 +119,13 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
         .map(|(id, a)| (id.clone(), a.epoch))
         .next()
         .unwrap();
+
     service.lease.limit = Some(Duration::ZERO);
     service.lease.renewed -= Duration::from_secs(1);
     service.self_fence();
     let after = desired.borrow().clone().unwrap();
     assert!(after.subtasks.is_empty() && after.is_ours(&id, epoch), "{after:?}");
+
     service.on_expired("gone");
     let after = desired.borrow().clone().unwrap();
     assert!(after.subtasks.is_empty() && !after.is_ours(&id, epoch), "{after:?}");
@@ -133,15 +144,18 @@ fn texts_are_read_from_masters_that_share_them_and_from_those_that_do_not() {
         source_yaml: format!("source-id: {source}"),
         ..wire::Assignment::default()
     };
+
     let subtasks = vec![subtask("a"), subtask("b")];
     let whole = wire::Assignments { revision: 9, subtasks, ..wire::Assignments::default() };
     let mut shared = wire::Assignments { revision: 10, ..whole.clone() };
     shared.share_texts();
     assert!(shared.subtasks.iter().all(|one| one.task_yaml.is_empty()), "{shared:?}");
+
     for (revision, message) in [(9, whole), (10, shared)] {
         service.on_assignments(message);
         let desired = service.desired().borrow().clone().unwrap();
         assert_eq!(desired.revision, revision);
+
         let texts: Vec<_> = desired
             .subtasks
             .values()

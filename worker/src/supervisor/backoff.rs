@@ -41,6 +41,7 @@ impl BackoffRules {
         let Ok((source, _)) = SourceConfig::parse(source_yaml) else { return Self::default() };
         let checker = &source.checker;
         let least = Duration::from_millis(10);
+
         Self {
             enabled: checker.check_enable,
             min: checker.backoff_min.0.max(least),
@@ -90,12 +91,14 @@ impl Backoff {
         if !self.rules.enabled || !is_resumable(report) {
             return RetryDecision::LeavePaused;
         }
+
         let full = self.rules.min.as_secs_f64()
             * self.rules.factor.powi(i32::try_from(self.steps).unwrap_or(i32::MAX));
         let full = full.min(self.rules.max.as_secs_f64()).max(self.rules.min.as_secs_f64());
         if full < self.rules.max.as_secs_f64() {
             self.steps += 1;
         }
+
         let wait =
             if self.rules.jitter { full / 2.0 + full / 2.0 * dice.clamp(0.0, 1.0) } else { full };
         RetryDecision::ResumeAfter(Duration::from_secs_f64(wait))
@@ -144,6 +147,7 @@ mod tests {
         let lost = report(10002, Retry::Backoff);
         let waits: Vec<u64> = (0..11).map(|_| seconds(backoff.on_error(0, &lost, 0.0))).collect();
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+
         backoff.on_running(0);
         assert_eq!(
             seconds(backoff.on_error(3 * 300_000, &lost, 0.0)),
@@ -163,6 +167,7 @@ mod tests {
             backoff.on_error(0, &report(36027, Retry::Backoff), 0.5),
             RetryDecision::LeavePaused
         );
+
         let mut off = Backoff::new(BackoffRules { enabled: false, ..BackoffRules::default() });
         assert_eq!(
             off.on_error(0, &report(10002, Retry::Backoff), 0.5),

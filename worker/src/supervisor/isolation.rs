@@ -24,6 +24,7 @@ const NO_THREADS: Code = Code::new(
     "Raise the limits of dm-worker for threads and open files (`TasksMax` and `LimitNOFILE` \
      in systemd).",
 );
+
 const PANICKED: Code = Code::new(
     60812,
     Class::DmWorker,
@@ -57,6 +58,7 @@ pub(super) async fn run(
             UnitEnd::Drained
         }
     };
+
     cell.announce(|view| view.ownership.unsettled = true);
     end
 }
@@ -81,6 +83,7 @@ mod tests {
         let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
         let cell = Board::new().open(id, Epoch(1), 1);
         let kill = CancellationToken::new();
+
         let (_release, blocked) = std::sync::mpsc::channel::<()>();
         let operator = kill.clone();
         let units = async move {

@@ -54,12 +54,14 @@ pub fn plan(
 ) -> Vec<SupervisorStep> {
     let mut ends = Vec::new();
     let mut rest = Vec::new();
+
     for (id, have) in have {
         let ours = want.get(id).is_some_and(|want| want.epoch <= have.epoch);
         if !ours && !have.ending {
             ends.push(SupervisorStep::End(id.clone()));
         }
     }
+
     for (id, want) in want {
         match have.get(id) {
             None => rest.push(SupervisorStep::Start(id.clone())),
@@ -70,6 +72,7 @@ pub fn plan(
             Some(_) => {}
         }
     }
+
     ends.extend(rest);
     ends
 }
@@ -125,14 +128,17 @@ mod tests {
                 .map(|(epoch, revision)| (id(1), self::want(epoch, revision)))
                 .into_iter()
                 .collect();
+
             plan(&have, &want)
         };
+
         assert_eq!(one(None, None), []);
         assert_eq!(one(None, Some((5, 1))), [SupervisorStep::Start(id(1))]);
         assert_eq!(one(Some((5, 1, false)), None), [SupervisorStep::End(id(1))]);
         assert_eq!(one(Some((5, 1, true)), None), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 1))), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [SupervisorStep::Notify(id(1))]);
+
         assert_eq!(
             one(Some((5, 2, false)), Some((5, 1))),
             [],
@@ -152,6 +158,7 @@ mod tests {
         let want: BTreeMap<_, _> = (0..4).map(|n| (id(n), want(u64::from(n) + 10, 3))).collect();
         let mut have: BTreeMap<_, _> =
             (2..6).map(|n| (id(n), have(u64::from(n % 2) + 11, 2, false))).collect();
+
         for _ in 0..4 {
             for step in plan(&have, &want) {
                 match step {
@@ -168,6 +175,7 @@ mod tests {
                 }
             }
         }
+
         assert_eq!(plan(&have, &want), []);
         assert!(have.keys().eq(want.keys()));
     }

@@ -45,9 +45,11 @@ impl Relays {
                 Err(error) => error!(%error, "cannot start a relay log"),
             }
         }
+
         for source in self.services.keys().filter(|source| !wanted.contains_key(*source)) {
             board.relay(source).configure(None, Vec::new());
         }
+
         for (source, (settings, consumers)) in wanted {
             let relay = board.relay(&source);
             let span = error_span!("relay", %source);
@@ -72,6 +74,7 @@ impl Relays {
             ),
             shared @ (Address::Folder(_) | Address::S3(_)) => shared,
         };
+
         Ok(Settings {
             db: source.database(key.known())?,
             source,

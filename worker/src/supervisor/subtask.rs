@@ -124,6 +124,7 @@ impl SubtaskRunner {
         let end = CancellationToken::new();
         let kill = CancellationToken::new();
         let mailbox = Mailbox { desired: tx, end: end.clone(), kill: kill.clone() };
+
         let is_moved = desired.former.contains_key(&id);
         let life = Self {
             id,
@@ -140,6 +141,7 @@ impl SubtaskRunner {
             backoff: Backoff::new(rules),
             reason: Operation::Start,
         };
+
         (life, mailbox)
     }
 
@@ -153,6 +155,7 @@ impl SubtaskRunner {
             self.secret_key.clone(),
             self.cell.clone(),
         );
+
         let states = async move {
             let mut next = self.first();
             loop {
@@ -163,6 +166,7 @@ impl SubtaskRunner {
                 };
             }
         };
+
         tokio::select! {
             biased;
             () = states.instrument(span.clone()) => {}
@@ -190,9 +194,11 @@ impl SubtaskRunner {
     /// Runs the units once, from the takeover to their end.
     async fn attempt(&mut self) -> NextState {
         let assignment = self.desired.borrow_and_update().clone();
+
         // This run tries the refused rows again, except those of suspended tables.
         let before = self.cell.read();
         self.cell.refused_rows().retain(|table| before.is_detached(table));
+
         self.cell.announce(|view| {
             // the units report `Running` after the takeover; before it, the target may turn out to
             // belong to another owner
@@ -201,6 +207,7 @@ impl SubtaskRunner {
             view.error_at = None;
             view.desired_revision = assignment.desired_revision;
         });
+
         self.backoff.on_running(clock::monotonic_ms());
         let stop = Stop { drain: CancellationToken::new(), kill: self.kill.child_token() };
         let context = UnitContext {
@@ -213,12 +220,14 @@ impl SubtaskRunner {
             locks: self.locks.clone(),
             start_turn: StartTurn::new(self.queue()),
         };
+
         let units = isolation::run(
             Box::pin(unit::run(context, stop.clone())),
             stop.kill.clone(),
             self.cell.clone(),
         );
         let mut units = std::pin::pin!(units);
+
         loop {
             tokio::select! {
                 biased;
@@ -234,21 +243,25 @@ impl SubtaskRunner {
                     if changed.is_err() {
                         return NextState::End;
                     }
+
                     let (stage, revision) = {
                         let desired = self.desired.borrow_and_update();
                         (desired.desired_stage, desired.desired_revision)
                     };
                     self.cell.announce(|view| view.desired_revision = revision);
+
                     if stage == Stage::Running {
                         // Already running. The units pick up new `binlog` and `table` commands
                         // themselves.
                         continue;
                     }
+
                     self.cell.announce(|view| view.stage = Stage::Pausing);
                     let (ended, was_cut_off) = drain(&stop, &mut units).await;
                     if was_cut_off {
                         self.metrics.failed(Operation::Pause);
                     }
+
                     return self.on_paused(ended);
                 }
             }
@@ -306,6 +319,7 @@ impl SubtaskRunner {
                 };
                 error!(error = %report, resume_after_ms, "subtask paused by an error");
                 self.count(&report);
+
                 let resumes_at = match verdict {
                     RetryDecision::ResumeAfter(wait) => {
                         let wait_ms = i64::try_from(wait.as_millis()).unwrap_or(i64::MAX);
@@ -313,11 +327,13 @@ impl SubtaskRunner {
                     }
                     RetryDecision::LeavePaused => None,
                 };
+
                 self.cell.announce(|view| {
                     view.stage = Stage::Paused;
                     view.pause = Some(Pause::Error { report, resumes_at });
                     view.error_at = ddl_at;
                 });
+
                 match verdict {
                     RetryDecision::ResumeAfter(wait) => NextState::Rest(Some(wait)),
                     RetryDecision::LeavePaused => NextState::Rest(None),
@@ -332,6 +348,7 @@ impl SubtaskRunner {
         if view.stage != Stage::Running {
             self.metrics.failed(self.reason);
         }
+
         let series = match view.unit {
             Some(UnitKind::Sync | UnitKind::Relay) => "syncer_exit_with_error_count",
             Some(UnitKind::Load) if report.class == Class::SyncUnit => {
@@ -346,6 +363,7 @@ impl SubtaskRunner {
                 "loader_exit_with_error_count"
             }
         };
+
         let resumable = if is_resumable(report) { "true" } else { "false" };
         self.cell.metrics().add(series, &[resumable], 1);
         if series == "dumpling_exit_with_error_count" {
@@ -358,12 +376,14 @@ impl SubtaskRunner {
     async fn rest(&mut self, wait: Option<Duration>) -> NextState {
         let until = wait.map(|wait| Instant::now() + wait);
         let assignment = self.desired.borrow().clone();
+
         // Another server may have the transactions that the last one lacked.
         let follows_failover = wait.is_some()
             || matches!(
                 self.cell.read().pause,
                 Some(Pause::Error { report, .. }) if report.code == MISSING.number
             );
+
         let mut failover = Box::pin(unit::addresses::changed(
             assignment.clone(),
             self.secret_key.clone(),
@@ -374,6 +394,7 @@ impl SubtaskRunner {
             self.secret_key.clone(),
             self.cell.clone(),
         ));
+
         loop {
             let waited = async {
                 match until {
@@ -381,6 +402,7 @@ impl SubtaskRunner {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
                 () = self.end.cancelled() => return NextState::End,
@@ -388,7 +410,9 @@ impl SubtaskRunner {
                     if changed.is_err() {
                         return NextState::End;
                     }
+
                     let desired = self.desired.borrow_and_update().clone();
+
                     // A new `binlog` or `table` command alone does not resume the subtask.
                     if desired.desired_revision != self.cell.read().desired_revision {
                         return self.on_desired(&desired);
@@ -415,6 +439,7 @@ impl SubtaskRunner {
             self.cell.announce(|view| view.desired_revision = desired.desired_revision);
             return NextState::Rest(None);
         }
+
         match desired.desired_stage {
             // do not report the new revision now: together with the old error it would look like a
             // failed resume
@@ -452,6 +477,7 @@ async fn drain(
         }
         () = stop.kill.cancelled() => {}
     }
+
     let was_killed = stop.kill.is_cancelled();
     stop.kill.cancel();
     (units.await, !was_killed)

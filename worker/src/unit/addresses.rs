@@ -43,6 +43,7 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
         located = async { tokio::join!(source, locate_target(&config.target)) } => located,
         () = stop.requested() => return UnitEnd::Drained,
     };
+
     let address = |list: &DbConfig, chosen: Option<&DbConfig>| {
         chosen.filter(|it| *it != list).map(DbConfig::address)
     };
@@ -50,14 +51,17 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
         source: address(&config.from, source.as_ref().ok()),
         target: address(&config.target, target.as_ref().ok()),
     };
+
     context.cell.update(|view| view.addresses = in_use.clone());
     (pinned.config.from, pinned.config.target) = match (source, target) {
         (Ok(source), Ok(target)) => (source, target),
         (Err(error), _) | (_, Err(error)) => return UnitEnd::Failed(error.into()),
     };
+
     if in_use != AddressesInUse::default() {
         info!(source_address = in_use.source, target_address = in_use.target, "servers chosen");
     }
+
     let stop = Stop { drain: stop.drain.child_token(), kill: stop.kill.child_token() };
     let mut units = Box::pin(super::run_resolved(context, &pinned, &stop));
     tokio::select! {
@@ -65,6 +69,7 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
         end = &mut units => return end,
         () = either_moved(config, &in_use) => stop.drain.cancel(),
     }
+
     match timeout(DRAIN_LIMIT, &mut units).await {
         Ok(end @ (UnitEnd::Finished | UnitEnd::Fenced)) => return end,
         Ok(UnitEnd::Drained | UnitEnd::Failed(_)) => {}
@@ -73,6 +78,7 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
             context.cell.announce(|view| view.ownership.unsettled = true);
         }
     }
+
     UnitEnd::Failed(
         Report::new(MOVED, Retry::Backoff, "the source or the target has moved to another address")
             .into(),
@@ -86,6 +92,7 @@ pub(crate) async fn changed(assignment: Assignment, key: PasswordKey, cell: Stat
     else {
         return std::future::pending().await;
     };
+
     tokio::time::sleep(MIN_PAUSE).await;
     let in_use = cell.read().addresses;
     either_moved(&listed.config, &in_use).await;

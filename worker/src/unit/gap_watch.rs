@@ -49,6 +49,7 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
         ended = &mut replication => return ended,
         gap = Box::pin(first_gap(subtask, begun)) => gap,
     };
+
     drain.cancel();
     match replication.await {
         fenced @ (Ok(UnitEnd::Fenced) | Err(EarlyEnd::End(UnitEnd::Fenced))) => fenced,
@@ -92,9 +93,11 @@ async fn find_gap(
         let _closed = conn.disconnect().await;
         Ok::<_, dm_mysql::Error>((settings, gap))
     });
+
     let answer = SETTINGS.get((subtask.config.from.clone(), checks_replica), max_age, read).await?;
     let settings = &answer.0;
     let mut gap = answer.1.clone();
+
     if checks("binlog_db") && settings.database_filter().is_some() {
         let mut conn = source.connect().await?;
         let allowed = &subtask.rules.block_allow;
@@ -104,12 +107,15 @@ async fn find_gap(
             else {
                 continue;
             };
+
             let tables = schema::tables(&mut conn, Some(&database)).await?;
             if tables.iter().any(|entry| entry.is_table() && allowed.allows_table(&entry.name)) {
                 gap.get_or_insert(unlogged);
             }
         }
+
         let _closed = conn.disconnect().await;
     }
+
     Ok(gap)
 }

@@ -15,8 +15,10 @@ pub(super) async fn record(ownership: &mut Ownership) -> Result<(), EarlyEnd> {
     let _closed = conn.disconnect().await;
     let rules = &ownership.config.ignore_columns;
     check_update(&stored, rules).map_err(|error| Report::of(&error, Retry::Never))?;
+
     let mut rows = ownership.takeover.taken.rows.clone();
     let Some(row) = rows.first_mut().filter(|_| stored != *rules) else { return Ok(()) };
+
     let mut writer = ownership.writer(row.clone());
     let written = writer
         .write(&[task_fact::put(&ownership.target, &Fact::IgnoredColumns(rules.clone()))])
@@ -24,5 +26,6 @@ pub(super) async fn record(ownership: &mut Ownership) -> Result<(), EarlyEnd> {
     *row = writer.close().await;
     written.map_err(WriteRefusal::into_early_end)?;
     ownership.know_rows(&rows);
+
     Ok(())
 }

@@ -39,6 +39,7 @@ pub async fn follow_source(
         }
         show(&cell, Location::default());
     }
+
     std::future::pending().await
 }
 
@@ -61,6 +62,7 @@ fn show(cell: &StatusCell, end: Location) {
                     (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));
                 sync.remaining_seconds = None;
             }
+
             sync.source = end;
             view.source_error = None;
         }

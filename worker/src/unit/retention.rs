@@ -48,6 +48,7 @@ pub async fn follow(
         sleep(TICK).await;
         let assignment = desired.borrow().clone();
         let key = key.clone();
+
         let source_yaml = assignment.source_yaml.clone();
         let resolved =
             spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config))
@@ -62,6 +63,7 @@ pub async fn follow(
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             never = watched => match never {},
             _ = desired.wait_for(|it| it.source_yaml != source_yaml) => {}
@@ -100,6 +102,7 @@ impl Watcher {
         let mut is_denied = false;
         loop {
             let view = cell.read();
+
             // Repeated logins with a wrong password may lock the account.
             let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
             if let Some(needed) =
@@ -112,11 +115,14 @@ impl Watcher {
                     &answer,
                     Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never
                 );
+
                 let answer =
                     answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
                 due = Instant::now() + answer.unwrap_or(MIN_PERIOD);
             }
+
             self.show(cell);
+
             // The forecast of a subtask that has caught up changes only with the source's files.
             let is_steady = self.known.is_some()
                 && view.stage == Stage::Running
@@ -133,6 +139,7 @@ impl Watcher {
         let key = (self.config.from.clone(), by_gtid);
         let listed = LISTINGS.get(key, max_age, Box::pin(list(&source, by_gtid))).await?;
         let facts = &listed.facts;
+
         let listing = listed.listing.clone();
         let n_files = u32::try_from(listing.files.len()).unwrap_or(u32::MAX);
         let period = (PERIOD_PER_FILE * n_files).clamp(MIN_PERIOD, MAX_PERIOD);
@@ -144,16 +151,19 @@ impl Watcher {
             }
             None => Tracker::new(listing),
         };
+
         let known =
             self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
         let name = format!("{}/retention", self.cluster);
         let server_id =
             log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
+
         for file in known.tracker.undated(known.resume_position(needed)) {
             if let Some(at) = direct::created_at(&source, facts, server_id, &file).await? {
                 known.tracker.set_created(file, at);
             }
         }
+
         Ok(period)
     }
 
@@ -167,6 +177,7 @@ impl Watcher {
             return cell
                 .update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
         };
+
         if forecast.risk.needs_action()
             && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk)
         {
@@ -176,6 +187,7 @@ impl Watcher {
                 "the binlog retention is too short"
             );
         }
+
         cell.update(|view| view.binlog_retention = Some(forecast));
     }
 
@@ -187,18 +199,22 @@ impl Watcher {
         {
             return Activity::Paused;
         }
+
         let Some(load) = view.load().filter(|_| view.is_in_round()) else {
             return Activity::Replicating;
         };
+
         let position = &load.location.position;
         let remaining = load.eta_seconds.map(Duration::from_secs);
         if self.config.mode.reads_dump() {
             return Activity::Copying { remaining };
         }
+
         let since = previous
             .filter(|(seen, _)| seen == position)
             .map_or_else(Instant::now, |(_, since)| since);
         self.round = Some((position.clone(), since));
+
         Activity::in_round(remaining, since.elapsed(), self.config.dump.max_view_age)
     }
 }
@@ -238,10 +254,12 @@ async fn list(source: &Connector, by_gtid: bool) -> dm_mysql::Result<Listed> {
         Some(oldest) => retention::purged_gtids(&mut conn, facts.flavor, &oldest.name).await?,
         None => None,
     };
+
     let _closed = conn.disconnect().await;
     let files =
         files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
     let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };
+
     Ok(Listed { facts, listing, answered_at: Instant::now(), purged })
 }
 

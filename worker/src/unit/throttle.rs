@@ -18,6 +18,7 @@ pub(super) async fn follow(
     let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync))
         .then_some(config.copy_from());
     let mut settings = Default::default();
+
     loop {
         let file = desired.borrow_and_update().task_yaml.clone();
         match TaskConfig::parse(&file) {
@@ -26,6 +27,7 @@ pub(super) async fn follow(
                 warn!(%error, "cannot read the new task file; the throttle settings are unchanged")
             }
         }
+
         let changed = async { desired.wait_for(|it| it.task_yaml != file).await.is_ok() };
         let publish = |gauges: Vec<Gauge>| {
             if gauges.iter().any(|gauge| gauge.limiting_for.is_some()) {

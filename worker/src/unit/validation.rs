@@ -26,6 +26,7 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
             let assignment = desired.borrow_and_update().clone();
             subtask.peers =
                 peers(&assignment.task_yaml, &assignment.peer_source_yamls, &key, &subtask.config);
+
             let changed = async {
                 desired
                     .wait_for(|it| it.peer_source_yamls != assignment.peer_source_yamls)
@@ -39,6 +40,7 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
             }
         }
     };
+
     AbortOnDropHandle::new(Tasks::new().spawn("validator", Box::pin(validate)))
 }
 
@@ -47,6 +49,7 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     if !ownership.config.mode.has_source() {
         return UnitEnd::Finished;
     }
+
     let location =
         ownership.context.cell.read().load().map(|load| load.location.clone()).unwrap_or_default();
     let subtask = subtask(ownership, Replication::CopyOnly(location));

@@ -205,6 +205,7 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         Some(stage @ (Stage::Running | Stage::Paused | Stage::Stopped)) => stage,
         Some(_) | None => return Err(Error::Stage { subtask: id, stage: wire.desired_stage }),
     };
+
     let mut operators = Vec::with_capacity(wire.operators.len());
     for operator in wire.operators {
         operators.push(parse_operator(&operator).ok_or_else(|| Error::Operator {
@@ -212,6 +213,7 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
             what: format!("{operator:?}"),
         })?);
     }
+
     let table_commands = wire.table_commands.iter().map(|command| {
         parse_table_command(command)
             .ok_or_else(|| Error::Operator { subtask: id.clone(), what: format!("{command:?}") })
@@ -230,6 +232,7 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         table_commands,
         take_over: wire.take_over,
     };
+
     Ok((id, assignment))
 }
 
@@ -270,12 +273,14 @@ pub fn parse_relays(
         key: key.known().cloned(),
         has_start_time: one.has_start_time,
     };
+
     let relay = |one: session::RelayAssignment| RelayAssignment {
         source_yaml: one.source_yaml,
         is_paused: one.paused,
         revision: one.revision,
         consumers: one.consumers.into_iter().map(consumer).collect(),
     };
+
     wire.into_iter().map(relay).collect()
 }
 
@@ -323,6 +328,7 @@ mod tests {
             position: "mysql-bin.000001:4".into(),
             sqls: vec!["ALTER TABLE `a`.`b` ADD COLUMN c INT".into()],
         };
+
         let (id, assignment) =
             parse(session::Assignment { operators: vec![operator], ..wire() }).unwrap();
         assert_eq!(id.to_string(), "shop/mysql-01");
@@ -336,6 +342,7 @@ mod tests {
             parse(session::Assignment { desired_stage: pb::Stage::Pausing.into(), ..wire() }),
             Err(Error::Stage { .. })
         ));
+
         let revert =
             session::Operator { op: pb::ErrorOp::Revert.into(), ..session::Operator::default() };
         assert!(matches!(

@@ -41,13 +41,16 @@ impl ResolvedSubtask {
         if *key == PasswordKey::Missing {
             refuse_encrypted(&config).map_err(fail)?;
         }
+
         if source.enable_relay {
             // Otherwise the subtask would wait for a relay log that cannot start.
             source.relay_address(key.known()).map_err(fail)?;
         }
+
         if let Some(refusal) = config.refusals().into_iter().next() {
             return Err(fail(refusal));
         }
+
         Ok(Self {
             rules: config.rules().map_err(fail)?,
             online_ddl: online_ddl(&config.online_ddl)?,
@@ -71,6 +74,7 @@ fn online_ddl(rules: &task::OnlineDdlPatterns) -> Result<Option<OnlineDdl>, Repo
     if !rules.enabled {
         return Ok(None);
     }
+
     let compiled = OnlineDdl::compile(&rules.shadow_table_rules, &rules.trash_table_rules);
     compiled.map(Some).map_err(|error| {
         Report::new(BAD_PATTERN, Retry::Never, "online DDL patterns").with_cause(error.to_string())

@@ -88,6 +88,7 @@ impl SubtaskMetrics {
                 found = Some(histogram.clone());
             }
         });
+
         found
     }
 
@@ -117,6 +118,7 @@ impl SubtaskMetrics {
             let Some(series) = COUNTED.iter().find(|series| series.name == *name) else { return };
             values.entry(key.clone()).or_insert_with(|| first(series.kind));
         }
+
         if let Some(value) = values.get_mut(&key) {
             change(value);
         }

@@ -65,6 +65,7 @@ impl LockClient {
                 .ok()?;
             answer.await.ok()
         };
+
         timeout(ANSWER_LIMIT, asked).await.ok()?
     }
 }
@@ -82,6 +83,7 @@ mod tests {
         let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
         let (client, requests) = LockClient::channel();
         let gate = Semaphore::new(0);
+
         // This leader answers with the version that it was asked about.
         let leader = |question: LockQuestion| {
             gate.acquire().map(move |_| {
@@ -91,11 +93,13 @@ mod tests {
                 })
             })
         };
+
         let unit = async {
             // A unit that is resumed under the same epoch counts from the start again.
             let [old, new] =
                 [7, 1].map(|version| Arc::new(ShardReport { version, ..ShardReport::default() }));
             assert_eq!(client.exchange(&id, Epoch(1), &old).await, None);
+
             let (answer, ()) =
                 tokio::join!(client.exchange(&id, Epoch(1), &new), async { gate.add_permits(1) });
             assert_eq!(answer.unwrap().versions[0].1, 2);

@@ -80,6 +80,7 @@ impl Ownership {
             Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
         let counts = Arc::clone(context.cell.metrics());
+
         let target = FenceTarget::new(
             &target,
             config.meta_schema.clone(),
@@ -96,6 +97,7 @@ impl Ownership {
             from_foreign_cluster: context.assignment.take_over,
             contents: RowColumns::Trusted,
         };
+
         // The source has answered already, so a start whose source is unreachable never holds a
         // turn.
         let steps = Box::pin(async {
@@ -105,6 +107,7 @@ impl Ownership {
             context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
             Ok::<_, EarlyEnd>((supported, takeover))
         });
+
         let address = format!("{}:{}", config.target.host, config.target.port);
         let (supported, mut takeover) = context.start_turn.begin(&address, steps).await?;
         let translator = Translator::new(
@@ -117,6 +120,7 @@ impl Ownership {
                 .with_binary_columns(&config.binary_columns)
                 .with_table_ids(&config.table_ids),
         );
+
         let control_rows = takeover
             .taken
             .rows
@@ -124,6 +128,7 @@ impl Ownership {
             .filter(|row| row.stream == StreamId::CONTROL)
             .cloned()
             .collect();
+
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         info!(
             location = %takeover.taken.resume.location,
@@ -131,8 +136,10 @@ impl Ownership {
             n_killed = takeover.taken.n_killed,
             "target taken over"
         );
+
         let ResolvedSubtask { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
+
         Ok(Self {
             context,
             begun,
@@ -174,6 +181,7 @@ impl Ownership {
         }
     }
 }
+
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also
 /// asks what the target supports, unless another subtask has asked since this start has `begun`.
 async fn inspect_target(
@@ -185,10 +193,12 @@ async fn inspect_target(
     const TRIES: u32 = 10;
     /// Subtasks that start together share the lists of collations and the probes of the parser.
     static SUPPORTED: Answers<DbConfig, Capabilities> = Answers::new();
+
     let mut n_tries = 0;
     let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
     let (present, n_known, supported) = loop {
         n_tries += 1;
+
         let asked = async {
             let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
             let present = async {
@@ -200,6 +210,7 @@ async fn inspect_target(
                 let key = target.connector().config().clone();
                 let supported =
                     Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
+
                 Ok::<_, dm_mysql::Error>((
                     present,
                     task_fact::load(&mut conn, target).await?.n_appliers,
@@ -207,10 +218,12 @@ async fn inspect_target(
                 ))
             }
             .await;
+
             // if the connection does not close, the server ends it
             let _ = conn.disconnect().await;
             present
         };
+
         match asked.await {
             Ok(present) => break present,
             Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
@@ -220,10 +233,12 @@ async fn inspect_target(
             Err(error) => return Err(error.into()),
         }
     };
+
     // Otherwise the subtask would start over, and write into tables that it has already filled.
     if present.is_empty() && context.cell.read().has_seen_checkpoint() {
         return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
     }
+
     match missing_applier(&present, n_known) {
         None => Ok(supported),
         Some(report) => Err(Failure::new(report).into()),

@@ -28,6 +28,7 @@ pub async fn put_all(
     let now = charsets::read(&mut conn).await;
     let _closed = conn.disconnect().await;
     let now: BTreeMap<_, _> = now?.schemas.iter().cloned().collect();
+
     let schemas = ownership
         .source
         .charsets
@@ -45,6 +46,7 @@ pub async fn put_all(
         },
         copied: None,
     });
+
     Ok(rows.map(|row| table_def::put(&ownership.target, &row)).collect())
 }
 

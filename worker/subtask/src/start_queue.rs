@@ -73,6 +73,7 @@ impl StartQueue {
 
     fn turns_of(&self, target: &str) -> Arc<Semaphore> {
         let mut targets = self.targets.lock();
+
         // Every permit and every waiter has a reference.
         targets.retain(|_, turns| Arc::strong_count(turns) > 1);
         Arc::clone(
@@ -104,6 +105,7 @@ impl StartTurn {
         self.take(&self.of_worker, Arc::clone(&self.queue.turns)).await;
         let woken = Notify::new();
         let mut steps = pin!(steps);
+
         // The set polls `steps` only after their own wake-ups, and not after every one of the
         // surrounding task.
         let mut watched = FuturesUnordered::new();
@@ -111,6 +113,7 @@ impl StartTurn {
             woken.notify_one();
             steps.as_mut().poll(cx)
         }));
+
         let silence =
             async { while timeout(self.queue.silence_limit, woken.notified()).await.is_ok() {} };
         let result = tokio::select! {
@@ -121,8 +124,10 @@ impl StartTurn {
                 watched.select_next_some().await
             }
         };
+
         let output = result?;
         self.take(&self.of_worker, Arc::clone(&self.queue.turns)).await;
+
         Ok(output)
     }
 
@@ -142,6 +147,7 @@ impl StartTurn {
         if held.lock().is_some() {
             return;
         }
+
         // the semaphore is never closed
         let Ok(permit) = turns.acquire_owned().await else { return };
         let limit = self.queue.turn_limit;
@@ -184,6 +190,7 @@ mod tests {
         yield_now().await;
         let mut waiting = pin!(second.begin("b", ready(DONE)));
         assert!(poll!(&mut waiting).is_pending());
+
         first.end();
         assert!(passes(waiting).await);
     }
@@ -198,8 +205,10 @@ mod tests {
             _ = &mut blocked => panic!("the lock is still held"),
             has_passed = passes(second.begin("b", ready(DONE))) => assert!(has_passed),
         }
+
         unlock.send(()).unwrap();
         assert!(poll!(&mut blocked).is_pending());
+
         second.end();
         assert!(passes(blocked).await);
     }
@@ -211,12 +220,15 @@ mod tests {
         first.let_other_targets_pass();
         let other = StartTurn::new(&first.queue);
         assert!(passes(other.begin("b", ready(DONE))).await);
+
         other.end();
         while first.queue.turns.available_permits() == 0 {
             yield_now().await;
         }
+
         let mut waiting = pin!(second.begin("a", ready(DONE)));
         assert!(poll!(&mut waiting).is_pending());
+
         first.end();
         assert!(passes(waiting).await);
     }

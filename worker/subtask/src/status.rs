@@ -125,9 +125,11 @@ impl Board {
             .get(&id)
             .map(StatusCell::read)
             .is_some_and(|old| old.epoch == epoch && old.ownership.unsettled);
+
         if let Some(former) = former {
             view.inherit(former, now);
         }
+
         let cell = StatusCell {
             view: Arc::new(Mutex::new(view)),
             metrics: Arc::default(),
@@ -138,9 +140,11 @@ impl Board {
             relay: self.relay(&id.source),
             urgent: Arc::clone(&self.urgent),
         };
+
         cells.insert(id, cell.clone());
         drop(cells);
         self.urgent.notify_one();
+
         cell
     }
 
@@ -156,6 +160,7 @@ impl Board {
         {
             cells.remove(id);
         }
+
         drop(cells);
         self.urgent.notify_one();
     }
@@ -197,10 +202,12 @@ impl Board {
                     .get_or_insert_with(|| pb::ProcessResult::failed([error]));
             }
         }
+
         for (source, status) in self.relay_statuses() {
             let report = reports.entry(source).or_default();
             (report.relay_revision, report.relay) = (status.revision, Some(wire::relay(status)));
         }
+
         reports
             .into_iter()
             .map(|(source, report)| session::SourceReport { source: source.to_string(), ..report })

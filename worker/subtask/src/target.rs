@@ -32,6 +32,7 @@ pub(crate) fn missing_applier(present: &[u16], n_known: u16) -> Option<Report> {
         .map(|(wanted, _): (u16, _)| wanted);
     let next = u16::try_from(present.len()).unwrap_or(u16::MAX);
     let missing = gap.or((next < n_known).then_some(next))?;
+
     Some(Report::new(ROWS_GONE, Retry::Never, format!("the row of applier {missing} is gone")))
 }
 

@@ -12,6 +12,7 @@ pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
     let others = ownership.others.clone();
     let limiter = ownership.context.cell.throttle().validation.clone();
     let desired = ownership.context.desired.borrow();
+
     Subtask {
         config,
         peers: peers(

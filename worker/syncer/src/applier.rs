@@ -180,6 +180,7 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let number = self.applier.number();
         let waiting = self.applier.ddl_waiting();
+
         let mut work = Box::pin(async move {
             self.work(&mut jobs).await;
             if !self.applier.ddl_waiting().is_left() {
@@ -192,6 +193,7 @@ impl ApplierTask {
             () = shared.kill.cancelled() => {}
             () = &mut work => return,
         }
+
         // The applier was killed. If it is only waiting for a DDL (`leave` returns true), keep its
         // connection alive elsewhere: disconnecting could abort an ALTER that has run for hours.
         if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
@@ -205,9 +207,11 @@ impl ApplierTask {
             self.answer(ApplierAnswer::Ended(end)).await;
             return;
         }
+
         self.answer(ApplierAnswer::Opened).await;
         let mut ping = interval(Applier::PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         // `None` while the connection is closed for lack of work.
         let mut worked_at = Some(Instant::now());
         loop {
@@ -219,13 +223,16 @@ impl ApplierTask {
                         self.answer(ApplierAnswer::Ended(end)).await;
                         return;
                     }
+
                     let answer = self.act(job).await;
                     worked_at = Some(Instant::now());
+
                     let ended = matches!(answer, ApplierAnswer::Ended(_));
                     self.answer(answer).await;
                     if ended {
                         return;
                     }
+
                     ping.reset();
                 }
                 _ = ping.tick(), if worked_at.is_some() => {
@@ -236,7 +243,9 @@ impl ApplierTask {
                         worked_at = None;
                         continue;
                     }
+
                     self.applier.ping().await;
+
                     // so a target that was restarted without its last commits is noticed even while
                     // the source writes nothing
                     if let Err(end) = self.open().await {
@@ -277,16 +286,19 @@ impl ApplierTask {
             ApplierJob::Ddl(command) => self.ddl(&command).await,
             ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
         };
+
         done.unwrap_or_else(ApplierAnswer::Ended)
     }
 
     async fn run_batch(&mut self, mut batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
         let decided = undecided::decide(&mut batch, &self.shared.source, &mut self.source).await;
         decided.map_err(|report| ApplierEnd::Failed { batch: Some(batch.id), report })?;
+
         let since = Instant::now();
         let written = batch.statements();
         self.spent.writing = Some(since.elapsed());
         self.spent.n_statements = written.len();
+
         match self.write(&batch, written).await {
             // Fewer and larger statements write the same rows faster. But they may fail where the
             // source's own statements did not, because the source changed the rows one after the
@@ -301,6 +313,7 @@ impl ApplierTask {
             }
             done => done.map_err(|not| not.into_end_of(&batch, &self.shared))?,
         }
+
         Ok(ApplierAnswer::Committed(batch.id))
     }
 
@@ -309,6 +322,7 @@ impl ApplierTask {
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
         let mut statements: Vec<SqlWrite> =
             table_defs::put(&self.shared.target, &batch.table_defs, &[]);
+
         // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So
         // these are saved in the target: `xa` for transactions that are still prepared, `archived`
         // for committed ones.
@@ -321,6 +335,7 @@ impl ApplierTask {
         );
         statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
         let n_before = statements.len();
+
         // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete
         // their children too.
         let written = match &self.shared.foreign_key_checks {
@@ -329,6 +344,7 @@ impl ApplierTask {
         };
         let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
         statements.extend(written.into_iter().map(cascade::statement));
+
         let affected =
             self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
         let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
@@ -340,6 +356,7 @@ impl ApplierTask {
             start: batch.start.clone(),
             end: batch.end.clone(),
         });
+
         Ok(())
     }
 
@@ -376,6 +393,7 @@ impl ApplierTask {
         loop {
             let outcome = self.applier.execute(&update, statements).await;
             self.spent.parts.append(&mut self.applier.take_spent());
+
             match outcome {
                 ApplierOutcome::Committed { affected, batch_crc, resolved } => {
                     if resolved {
@@ -384,6 +402,7 @@ impl ApplierTask {
                             "a lost COMMIT was found committed"
                         );
                     }
+
                     self.row.apply(&update, Some(batch_crc));
                     return Ok(affected);
                 }
@@ -419,6 +438,7 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let number = self.applier.number();
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
+
         let targets = command.targets.iter().chain([&piece.target]).cloned();
         shared.ddl_log.start(
             command.transaction,
@@ -427,6 +447,7 @@ impl ApplierTask {
             targets,
         );
         shared.ddl_log.translated(command.transaction, &command.warnings);
+
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(
             found,
@@ -436,10 +457,12 @@ impl ApplierTask {
         if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
+
         let fallback = Fallback {
             has_steps: command.has_fallback,
             converts_charset: command.converts_charset,
         };
+
         let mut run = DdlRun::new(continuation.intent.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
@@ -448,6 +471,7 @@ impl ApplierTask {
             if fallback.was_taken(&continuation) {
                 break DdlOutcome::FallBack;
             }
+
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &notify).await {
                 outcome if self.applier.ddl_waiting().is_left() => {
                     return Err(ApplierEnd::Failed { batch: None, report: report_of(&outcome) });
@@ -467,6 +491,7 @@ impl ApplierTask {
                 ApplierOutcome::Data { number, statement, error } => {
                     is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
                     let report = report_of(&ApplierOutcome::Data { number, statement, error });
+
                     // If the translator foresaw that the target may not support the statement,
                     // report its explanation.
                     break DdlOutcome::Refused(match &command.if_unsupported {
@@ -486,6 +511,7 @@ impl ApplierTask {
                 outcome => retry.after(outcome).await?,
             }
         };
+
         self.shared.running_ddls.end(number);
         match outcome {
             DdlOutcome::FallBack => self.pass_over(&piece, None, &update, &also).await?,
@@ -495,6 +521,7 @@ impl ApplierTask {
             DdlOutcome::Committed => {}
             DdlOutcome::Refused(_) => shared.ddl_log.discard(command.transaction),
         }
+
         Ok(ApplierAnswer::DdlDone {
             transaction: command.transaction,
             piece: command.piece,
@@ -520,12 +547,14 @@ impl ApplierTask {
                 retry.after(outcome).await?;
             }
         }
+
         Ok(())
     }
 
     /// Commits the progress and table definitions of a DDL for which no further statement runs.
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
         self.shared.ddl_log.report(&skip.warnings);
+
         // This piece is never sent, so its table, position and settings are placeholders.
         let piece = DdlPiece {
             transaction: skip.transaction,
@@ -538,18 +567,22 @@ impl ApplierTask {
             settings: DdlSettings::default(),
             ignorable: &[],
         };
+
         let also = table_defs::put(&self.shared.target, &skip.table_defs, &skip.obsolete);
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
         self.give_up_later_pieces(&piece, &update).await?;
         self.pass_over(&piece, found, &update, &also).await?;
+
         // A DDL whose fallback steps were not needed ends with a skip.
         if skip.piece > 0 {
             shared.ddl_log.finish(skip.transaction);
         }
+
         let transaction = skip.transaction;
         let outcome = DdlOutcome::Committed;
+
         Ok(ApplierAnswer::DdlDone {
             transaction,
             piece: skip.piece,
@@ -605,6 +638,7 @@ impl NotCommitted {
         else {
             return self.into_end(Some(batch.id));
         };
+
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
         let mut report = report_of(outcome);
         let table = change.source().clone();
@@ -613,6 +647,7 @@ impl NotCommitted {
         } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {
             report.workaround = cascade::workaround_of_check(&shared.target.subtask.task, &table);
         }
+
         // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not
         // identify a statement, so it may stem from any row of the batch.
         if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
@@ -628,6 +663,7 @@ impl NotCommitted {
                 report.message
             );
         }
+
         let kind =
             if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
         ApplierEnd::Refused { batch: batch.id, report, table, kind }
@@ -663,10 +699,12 @@ impl TransactionRetries {
             warn!(%owner, "fenced");
             return Err(ApplierEnd::Fenced);
         }
+
         let report = report_of(&outcome);
         if outcome.ends_ownership() {
             return Err(ApplierEnd::TakeOverAgain(report));
         }
+
         let passes = matches!(
             &outcome,
             ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff
@@ -674,12 +712,14 @@ impl TransactionRetries {
         if !passes || self.n_tries >= TRIES {
             return Err(ApplierEnd::Failed { batch: self.batch, report });
         }
+
         debug!(
             error = %report,
             n_tries = self.n_tries,
             "the target refused a transaction, trying again"
         );
         sleep(self.pauses.after_failure()).await;
+
         Ok(())
     }
 }
@@ -693,9 +733,11 @@ fn report_of(outcome: &ApplierOutcome) -> Report {
     if report.scope == Scope::NotSet {
         report.scope = Scope::Downstream;
     }
+
     if report.workaround.is_empty() && matches!(outcome, ApplierOutcome::Data { .. }) {
         report.workaround = REFUSED.to_owned();
     }
+
     report
 }
 
@@ -707,6 +749,7 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
         (None, Some(schema)) => TableName::new(schema.clone(), ""),
         (None, None) => TableName::new("", ""),
     };
+
     DdlPiece {
         transaction: command.transaction,
         piece: command.piece,
@@ -735,6 +778,7 @@ pub(super) fn settings(
         // the source has accepted the statement, maybe with a parent table that does not exist yet
         ("foreign_key_checks".to_owned(), "0".to_owned()),
     ];
+
     // These variables determine the values that a new column gets in the existing rows.
     let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
     variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
@@ -742,12 +786,14 @@ pub(super) fn settings(
     variables.extend(
         session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())),
     );
+
     if session.timestamp_secs > 0 {
         variables.push((
             "timestamp".to_owned(),
             format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros),
         ));
     }
+
     DdlSettings {
         default_schema: None,
         time_zones: time_zones(session, zone_use, source_zone),
@@ -765,6 +811,7 @@ fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -
         Some(zone) if zone.eq_ignore_ascii_case("SYSTEM") => source_zone.to_vec(),
         Some(zone) => vec![zone.clone()],
     };
+
     match zone_use {
         ZoneUse::Nothing => Vec::new(),
         ZoneUse::Now => {
@@ -792,6 +839,7 @@ fn sql_mode_text(bits: u64) -> String {
         (1 << 29, "HIGH_NOT_PRECEDENCE"),
         (1 << 30, "NO_ENGINE_SUBSTITUTION"),
     ];
+
     let set: Vec<&str> =
         MODES.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| *name).collect();
     set.join(",")
@@ -808,6 +856,7 @@ mod tests {
             timestamp_secs: 1_593_597_600,
             ..DdlSession::default()
         };
+
         let names = ["Europe/Berlin".to_owned(), "Europe/Oslo".to_owned()];
         let of = |zone: &str, zone_use| time_zones(&session(zone), zone_use, &names);
         assert_eq!(of("SYSTEM", ZoneUse::AnyTimestamp), names);

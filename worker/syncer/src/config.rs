@@ -40,6 +40,7 @@ pub(super) async fn filter_zone(ownership: &Ownership) -> Result<TimeZone, dm_my
     if ownership.rules.expression_filters.is_empty() {
         return Ok(TimeZone::UTC);
     }
+
     let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
     let offset = time_zone::default_offset(&mut conn).await;
     let _closed = conn.disconnect().await;
@@ -58,6 +59,7 @@ pub(super) fn engine(
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
     let mode = if config.sync.safe_mode { WriteMode::SAFE } else { WriteMode::NORMAL };
+
     Ok(Config {
         source: ownership.context.id.source.clone(),
         flavor: ownership.source.flavor,
@@ -107,7 +109,9 @@ fn safe_mode(config: &SubtaskConfig) -> Option<SafeModeReason> {
     if config.sync.safe_mode {
         return Some(SafeModeReason::Task);
     }
+
     let duration_ms = i64::try_from(config.sync.safe_mode_duration.as_millis()).unwrap_or(i64::MAX);
+
     // In a target that checks foreign keys, a replaced row would lose its children.
     let is_wanted = duration_ms > 0 && !config.mode.has_load() && !checks_foreign_keys(config);
     is_wanted.then(|| {
@@ -123,6 +127,7 @@ pub(super) fn dialect(ownership: &Ownership) -> Dialect {
     if facts.is_tidb {
         return Dialect::TiDb;
     }
+
     match facts.flavor {
         dm_model::Flavor::MySql => Dialect::MySql,
         dm_model::Flavor::MariaDb => Dialect::MariaDb,

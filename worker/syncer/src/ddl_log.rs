@@ -65,9 +65,11 @@ impl DdlLog {
         else {
             return;
         };
+
         let name = |it: &TableName| {
             if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() }
         };
+
         let table = log_field::list(targets.iter().map(name));
         let duration_ms = log_field::millis(since.elapsed());
         info!(

@@ -133,6 +133,7 @@ impl Driver {
         let tasks = Tasks::new();
         let stream = start.role.stream;
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
+
         let source = ownership.source.for_stream(stream, &ownership.context.id);
         let intents = intents
             .into_iter()
@@ -151,12 +152,14 @@ impl Driver {
             refused_rows: ownership.context.cell.refused_rows().clone(),
             ownership: Arc::downgrade(&ownership),
         });
+
         let appliers = ApplierPool::new(stream, &start.rows, shared);
         let lookups =
             Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
         let binlog = BinlogConnection::new(source, start.gtids_ahead());
         let has_replay = config.replay.is_some();
         let engine = Engine::new(config, start);
+
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let status = engine.status();
         let last_read = Arc::new(AtomicU64::new(engine.last_read().0));
@@ -181,6 +184,7 @@ impl Driver {
             drained: false,
             ownership,
         };
+
         let kill = stop.kill.clone();
         let task = Tasks::new().spawn("stream", Box::pin(driver.run(stop)));
         Handle::new(requests_tx, task, kill, last_read, status)
@@ -205,13 +209,16 @@ impl Driver {
         timers
             .iter_mut()
             .for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
+
         let mut activity = Activity::new();
         self.execute()?;
+
         loop {
             let turn = self.next(stop, &mut timers).await;
             if matches!(turn, DriverEvent::Request(_) | DriverEvent::ReportDue) {
                 activity.note_work();
             }
+
             match turn {
                 DriverEvent::Kill => return Ok(UnitEnd::Drained),
                 DriverEvent::Drain => {
@@ -233,10 +240,12 @@ impl Driver {
                     self.feed(Input::Tick)?;
                     let probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
                     activity.observe(&probe, &self.engine.counters());
+
                     if activity.is_idle() && self.stream == StreamId::MAIN {
                         let [ticks, _] = &mut timers;
                         ticks.reset_after(IDLE_TICK);
                     }
+
                     self.show(Some(Box::new(probe)));
                     self.mark_probed(Some(clock::wall()));
                 }
@@ -263,12 +272,15 @@ impl Driver {
                     self.binlog.on_broken(self.engine.stream_location(), report, cause)?
                 }
             }
+
             self.execute()?;
             self.report_if_held();
+
             if let Some(stopped) = self.engine.take_stopped() {
                 self.show(None);
                 self.notify(StreamEvent::Reached(Box::new(stopped)));
             }
+
             if self.drained {
                 return Ok(UnitEnd::Drained);
             }
@@ -283,6 +295,7 @@ impl Driver {
             self.rate_limit.limiter.ready().await;
             self.binlog.next().await
         };
+
         // every branch is cancel safe: channels, timers and tokens keep what was not taken
         tokio::select! {
             biased;
@@ -309,6 +322,7 @@ impl Driver {
             self.notify(StreamEvent::Committed(committed));
         }
         self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
+
         handled.map_err(|stop| {
             self.refused = stop.refusal().or(self.refused.take());
             self.refused_ddl =
@@ -320,6 +334,7 @@ impl Driver {
     fn on_applier(&mut self, from: FromApplier) -> Result<(), EarlyEnd> {
         let applier = from.applier;
         self.meter.answered(applier, &from.answer, &from.spent);
+
         if let Some(diverged) = &from.spent.diverged {
             // An UPDATE or DELETE did not find its row, for example. Have the validator compare
             // these tables.
@@ -333,6 +348,7 @@ impl Driver {
                 .cell
                 .update(|view| view.counts.n_rows_diverged += diverged.n_rows);
         }
+
         match from.answer {
             ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
             ApplierAnswer::Committed(batch) => {
@@ -341,6 +357,7 @@ impl Driver {
             }
             ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
                 let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
+
                 // Refine the cause of a refused DDL: another table may have the name of its new
                 // constraint.
                 if let Some((_, kind @ RefusalKind::Ddl)) =
@@ -348,6 +365,7 @@ impl Driver {
                 {
                     *kind = RefusalKind::NameInUse;
                 }
+
                 fed
             }
             ApplierAnswer::Ended(ApplierEnd::Fenced) => Err(EarlyEnd::End(UnitEnd::Fenced)),
@@ -389,11 +407,13 @@ impl Driver {
                 break;
             }
         }
+
         self.feed(Input::EventsRead)
     }
 
     fn on_started(&mut self, location: Location, server_uuid: String) -> Result<(), EarlyEnd> {
         dm_subtask::fail_point::pass("stream");
+
         // After a source failover the original DM's positions are invalid, so the start has to be
         // checked again.
         if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
@@ -404,6 +424,7 @@ impl Driver {
             );
             return Err(EarlyEnd::TakeOverAgain(report));
         }
+
         self.feed(Input::StreamStarted { location, server_uuid })
     }
 
@@ -442,6 +463,7 @@ impl Driver {
                 Command::Drained => self.drained = true,
             }
         }
+
         Ok(())
     }
 

@@ -55,6 +55,7 @@ pub(crate) async fn check(
     if !is_same_server {
         return Ok(None);
     }
+
     let files = source.log_listing().await?;
     let stored = stored.filter(|stored| stored.server == *server);
     if let Some(stored) = stored.filter(|stored| files.all.contains(&stored.file)) {
@@ -63,10 +64,12 @@ pub(crate) async fn check(
             return Err(reset(&stored.file, stored.created, found));
         }
     }
+
     let file = &resume.location.position.file;
     if !files.all.contains(file) || stored.is_some_and(|stored| stored.file == *file) {
         return Ok(None);
     }
+
     let found = created(source, &files, file, Duration::ZERO).await?;
     let identity =
         BinlogFileIdentity { created: found, file: file.clone(), server: server.clone() };
@@ -75,6 +78,7 @@ pub(crate) async fn check(
         created = identity.created,
         "the binlog file's identity is stored"
     );
+
     Ok(Some(identity))
 }
 
@@ -131,13 +135,16 @@ impl ResetDetector {
     /// 60033 if the file that was read last has another creation time now.
     pub(crate) fn observe(&mut self, raw: &[u8]) -> Result<(), Report> {
         const TYPE_OFFSET: usize = 4;
+
         if !matches!(
             raw.get(TYPE_OFFSET).copied().map(EventType),
             Some(EventType::ROTATE | EventType::FORMAT_DESCRIPTION)
         ) {
             return Ok(());
         }
+
         let Ok(event) = self.decoder.decode(raw) else { return Ok(()) };
+
         if let Body::Rotate(rotate) = event.body {
             self.file = String::from_utf8_lossy(rotate.file).into_owned();
         } else if !self.file.is_empty() && event.header.timestamp > 0 {
@@ -149,8 +156,10 @@ impl ResetDetector {
             {
                 return Err(reset(&file, last.created, created));
             }
+
             self.last = Some(BinlogFileIdentity { created, file, server: self.server.clone() });
         }
+
         Ok(())
     }
 }

@@ -74,6 +74,7 @@ pub(crate) async fn create_control_rows(
     let statements =
         stream::reset(target, StreamId::CONTROL, N_CONTROL_ROWS, slicing, &ReadPoint::default());
     write(ownership, row, &statements).await?;
+
     let new_row = |applier| {
         ProgressRow::first(
             StreamId::CONTROL,
@@ -83,6 +84,7 @@ pub(crate) async fn create_control_rows(
             slicing,
         )
     };
+
     Ok((0..N_CONTROL_ROWS).map(new_row).collect())
 }
 
@@ -103,9 +105,11 @@ pub(crate) async fn store_point(
         committed_above_gtid: None,
         ..progress_of(row)
     };
+
     let mut writer = ownership.writer(row.clone());
     let written = writer.advance(progress, &[]).await;
     writer.close().await;
+
     written.map_err(WriteRefusal::into_early_end)
 }
 
@@ -120,6 +124,7 @@ async fn with_writer(
     let is_doubtful = writer.is_doubtful();
     *row = writer.close().await;
     written.map_err(WriteRefusal::into_early_end)?;
+
     // The write has committed, but not at the first attempt, for example because an answer was
     // lost. The row in the target may then have a newer version than `row`, and an applier must not
     // inherit that doubt. A takeover reads it.
@@ -131,5 +136,6 @@ async fn with_writer(
         );
         return Err(EarlyEnd::TakeOverAgain(report));
     }
+
     Ok(())
 }

@@ -50,6 +50,7 @@ pub async fn run(
     if !is_copying {
         announce(&ownership, &ownership.takeover.taken.resume);
     }
+
     let streams = async {
         let begin = start::find(&ownership).await?;
         if is_copying {
@@ -58,6 +59,7 @@ pub async fn run(
         info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
         Streams::new(Arc::clone(&ownership), begin, copier, stop).await
     };
+
     let mut streams = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
@@ -73,24 +75,29 @@ pub async fn run(
             }
             announce(&ownership, &resume);
         }
+
         on_copied(&ownership);
         let begun = stop.drain.run_until_cancelled(TrailingCopy::begin(&ownership)).await;
         let Some(begun) = begun else { return Ok(UnitEnd::Drained) };
+
         tokio::select! {
             biased;
             report = trailing.insert(begun?).follow() => Err(report.into()),
             ended = streams.run() => ended,
         }
     };
+
     // If it is cancelled in a write, the next takeover finds the outcome.
     let ended =
         stop.kill.run_until_cancelled(Box::pin(replicate)).await.unwrap_or(Ok(UnitEnd::Drained));
     Box::pin(streams.close_after(&ended)).await;
+
     // A cutover pauses the task in its outage, and the last write takes time for each table.
     // Without it the copy trails as after a crash.
     if let Some(trailing) = trailing.filter(|_| !ownership.validator.is_urgent()) {
         trailing.end(&ended, stop).await;
     }
+
     ended
 }
 

@@ -94,6 +94,7 @@ impl LogAhead {
         if !self.former.as_ref().is_some_and(is_cached) {
             self.former = Box::pin(self.read_former(from, asked, &current)).await?;
         }
+
         let (mut later, rest) = match &self.former {
             Some(FormerRange { statements, n_own, rest, .. }) => {
                 let n_passed =
@@ -104,11 +105,13 @@ impl LogAhead {
             None => return Err(other_server(Retry::Backoff)),
         };
         let index = self.scan_to_end(&rest, current, until).await?;
+
         // A former server's statements may have renamed the table.
         match table.filter(|_| later.is_empty()) {
             Some(table) => later = index.about(table, &rest.position),
             None => later.extend_from_slice(index.after(&rest.position)),
         }
+
         Ok(later)
     }
 
@@ -130,8 +133,10 @@ impl LogAhead {
             ahead.change_server();
             rest = next;
         }
+
         let server_uuid = asked.to_owned();
         let from = from.position.clone();
+
         Ok(n_own.map(|n_own| FormerRange {
             server_uuid,
             from,
@@ -151,11 +156,14 @@ impl LogAhead {
     ) -> Result<Option<(String, Location)>, Report> {
         let request = self.source.look_ahead_from(from.clone());
         let (Some(gtids), Some(relay)) = (request.gtids(), &request.relay) else { return Ok(None) };
+
         // If the relay log fails, the current server must have the transactions.
         let Ok(Some(mut reader)) = relay.open_former(current, gtids).await else { return Ok(None) };
+
         while let Some(raw) = reader.next(Retry::Never).await? {
             ahead.read(&raw).map_err(|error| Report::of(&error, Retry::Never))?;
         }
+
         Ok(Some((
             reader.server().to_owned(),
             Location::new(BinlogPosition::default(), reader.into_gtids()),
@@ -172,6 +180,7 @@ impl LogAhead {
         let is_start = |known: &ScannedRange| {
             known.server_uuid == server_uuid && from.position.has_reached(&known.from)
         };
+
         let is_end =
             |end: &BinlogPosition| end.has_reached(&from.position) && until.has_reached(end);
         let (start, rest, mut statements) =
@@ -180,11 +189,13 @@ impl LogAhead {
                 None => (from.position.clone(), from.clone(), StatementIndex::default()),
             };
         let found = self.read(&server_uuid, rest, until.clone()).await?;
+
         // Statements from files with several base names cannot be searched for a later position.
         let is_reusable = found.iter().all(|it| it.end.try_cmp(&until).is_some());
         statements.append(found);
         let server_uuid = if is_reusable { server_uuid } else { String::new() };
         let known = ScannedRange { server_uuid, from: start, until, statements };
+
         Ok(&self.known.insert(known).statements)
     }
 
@@ -200,6 +211,7 @@ impl LogAhead {
         if server != self.source.facts.server_uuid {
             return Err(other_server(Retry::Backoff));
         }
+
         let position = first_position(from, counted_in, &server, &end)
             .ok_or_else(|| other_server(Retry::Never))?;
         let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
@@ -208,6 +220,7 @@ impl LogAhead {
             ahead.change_server();
             from = rest;
         }
+
         if !ahead.is_over() {
             info!(
                 location = %from,
@@ -216,6 +229,7 @@ impl LogAhead {
             self.scan(&server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(())))
                 .await?;
         }
+
         Ok(ahead.into_first_events())
     }
 
@@ -241,11 +255,13 @@ impl LogAhead {
             let _ = conn.disconnect().await;
             Ok((facts.server_uuid, status))
         };
+
         let (server_uuid, status) =
             asked.await.map_err(|error: dm_mysql::Error| Report::of(&error, error.retry()))?;
         let end = status.ok_or_else(|| {
             Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position")
         })?;
+
         Ok((server_uuid, end.position))
     }
 
@@ -259,9 +275,11 @@ impl LogAhead {
         if ahead.is_over() {
             return Ok(Vec::new());
         }
+
         info!(location = %from, "looking for schema changes in the source's binlog ahead");
         self.scan(server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(())))
             .await?;
+
         Ok(ahead.into_found())
     }
 
@@ -298,11 +316,13 @@ impl LogAhead {
                 }
             }
         };
+
         // The reader exits when the receiver is dropped.
         let (found, ()) = tokio::join!(
             collecting,
             log::read(self.source.on_server(server).look_ahead_from(from), events_tx)
         );
+
         found
     }
 }

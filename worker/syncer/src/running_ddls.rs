@@ -44,6 +44,7 @@ impl DdlStatuses {
             is_adopted: ddl.is_adopted,
             activity: ddl.activity,
         };
+
         let mut all = self.0.lock();
         match all.get_mut(&applier) {
             Some(known)
@@ -84,11 +85,13 @@ pub(super) fn text(ddl: &ShownDdl) -> String {
     let since = jiff::Timestamp::from_second(ddl.since.0.div_euclid(1_000)).unwrap_or_default();
     let mut parts = vec![format!("the target executes it since {since}")];
     parts.extend(describe(&ddl.activity));
+
     // A running task would execute the statement again if it was adopted, that is, started by an
     // earlier applier.
     let first = if ddl.is_adopted { "`pause-task` and then " } else { "" };
     parts
         .extend(ddl.connection.map(|id| format!("{first}`KILL QUERY {id}` in the target ends it")));
+
     format!("{} ({})", ddl.statement, parts.join("; "))
 }
 
@@ -149,12 +152,14 @@ fn describe(activity: &Activity) -> Vec<String> {
                 }
                 (JobState::Running | JobState::Synced, _) => format!("job {id} is running"),
             });
+
             let total = if n_table_rows > n_rows {
                 format!(" of about {n_table_rows}")
             } else {
                 String::new()
             };
             parts.push(format!("{n_rows}{total} rows done"));
+
             match blockers {
                 Some(all) => parts.extend(
                     all.iter().map(|client| format!("it waits for {}", transaction_of(client))),
@@ -164,9 +169,11 @@ fn describe(activity: &Activity) -> Vec<String> {
                         .to_owned(),
                 ),
             }
+
             parts.push(format!("`ADMIN CANCEL DDL JOBS {id}` in the target ends it"));
         }
     }
+
     parts
 }
 
@@ -192,6 +199,7 @@ mod tests {
             activity: Activity::Unknown,
             is_adopted: false,
         };
+
         assert_eq!(
             text(&shown),
             "ALTER TABLE `s`.`t` ADD INDEX (`a`) (the target executes it since \
@@ -213,6 +221,7 @@ mod tests {
             activity: Activity::Unknown,
             is_adopted: false,
         };
+
         let piece = DdlPiece {
             transaction: SequenceNumber(1),
             piece: 0,
@@ -224,6 +233,7 @@ mod tests {
             settings: dm_store::fence::DdlSettings::default(),
             ignorable: &[],
         };
+
         ddls.begin(0, &piece, ddl(3_600));
         let first = ddls.texts();
         ddls.begin(0, &piece, ddl(60));
@@ -232,6 +242,7 @@ mod tests {
             [vec![0], vec![]]
         );
         assert_eq!(ddls.texts(), first);
+
         ddls.end(0);
         assert!(ddls.texts().is_empty());
     }

@@ -42,6 +42,7 @@ pub(super) async fn other_targets<'a>(
     let unseen = task_fact::unseen_tables(conn, target).await?;
     let stored = table_def::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
+
     let mut tables: BTreeMap<String, SourceTables> = unseen
         .into_iter()
         .map(|(source, unseen)| (source, SourceTables { unseen, ..SourceTables::default() }))
@@ -53,6 +54,7 @@ pub(super) async fn other_targets<'a>(
             tables.entry(source).or_default().stored = stored.tables;
         }
     }
+
     Ok(OtherTargets::new(others, &tables, is_copied))
 }
 
@@ -66,6 +68,7 @@ pub(super) async fn read(
     let mut pauses = PAUSES;
     loop {
         tries += 1;
+
         // The outer error is a failed query. The inner one names a source that must start before
         // the answer is known.
         match ask(target, others)
@@ -84,6 +87,7 @@ pub(super) async fn read(
             Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {}
             Err(error) => return Err(Report::of(&error, error.retry())),
         }
+
         tokio::time::sleep(pauses.after_failure()).await;
     }
 }

@@ -111,6 +111,7 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
             start_time::restart_at(ownership, &mut start, location).await?
         }
     }
+
     if let Some(resume) = dm_fence::resume(&start.rows, StreamId::MAIN) {
         start.resume = resume;
     }
@@ -128,6 +129,7 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
     start.publish_unseen_tables(ownership).await?;
     start.ensure_control_rows(ownership).await?;
     dm_subtask::fail_point::pass("begin");
+
     Ok(start)
 }
 
@@ -145,6 +147,7 @@ impl EngineStart {
         let replay = task_fact::replay(&mut conn, target).await?;
         let prepared = prepared_xa::load(&mut conn, target).await?;
         let detached = table_defs::load_tables(&mut conn, target).await?;
+
         let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
         let merged = merged_table::load(&mut conn, target).await?;
@@ -158,11 +161,13 @@ impl EngineStart {
         if let Some(triggers) = triggers? {
             return Err(Failure::new(Report::of(&triggers, Retry::Never)).into());
         }
+
         // Stored definitions prove an earlier run, so a missing location means that its progress
         // rows were deleted. Starting like a new subtask would apply its changes again.
         if takeover.taken.resume.location.is_empty() && !table_defs.is_empty() {
             return Err(Failure::new(no_appliers()).into());
         }
+
         let start = Self {
             resume: takeover.taken.resume.clone(),
             rows: takeover.taken.rows.clone(),
@@ -186,6 +191,7 @@ impl EngineStart {
             merged,
             last_command,
         };
+
         Ok((start, facts))
     }
 
@@ -207,6 +213,7 @@ impl EngineStart {
             source_uuid,
             ..idle_row::progress_of(row)
         };
+
         idle_row::advance(ownership, row, progress, &[]).await
     }
 
@@ -245,6 +252,7 @@ impl EngineStart {
         let Some(replay) = replay.on(&ownership.source.facts.server_uuid) else {
             return Err(Failure::new(Report::of(&ImportRefusal::OtherServer, Retry::Never)).into());
         };
+
         self.replay = Some(replay);
         Ok(())
     }
@@ -278,10 +286,12 @@ impl EngineStart {
             .map(|table| spelling.of_table(table))
             .filter(is_unseen)
             .collect();
+
         let has_other_sources = !ownership.others.rules().is_empty();
         if has_other_sources {
             self.store_fact(ownership, Fact::UnseenTables(self.merges.unseen.clone())).await?;
         }
+
         Ok(())
     }
 
@@ -298,6 +308,7 @@ impl EngineStart {
         {
             self.control_rows = idle_row::create_control_rows(ownership, row).await?;
         }
+
         Ok(())
     }
 

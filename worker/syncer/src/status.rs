@@ -101,6 +101,7 @@ pub(super) fn show_detached<'a>(
     let by_our_clock = |ts: UnixMillis| UnixMillis(ts.0.saturating_sub(source.clock_ahead_ms));
     let times = tables.filter_map(|(row, catch_up)| {
         let since = Some(row.reason.since).filter(|since| since.0 > 0);
+
         // There, `since` is the timestamp of the DDL.
         let at_ddl = since
             .filter(|_| matches!(row.reason.state, TableState::AtShardDdl(_)))
@@ -110,6 +111,7 @@ pub(super) fn show_detached<'a>(
         let committed = catch_up.and_then(|status| status.lag.last_committed).map(by_our_clock);
         Some((row.table.clone(), until.max(committed)?))
     });
+
     progress.detached_until = times.collect();
 }
 
@@ -127,18 +129,22 @@ pub(super) fn show(
     let last = totals.last;
     let n_rows_before = cell.counts.n_rows_synced;
     let n_bytes_before = cell.counts.n_bytes_read;
+
     cell.counts.n_rows_synced += counters.n_rows_committed.saturating_sub(last.n_rows_committed);
     cell.counts.n_bytes_read += counters.n_bytes.saturating_sub(last.n_bytes);
     metrics.add("syncer_read_bytes_total", &[], cell.counts.n_bytes_read - n_bytes_before);
     metrics.add("syncer_finished_rows_total", &[], cell.counts.n_rows_synced - n_rows_before);
     totals.last = counters;
+
     if is_caught_up(status, source) {
         totals.caught_up = furthest(&status.read, &source.location).clone();
     }
     totals.look(monotonic_ms, counters.n_rows_committed, counters.n_bytes);
+
     let (recent_rps, recent_bps) = totals.recent();
     let applied = furthest(&status.reached.location, &totals.caught_up);
     let elapsed_ms = monotonic_ms.saturating_sub(totals.started_ms).max(1);
+
     let is_synced = source.error.is_none() && is_caught_up(status, source);
     let remaining_bytes =
         if is_synced { Some(0) } else { remaining_bytes(&applied.position, source) };
@@ -168,14 +174,17 @@ pub(super) fn show(
         probed_at: cell.replication().and_then(|sync| sync.probed_at),
         ..SyncView::default()
     };
+
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
     cell.show_replication(view);
+
     let mut before = std::mem::take(&mut cell.progress);
     if cell.load().is_none() {
         let ProgressView { detached_until, copy_incidents, .. } = before;
         before = ProgressView { detached_until, copy_incidents, ..ProgressView::default() };
     }
     cell.progress = ProgressView { applied_until, ..progress(status, before) };
+
     // the lag left over from before a pause is not a valid sample
     if let Some(lag_ms) = cell.lag_ms(now).filter(|_| has_spoken(source)) {
         metrics.observe("syncer_replication_lag", &[], lag_ms as f64 / 1_000.0);
@@ -231,6 +240,7 @@ fn applied_until(
     if !has_spoken(source) {
         return known;
     }
+
     let seen = if is_caught_up(status, source) {
         let is_fresh = |at: &UnixMillis| source.error.is_none() && now.0 - at.0 <= FRESH_MS;
         source.answered_at.map(|at| if is_fresh(&at) { now } else { at })
@@ -239,6 +249,7 @@ fn applied_until(
             status.lag.oldest_uncommitted.or(status.lag.last_read).or(status.lag.last_committed);
         of_source.map(|ts| UnixMillis(ts.0.saturating_sub(source.clock_ahead_ms)))
     };
+
     seen.max(known)
 }
 
@@ -252,6 +263,7 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
     if from.file == end.file {
         return Some(end.offset.saturating_sub(from.offset));
     }
+
     let between = source.files.iter().skip_while(|file| file.name != from.file);
     let is_before_end =
         |file: &&BinlogFile| !BinlogPosition::new(&file.name, u64::MAX).has_reached(end);

@@ -138,6 +138,7 @@ impl Streams {
         let mut config =
             config::engine(&ownership, begin.merges.clone(), begin.views.clone(), filter_zone)?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
+
         let config = Arc::new(Config {
             replay: begin.replay.take(),
             has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
@@ -145,6 +146,7 @@ impl Streams {
         });
         let mut control =
             ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
+
         // The control connection has progress rows only if tables may be detached, as in a sharded
         // task.
         if !begin.control_rows.is_empty() {
@@ -156,6 +158,7 @@ impl Streams {
             control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
             begin.table_defs.extend(learned);
         }
+
         let EngineStart {
             resume,
             rows,
@@ -167,11 +170,13 @@ impl Streams {
             unfinished,
             ..
         } = begin;
+
         let upgrade = detached
             .iter()
             .any(TableStream::is_to_recreate)
             .then(|| UpgradeWait::begin(&ownership.source));
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
+
         Ok(Self {
             stop: stop.clone(),
             holds: repair::offer(&ownership, &config),
@@ -228,6 +233,7 @@ impl Streams {
 
     pub(super) async fn close_after(self, outcome: &Result<UnitEnd, EarlyEnd>) {
         let cell = self.ownership.context.cell.clone();
+
         // After an error, statements in flight may finish while the error is already shown. If
         // ownership is lost or must be renewed, the streams are killed instead.
         match outcome {
@@ -249,18 +255,22 @@ impl Streams {
             while let Some((stream, end)) = self.running.take_end() {
                 self.on_end(stream, end).await?;
             }
+
             if !self.stop.is_requested() {
                 Box::pin(self.step()).await?;
             } else if self.running.are_drained() {
                 return Ok(());
             }
+
             if is_done(self) {
                 return Ok(());
             }
+
             let has_work = self.rounds.is_first_copy()
                 || self.core.rows().any(TableStream::is_detached)
                 || self.core.open_checks().next().is_some();
             let step = if has_work { SHORT_STEP } else { LONG_STEP };
+
             // every branch is cancel safe
             let turn = tokio::select! {
                 biased;
@@ -275,6 +285,7 @@ impl Streams {
                 () = self.rounds.changed() => LoopEvent::Time,
                 () = sleep(step) => LoopEvent::Time,
             };
+
             match turn {
                 LoopEvent::Stream(stream, event) => self.note(stream, event),
                 LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
@@ -293,27 +304,33 @@ impl Streams {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
         Box::pin(rounds::steer(self)).await?;
+
         if !self.rounds.stops_all_streams() {
             Box::pin(self.steer_long_ddls()).await?;
             if self.running.main().is_none() {
                 self.open_main().await?;
             }
+
             for stream in StreamId::CATCH_UP {
                 self.steer(stream).await?;
             }
+
             // A comparison needs the validator, and all rows.
             if !self.rounds.is_first_copy() {
                 Box::pin(self.steer_checks()).await?;
             }
+
             Box::pin(self.steer_copy()).await?;
             rounds::start_next(self);
         }
+
         self.show_during_round();
         self.clean_up().await?;
         if self.config.merges.is_sharded {
             self.lock.ask(&self.core, &self.ownership);
         }
         self.control.keep_alive().await;
+
         Ok(())
     }
 
@@ -327,8 +344,10 @@ impl Streams {
                 self.control.load_stream(StreamId::MAIN).await?
             }
         };
+
         self.totals = Totals::new(clock::monotonic_ms());
         self.open(StreamRole::default(), stored);
+
         Ok(())
     }
 
@@ -340,16 +359,19 @@ impl Streams {
         self.rounds.set_unfinished(unfinished.clone());
         self.core.add_checks(to_check);
         self.send_checks();
+
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
         config.limits.n_appliers =
             config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         config.merges.targets = self.core.merged_at_start_of(role.stream);
+
         // `Sent` statements may still be running in the target. `Open` ones do not count as begun.
         let sent_ddls = intents
             .iter()
             .filter(|it| it.state == IntentState::Sent)
             .map(|it| it.transaction)
             .collect();
+
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
         let role = StreamRole {
@@ -361,6 +383,7 @@ impl Streams {
             deferred_indexes: self.rounds.copier.indexes().tables(),
             ..role
         };
+
         let start = Start {
             resume,
             rows,
@@ -370,6 +393,7 @@ impl Streams {
             prepared,
             role,
         };
+
         let setup = Setup {
             config,
             start,
@@ -387,14 +411,17 @@ impl Streams {
         if self.control.can_write() {
             return Ok(());
         }
+
         self.end(StreamId::MAIN).await;
         let mut conn = self.control.connect_reader().await?;
         let ownership = Arc::clone(&self.ownership);
         let mut rows = stream::rows(&mut conn, &ownership.target, StreamId::MAIN).await?;
         let _closed = conn.disconnect().await;
+
         let Some(row) = rows.first_mut() else { return Ok(()) };
         let created = idle_row::create_control_rows(&ownership, row).await?;
         self.control = ControlConnection::new(Arc::clone(&ownership), created.into_iter().next());
+
         // As in `new`: the coordinator needs all table definitions, to keep tables with foreign
         // keys together.
         let resume = self.close_stream(StreamId::MAIN).await?;
@@ -405,10 +432,12 @@ impl Streams {
             table_defs: &stored,
             detached: &[],
         };
+
         let replicated = SourceTables::read(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
         self.core.committed(Metadata { table_defs: learned, suspended: Vec::new() });
+
         Ok(())
     }
 
@@ -431,10 +460,12 @@ impl Streams {
         statements
             .extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
         self.control.write(&statements).await?;
+
         if !rows.is_empty() {
             self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
             self.tell_validator();
         }
+
         Ok(())
     }
 
@@ -443,6 +474,7 @@ impl Streams {
     fn note_ends(&mut self) -> Result<(), EarlyEnd> {
         let finished = self.running.finished();
         self.note_all();
+
         match finished.into_iter().find(|stream| !self.running.has_reported_end(*stream)) {
             Some(stream) => {
                 Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly"))
@@ -483,10 +515,12 @@ impl Streams {
         if let Some(copy) = self.copy.take() {
             self.stop.kill.run_until_cancelled(copy.end()).await;
         }
+
         self.stop.kill.run_until_cancelled(self.rounds.cancel()).await;
         self.running.close_all().await;
         self.note_all();
         self.long_ddls.close().await;
+
         let Self { control, stop, .. } = self;
         stop.kill.run_until_cancelled(control.close()).await;
     }

@@ -99,11 +99,13 @@ impl CopyJob {
         if plans.iter().any(|plan| plan.method == Method::Resume) {
             return Ok(CopyEnd::Unnecessary);
         }
+
         let fk_group: Vec<TableName> =
             plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let mut missing = Vec::new();
         let mut shards = Vec::new();
         let mut begun = Vec::new();
+
         // Find what must happen first: parents that are missing from the group, and shards that
         // have not joined.
         for plan in &mut plans {
@@ -112,15 +114,18 @@ impl CopyJob {
             if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
                 *can_resume = false;
             }
+
             begun.push(self.put(&plan.due.row));
             missing.extend(plan.stale_children.iter().filter(|it| !fk_group.contains(it)).cloned());
             let table = &plan.due.row.table;
             let Some(now) = plan.table_def() else { continue };
+
             missing.extend(
                 parents(&self.config, table, &now, plan.kind)
                     .into_iter()
                     .filter(|it| !fk_group.contains(it)),
             );
+
             if self.config.merges.is_sharded
                 && plan.kind != TargetKind::Own
                 && plan.due.joined.as_ref() != Some(&now)
@@ -128,15 +133,19 @@ impl CopyJob {
                 shards.push((table.clone(), now));
             }
         }
+
         missing.extend(Box::pin(self.waiting_children(&fk_group)).await?);
         if !missing.is_empty() {
             return Ok(CopyEnd::NeedsTables(missing));
         }
+
         self.write(&begun).await?;
         if !shards.is_empty() {
             return Ok(CopyEnd::NeedsLock(shards));
         }
+
         Box::pin(self.prepare(&plans, &fk_group)).await?;
+
         Ok(CopyEnd::Prepared)
     }
 
@@ -150,6 +159,7 @@ impl CopyJob {
     ) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
         self.notify("it takes a snapshot of the source".to_owned());
+
         // These tokens are never cancelled: the job is dropped instead.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let round = Round::new(&self.copier, &self.ownership, &stop, RoundKind::Repair)?;
@@ -162,15 +172,18 @@ impl CopyJob {
                 plan.due.row.table
             )));
         }
+
         let to_repair = plans.iter().find(|plan| plan.method == Method::Repair);
         if to_repair.is_none() {
             view.close();
         }
+
         let point = Box::pin(self.read_to_snapshot(plans, main, view.position.clone())).await?;
         Box::pin(self.recreate_targets(plans, &view, &point)).await?;
         for plan in plans {
             Box::pin(self.prepare_target(plan, &view, &point)).await?;
         }
+
         let state = match to_repair {
             Some(plan) => Box::pin(self.repair(plan, round, view)).await?,
             None => TableState::Ready,
@@ -178,6 +191,7 @@ impl CopyJob {
         let fence = &self.ownership.target;
         let mut statements = Vec::new();
         let ledger = Ledger::new(chunk::load_unfinished(&mut self.connect().await?, fence).await?);
+
         for plan in plans {
             let table = &plan.due.row.table;
             let mut row = TableStream::new(
@@ -186,10 +200,12 @@ impl CopyJob {
                 state.clone(),
                 clock::wall(),
             );
+
             // A common partner makes the whole group resume in one stream.
             row.reason.partners.extend(fk_group.first().cloned());
             statements.extend([self.put(&row), chunk::remove(fence, table)]);
             statements.extend(self.put_table_def(plan, &point));
+
             let chunks = match plan.method {
                 Method::Refill | Method::Insert if plan.source.is_some() => {
                     vec![dm_fence::ChunkRow::unplanned(table.clone(), Restart::Empty)]
@@ -205,6 +221,7 @@ impl CopyJob {
             };
             statements.extend(chunk::put_all(fence, &chunks));
         }
+
         self.write(&statements).await?;
         info!(
             tables = log_field::list(fk_group),
@@ -212,6 +229,7 @@ impl CopyJob {
             "tables are prepared for their copy"
         );
         dm_subtask::fail_point::pass("table-copy-prepared");
+
         Ok(())
     }
 
@@ -226,17 +244,20 @@ impl CopyJob {
         let fence = &self.ownership.target;
         let table = &plan.due.row.table;
         self.notify(format!("it replaces the rows of {table}"));
+
         let mut rows =
             stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
         self.write(&chunk::restart(fence, table, Restart::Empty)).await?;
         round.copy(view, &BTreeSet::from([table.clone()]), rows).await?;
+
         if table_defs::load_unfinished(&mut self.connect().await?, fence).await?.contains_key(table)
         {
             return Err(not_now(format!(
                 "the source has altered {table} or closed the connection"
             )));
         }
+
         let (n_rows, _) = self.copier.rows_of(table);
         let mut conn = self.connect().await?;
         let sql = format!("SELECT COUNT(*) FROM {}", plan.due.target.table);
@@ -244,6 +265,7 @@ impl CopyJob {
         let n_there =
             counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
         let _closed = conn.disconnect().await;
+
         Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
     }
 
@@ -270,10 +292,12 @@ impl CopyJob {
         let table = plan.due.row.table.clone();
         let table_def = plan.table_def().map(Arc::new);
         let mut stored = StoredTableDef::new(table, point.number, table_def);
+
         // The source has dropped this shard, but its rows stay in the merged table.
         if plan.method == Method::Leave {
             stored.existence = dm_fence::Existence::RowsLeft;
         }
+
         table_defs::put(&self.ownership.target, &[stored], &[])
     }
 

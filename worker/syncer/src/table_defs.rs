@@ -97,6 +97,7 @@ pub(super) async fn with_later_statements(
         let table_def = reader.read(table).await?;
         let renamed =
             if expected.name == *table { None } else { reader.read(&expected.name).await? };
+
         let mut later = log.statements_about(table, from.0, from.1).await?;
         let found = FinalName::of(table, &later);
         if found == expected {
@@ -107,8 +108,10 @@ pub(super) async fn with_later_statements(
             }
             return Ok((table_def, later));
         }
+
         expected = found;
     }
+
     Err(Report::new(
         CHANGING,
         Retry::Backoff,
@@ -128,6 +131,7 @@ pub(super) async fn of_target(
         Ok(Table { check_names: dm_ddl::table::check_names(&text), ..table_def })
     };
     let table_def = reader.read_text(&table).await?.map(with_checks).transpose()?;
+
     Ok(Input::TargetTable { table, table_def })
 }
 
@@ -164,6 +168,7 @@ impl TableDefReader {
                 Ok(conn) => query(conn, argument).await,
                 Err(error) => Err(error),
             };
+
             match answer {
                 Ok(answer) => return Ok(answer),
                 Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {
@@ -190,13 +195,16 @@ async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<Str
     if table.table.is_empty() {
         return schema::create_schema(conn, &table.schema).await;
     }
+
     let shown = schema::create_table(conn, table).await;
+
     // For a view the server returns CREATE VIEW, or an error about SHOW VIEW or the view's own
     // tables.
     let may_be_view = match &shown {
         Ok(text) => text.as_ref().is_some_and(|text| !text.starts_with("CREATE TABLE")),
         Err(error) => error.retry() != Retry::Backoff,
     };
+
     if may_be_view && schema::is_view(conn, table).await? { Ok(None) } else { shown }
 }
 
@@ -226,6 +234,7 @@ pub(super) async fn load(
                 "" => None,
                 text => Some(Arc::new(parse(&row.table, text).map_err(Failure::new)?)),
             };
+
             Ok(StoredTableDef {
                 table: row.table,
                 from_sequence_number: row.from_sequence_number,
@@ -296,6 +305,7 @@ pub(super) fn put(
             existence: stored.existence,
             copied: None,
         };
+
         statements.push(table_def::put(target, &row));
         statements.extend(
             stored
@@ -309,6 +319,7 @@ pub(super) fn put(
                 .iter()
                 .map(|name| chunk::exchange(target, &stored.table, name)),
         );
+
         // The ALTER may have given existing rows other values than in the source, so schedule a
         // comparison.
         statements.extend(
@@ -316,18 +327,21 @@ pub(super) fn put(
                 .needs_check
                 .then(|| table_check::put(target, &stored.table, stored.from_sequence_number)),
         );
+
         // Record which target table may have rows that the source has removed, as after a skipped
         // TRUNCATE.
         statements.extend(stored.kept_rows.as_deref().map(|kept| match kept {
             KeptRows::In(table) => kept_rows::put(target, table),
             KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),
         }));
+
         statements.extend(
             stored
                 .loses_rows
                 .then(|| copy_incident::add(target, &stored.table, Incident::RemovedRows)),
         );
     }
+
     statements
         .extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
     statements

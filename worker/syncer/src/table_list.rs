@@ -32,12 +32,14 @@ pub(super) async fn complete(
 ) -> Result<(), EarlyEnd> {
     let is_needed = !ownership.config.routes.is_empty();
     config.merges.is_listed = is_needed && store(ownership, begin, config).await?;
+
     if config.merges.is_listed {
         let newest = table_list::newest(Spelling::new(config), &begin.table_defs);
         let existing = newest.iter().filter(|(_, row)| row.existence == Existence::Exists);
         config.merges.targets =
             table_list::merged_targets(config, existing.map(|(table, _)| table));
     }
+
     Ok(())
 }
 
@@ -55,6 +57,7 @@ async fn store(
         let _closed = conn.disconnect().await;
         return Ok(true);
     }
+
     let spelling = Spelling::new(config);
     let low_watermark = begin.resume.low_watermark;
     let stored = table_list::Stored {
@@ -62,12 +65,14 @@ async fn store(
         detached: &begin.detached,
         low_watermark,
     };
+
     let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
     let is_copied =
         stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);
     let in_target = if is_copied { Vec::new() } else { schema::table_names(&mut conn).await? };
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();
+
     if !is_copied {
         // The source shows only its current tables. The first event about a table reveals whether
         // it existed earlier.
@@ -85,6 +90,7 @@ async fn store(
             }
             events => events?,
         };
+
         let in_target: Vec<TableName> = in_target.into_iter().map(|entry| entry.name).collect();
         list = events.into_list(config, &begin.replicated, stored, &in_target);
         info!(
@@ -93,9 +99,11 @@ async fn store(
             "found the tables that the source had"
         );
     }
+
     // Writes go through a progress (checkpoint) row, which rejects them if another worker has taken
     // over the subtask.
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
+
     // The `ListedRules` fact is written last. If it is missing, the next owner completes the list.
     let mut statements = table_defs::put(target, &list, &[]);
     statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
@@ -103,5 +111,6 @@ async fn store(
         idle_row::write(ownership, row, some).await?;
     }
     begin.table_defs.extend(list);
+
     Ok(true)
 }

@@ -49,6 +49,7 @@ impl TrailingCopy {
                     copy.target.connector().for_purpose(Purpose::Check).connect().await?;
                 let global = read_global(&mut conn, &copy.target).await;
                 let _closed = conn.disconnect().await;
+
                 // The failure is fatal only if the stored checkpoint would let DM assume that we
                 // have written nothing.
                 let must_be_written = global?
@@ -77,11 +78,13 @@ impl TrailingCopy {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
             Ok(_) | Err(_) => false,
         };
+
         // Write no exit point if the subtask restarts by itself, or if a write with an unknown
         // outcome may still take effect (the target is not *settled*).
         if !stays || !self.target.is_settled() {
             return;
         }
+
         tokio::select! {
             biased;
             () = stop.kill.cancelled() => {}

@@ -112,6 +112,7 @@ impl Binlog {
     ) -> Result<Option<Item>> {
         loop {
             tokio::task::coop::consume_budget().await;
+
             let (raw, payload) = if let Some((header, inner)) = &mut self.payload
                 && let Some(raw) = inner.next_raw()?
             {
@@ -123,6 +124,7 @@ impl Binlog {
                 self.payload = None;
                 (self.events.receive().await?, None)
             };
+
             if let Some(item) = self.handle(raw, payload, &mut observe)? {
                 return Ok(Some(item));
             }
@@ -140,6 +142,7 @@ impl Binlog {
         let Body::Rows(rows) = self.decode(&event.raw, event.payload).ok()?.body else {
             return None;
         };
+
         let is_spare =
             |at: usize| table.columns.get(at).is_none_or(|column| column.generated.is_some());
         let mut reader = rows.reader_without(&event.map.plan, is_spare).ok()?;
@@ -151,6 +154,7 @@ impl Binlog {
                 (rows.kind != RowsKind::Delete).then_some(&after[..]),
             ])?;
         }
+
         Some(())
     }
 
@@ -171,10 +175,12 @@ impl Binlog {
     ) -> Result<Option<Item>> {
         let Event { header, body } = self.decode(&raw, payload)?;
         let is_wanted = observe(&body);
+
         if !matches!(body, Body::Heartbeat(_)) {
             self.position.offset =
                 self.position.offset.max(header.end_offset(self.position.offset));
         }
+
         match &body {
             Body::Rotate(rotate) => {
                 self.position = BinlogPosition::new(rotate.file_name()?, rotate.position)
@@ -193,9 +199,11 @@ impl Binlog {
             Body::Rows(rows) => {
                 let kind = rows.kind;
                 let map = self.tables.get(rows.table_id).ok().cloned();
+
                 if rows.is_statement_end() {
                     self.tables.statement_end();
                 }
+
                 let Some(map) = map else { return Ok(None) };
                 let table = TableName::new(&map.schema, &map.name);
                 return Ok(Some(Item::Rows(RowsEvent { table, kind, map, raw, payload })));
@@ -208,6 +216,7 @@ impl Binlog {
             }
             _ => {}
         }
+
         Ok(None)
     }
 }

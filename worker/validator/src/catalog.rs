@@ -88,6 +88,7 @@ impl Catalog {
         let kept = targets_with_kept_rows(subtask, &mut servers.target).await?;
         let own = list_shards(&subtask.config, OWN, &kept, servers.sources.get(OWN).await?).await?;
         let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
+
         for (peer, source_idx) in subtask.peers.iter().zip(1..) {
             let rules = peer.rules()?;
             // Connect to a peer only if its rules could route a table to one of our targets
@@ -101,15 +102,18 @@ impl Catalog {
                 shards.extend(listed.into_iter().map(|(shard, ..)| shard));
             }
         }
+
         shards.sort_by_cached_key(|it| {
             (target_of(it), subtask.source(it.source_idx).id.source.clone(), it.name.clone())
         });
+
         let groups: BTreeMap<TableName, Arc<[Shard]>> = shards
             .chunk_by(|a, b| target_of(a) == target_of(b))
             .map(|group| (target_of(&group[0]), group.into()))
             .collect();
         let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
         let mut catalog = Self { folds, ..Self::default() };
+
         for (shard, n_rows, n_bytes) in own {
             // Sources in the task file on which the task is not started. Their tables cannot be
             // listed.
@@ -120,6 +124,7 @@ impl Catalog {
                 .filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
             let has_unknown_shards =
                 absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
+
             let name = shard.name.clone();
             let group = Arc::clone(&groups[&target_of(&shard)]);
             catalog.folded.entry(fold(&name)).or_default().push(name.clone());
@@ -128,6 +133,7 @@ impl Catalog {
                 Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }),
             );
         }
+
         Ok(catalog)
     }
 
@@ -172,6 +178,7 @@ impl Entry {
             ),
             (self.has_unknown_shards, "the task is not started on all of its sources"),
         ];
+
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
 
@@ -207,7 +214,9 @@ impl Entry {
                     .ok_or(Error::Stale)?,
             );
         }
+
         let of_target = servers.target.create_table(&self.shard.target).await?;
+
         Ok(self.plan_from(
             scope,
             (shards, &creates),
@@ -236,21 +245,25 @@ impl Entry {
                 is_tidb: false,
             });
         }
+
         let name = self.shard.target.clone();
         let is_tidb = target.is_tidb;
         let sql = of_target
             .ok_or_else(|| TableState::Different("the target has no such table".to_owned()))?;
         let table_def = parse(&name, sql)?;
+
         let (extracted, projection) = Default::default();
         let plan = TablePlan::new(
             scope,
             &sources,
             &ComparisonSide { name, table_def, extracted, projection, is_tidb },
         );
+
         let mut plan = plan.ok_or_else(|| {
             TableState::NotCompared("the tables have no column in common".to_owned())
         })?;
         plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();
+
         Ok(Arc::new(Comparison { entry: Arc::clone(self), shards, plan }))
     }
 }
@@ -303,6 +316,7 @@ pub(crate) async fn targets_with_kept_rows(
         }
     };
     target.query(&kept_rows::query(&subtask.config), add).await?;
+
     Ok(tables)
 }
 
@@ -323,6 +337,7 @@ async fn list_shards(
     let migrated =
         config.taken_in(listed.iter().filter(|it| it.is_table()).map(|it| it.name.clone()))?;
     let mut shards = Vec::new();
+
     for table in listed.into_iter().filter(|it| migrated.contains(&it.name)) {
         let route = rules
             .router
@@ -338,8 +353,10 @@ async fn list_shards(
             target: route.table,
             extracted: route.extracted,
         };
+
         shards.push((shard, table.rows, table.data_bytes));
     }
+
     Ok(shards)
 }
 

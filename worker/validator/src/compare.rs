@@ -61,6 +61,7 @@ pub(crate) async fn judge(
     let plan = &comparison.plan;
     let n_detachments = count_detachments(checkout, comparison).await?;
     let (observations, unlogged) = Box::pin(observe(checkout, comparison, keys, &STEPS)).await?;
+
     let mut outcomes = Vec::new();
     let mut differences = Vec::new();
     for (key, seen) in observations {
@@ -70,9 +71,11 @@ pub(crate) async fn judge(
         }
         outcomes.push((key, outcome));
     }
+
     if differences.is_empty() {
         return Ok(outcomes);
     }
+
     // An `Extra` row, which only the target has, may belong to a shard that was created or dropped
     // meanwhile.
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
@@ -80,10 +83,12 @@ pub(crate) async fn judge(
         await_former_shards(checkout, comparison).await?;
     }
     Box::pin(verify_premises(checkout, comparison, needs_all_shards)).await?;
+
     // A shard was detached during the reads, so the target may merely have been behind.
     if count_detachments(checkout, comparison).await? != n_detachments {
         return Err(Error::Stale);
     }
+
     let table = comparison.name().clone();
     let event = match excuse(checkout, comparison).await? {
         Some(excuse) => Event::Finished {
@@ -94,6 +99,7 @@ pub(crate) async fn judge(
         None => Event::Differences(table, differences),
     };
     job.send(event).await;
+
     Ok(outcomes)
 }
 
@@ -110,6 +116,7 @@ async fn observe(
         keys.iter().map(|key| (key.clone(), Observation::default())).collect();
     let mut window = Window::default();
     let mut unlogged = Unlogged::Nothing;
+
     for step in steps {
         match step {
             Step::OpenWindow => window = Window::open(checkout, comparison).await?,
@@ -133,6 +140,7 @@ async fn observe(
                         all.entry(row.key().to_vec()).or_default().target.add(row)
                     })
                     .await?;
+
                 if all.values().all(|seen| seen.matches(plan)) {
                     break;
                 }
@@ -149,6 +157,7 @@ async fn observe(
             Step::ReadWindow => unlogged = window.read(checkout, comparison, &mut all).await?,
         }
     }
+
     Ok((all, unlogged))
 }
 
@@ -166,6 +175,7 @@ pub(crate) async fn read_source(
             .look_up(reader, keys, |row| found.entry(row.key().to_vec()).or_default().add(row))
             .await?;
     }
+
     Ok(found)
 }
 
@@ -196,6 +206,7 @@ pub(crate) async fn count_detachments(
                 .applied(flavor)
                 .await?;
         }
+
         let progress = context.progress.borrow();
         for shard in comparison.shards.iter().filter(|shard| shard.source_idx == source_idx) {
             if (source_idx == OWN && progress.is_detached(&shard.name))
@@ -209,6 +220,7 @@ pub(crate) async fn count_detachments(
             count += progress.n_detachments(&shard.name);
         }
     }
+
     Ok(count)
 }
 
@@ -223,6 +235,7 @@ async fn await_former_shards(checkout: &mut Checkout<'_>, comparison: &Compariso
             checkout.await_replication(source_idx).await?;
         }
     }
+
     Ok(())
 }
 
@@ -236,12 +249,14 @@ pub(crate) async fn verify_premises(
     let subtask = &checkout.context.subtask;
     let Comparison { entry, plan, .. } = comparison;
     checkout.servers.sources = checkout.context.pool.new_sources();
+
     let mut is_current = entry
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)
         .await?
         .is_ok_and(|it| it.plan == *plan);
     let kept = targets_with_kept_rows(subtask, &mut checkout.servers.target).await?;
     is_current &= kept.contains(&fold(&entry.shard.target)) == entry.shard.has_kept_rows;
+
     let may_be_merged = plan.scope != Scope::Table
         || !subtask.peers.is_empty()
         || !subtask.config.routes.is_empty();
@@ -249,6 +264,7 @@ pub(crate) async fn verify_premises(
         let catalog = Catalog::list(subtask, &mut checkout.servers).await?;
         is_current &= catalog.find(comparison.name()).is_some_and(|it| it.group == entry.group);
     }
+
     if is_current { Ok(()) } else { Err(Error::Stale) }
 }
 

@@ -81,22 +81,26 @@ struct Pending {
 pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     let context = Arc::clone(&job.context);
     let mut checkout = context.check_out_for_changes().await?;
+
     // An open stream that nobody reads during a backlog would time out.
     checkout.await_replication(OWN).await?;
     let facts = checkout.servers.sources.get(OWN).await?.facts();
     let binlog = Binlog::open(&context.subtask, OWN, facts, from.position.clone()).await?;
     checkout.release();
+
     let (catalog, tables, skipped, processed) = Default::default();
     let mut follower =
         Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
     let mut thorough_at = Instant::now();
     let mut unreached = None;
+
     loop {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
         let mut checkout = context.check_out_for_changes().await?;
         if is_thorough {
             (thorough_at, checkout.servers.sources) = (Instant::now(), context.pool.new_sources());
         }
+
         // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is
         // the previous iteration's goal, if that iteration hit its limits first.
         let end = match unreached.take() {
@@ -107,10 +111,12 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
         follower.compare(&mut checkout, is_thorough).await?;
         checkout.release();
         follower.report().await;
+
         if *follower.read != end {
             unreached = Some(end);
             continue;
         }
+
         context
             .rest(if context.change_pace.is_unlimited() { SHORT_PAUSE } else { LONG_PAUSE })
             .await;
@@ -123,6 +129,7 @@ impl Follower {
         if !end.position.has_reached(&self.read.position) {
             return Err(Error::BinlogLost);
         }
+
         let mut catalog = self.adopt_catalog();
         let mut began = Instant::now();
         let mut n_bytes = 0;
@@ -133,6 +140,7 @@ impl Follower {
             .limiter
             .batch_rows(ROW_BYTES)
             .map(|n_rows| self.n_pending() + n_rows);
+
         while n_bytes < ITERATION_BYTES
             && began.elapsed() < ITERATION_TIME
             && max_keys.is_none_or(|max| self.n_pending() < max)
@@ -150,8 +158,10 @@ impl Follower {
                     for name in ddl.tables_in(&catalog) {
                         self.tables.remove(name);
                     }
+
                     let may_add_table = !matches!(ddl, Ddl::Redefined(_));
                     self.job.send(Event::Altered(ddl)).await;
+
                     // In mode `fast`, no scan covers a new table's rows. One list has all tables
                     // created before `end`.
                     if may_add_table && !std::mem::replace(&mut has_listed, true) {
@@ -167,7 +177,9 @@ impl Follower {
                 }
             }
         }
+
         self.read = Arc::new(Location::new(self.binlog.boundary().clone(), None));
+
         Ok(())
     }
 
@@ -192,12 +204,15 @@ impl Follower {
         if self.tables.contains_key(name) || self.skipped.contains(name) || self.is_excluded(name) {
             return Ok(());
         }
+
         let mut planned = entry.plan(entry.own_scope(), subtask, &mut checkout.servers).await;
+
         // Without a unique key, target rows cannot be attributed to one shard, so all shards are
         // compared together.
         if entry.is_merged() && matches!(&planned, Ok(Ok(own)) if !own.plan.has_unique_key) {
             planned = entry.plan(Scope::AllShards, subtask, &mut checkout.servers).await;
         }
+
         match planned {
             Ok(Ok(comparison)) if comparison.plan.unmatched_columns.is_empty() => {
                 self.tables.insert(name.clone(), Followed { comparison, pending: BTreeMap::new() });
@@ -235,8 +250,10 @@ impl Follower {
                     n_bytes += size;
                 }
             }
+
             Some(())
         })?;
+
         Some(n_bytes)
     }
 
@@ -248,6 +265,7 @@ impl Follower {
         for name in excluded.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.skip(name);
         }
+
         match Box::pin(sweep::run(checkout, &mut self.tables)).await {
             // The loop finds out which table it was.
             Err(error) if concerns_table(&error) => {
@@ -255,12 +273,14 @@ impl Follower {
             }
             swept => swept?,
         }
+
         let names: Vec<TableName> = self
             .tables
             .iter()
             .filter(|(_, it)| !it.pending.is_empty())
             .map(|(name, _)| name.clone())
             .collect();
+
         for name in names {
             let is_excluded = self.is_excluded(&name);
             let Some(table) = self.tables.get_mut(&name) else { continue };
@@ -269,6 +289,7 @@ impl Follower {
             } else {
                 table.compare(&self.job, checkout, is_thorough).await
             };
+
             match compared {
                 Ok(()) if table.pending.len() * KEY_OVERHEAD <= ITERATION_BYTES => {}
                 Ok(()) => self.skip(name),
@@ -280,6 +301,7 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 
@@ -288,6 +310,7 @@ impl Follower {
     async fn report(&mut self) {
         let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
         self.job.send(Event::Skipped(skipped)).await;
+
         let mut validated = &self.read;
         let mut pending = ChangeCounts::default();
         for change in self.tables.values().flat_map(|table| table.pending.values()) {
@@ -296,6 +319,7 @@ impl Follower {
                 validated = &change.since;
             }
         }
+
         let validated = Location::clone(validated);
         let processed = std::mem::take(&mut self.processed);
         self.job.send(Event::Followed { validated, processed, pending }).await;
@@ -331,6 +355,7 @@ impl Followed {
                 let is_foreign = own.plan.scope == Scope::Shard
                     && seen.source.is_absent()
                     && !seen.target.is_absent();
+
                 // A glance does not know what cascades, which the binlog omits, may have changed:
                 // `Unlogged::Anything`.
                 if !is_foreign && seen.outcome(&own.plan, Unlogged::Anything) == Outcome::Equal {
@@ -342,14 +367,17 @@ impl Followed {
                     if is_foreign { &mut foreign } else { &mut suspects }.push(key);
                 }
             }
+
             if !suspects.is_empty() {
                 self.settle(judge(job, checkout, &own, &suspects).await?);
             }
+
             if !foreign.is_empty() {
                 let group = own
                     .entry
                     .plan(Scope::AllShards, &job.context.subtask, &mut checkout.servers)
                     .await?;
+
                 let has_same_key =
                     |group: &Arc<Comparison>| group.plan.key_columns().eq(own.plan.key_columns());
                 let group = group.ok().filter(has_same_key).ok_or(Error::Stale)?;
@@ -359,11 +387,13 @@ impl Followed {
                         _ => foreign.push(key),
                     }
                 }
+
                 if !foreign.is_empty() {
                     self.settle(judge(job, checkout, &group, &foreign).await?);
                 }
             }
         }
+
         Ok(())
     }
 

@@ -55,6 +55,7 @@ impl Handle {
             status: inbox.status.subscribe(),
             is_urgent: inbox.is_urgent.subscribe(),
         };
+
         (handle, inbox)
     }
 

@@ -15,6 +15,7 @@ pub(crate) async fn run(job: Job) -> Result<()> {
     for entry in job.context.catalog().tables.values().filter(|entry| entry.leads_group()) {
         source_idxs.extend(entry.group.iter().map(|shard| shard.source_idx));
     }
+
     let sources: Vec<_> =
         source_idxs.into_iter().map(|idx| subtask.source(idx).scan_from()).collect();
     let report = |has_headroom| lift.0.set_lifted(has_headroom);

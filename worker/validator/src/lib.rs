@@ -143,6 +143,7 @@ pub async fn run(subtask: Subtask, inbox: &mut Inbox) -> Infallible {
             pauses.reset();
             continue;
         }
+
         if began.elapsed() > STEADY {
             pauses.reset();
         }
@@ -164,6 +165,7 @@ pub async fn finish_pass(subtask: Subtask) -> Result<(), Report> {
         }
         sleep(pauses.after_failure()).await;
     }
+
     attempt(&subtask, &mut inbox).await.map(drop)
 }
 
@@ -183,6 +185,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         }
         Ok::<_, Error>(epoch)
     };
+
     let epoch = Box::pin(prepare).await.map_err(|error| error.to_report())?;
     let (others, limiter, headroom) = Default::default();
     let subtask = Subtask {
@@ -195,6 +198,7 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         limiter,
         headroom,
     };
+
     Box::pin(finish_pass(subtask)).await
 }
 
@@ -206,11 +210,13 @@ async fn attempt(subtask: &Arc<Subtask>, inbox: &mut Inbox) -> Result<Settings, 
         Err(error) => error,
     };
     inbox.lacks_connections |= error.is_connection_limit();
+
     let report = error.to_report();
     inbox.status.send_modify(|status| {
         if status.error.replace(report.clone()).as_ref() != Some(&report) {
             warn!(error = %report, "validation failed and will be retried");
         }
     });
+
     Err(report)
 }

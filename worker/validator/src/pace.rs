@@ -72,6 +72,7 @@ impl Pace {
             _ = allowance.wait_for(Allowance::is_unlimited) => None,
             last = self.rest() => Some(last),
         };
+
         Turn { last, began: Instant::now(), busy_us: Arc::clone(&self.busy_us) }
     }
 

@@ -65,14 +65,17 @@ struct Repairer {
 
 pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Result<()> {
     let target = job.context.progress.borrow().repair_target.clone();
+
     // Repairs write through replication. Until it offers that, the requests stay stored.
     let Some(target) = target else { return Ok(()) };
     let store = Box::pin(ValidationStore::connect(&job.context.subtask.config)).await?;
     requested.sort_by_key(rank);
+
     let mut by_table: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for stored in requested {
         by_table.entry(stored.difference.source).or_default().push(stored.id);
     }
+
     let catalog = job.context.catalog();
     let mut repairer = Repairer { job, target, store };
     for (table, ids) in by_table {
@@ -80,6 +83,7 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
         let Err(error) = Box::pin(repairer.repair_table(entry, ids.clone())).await else {
             continue;
         };
+
         match (error.refusal(), error) {
             (Some(why), _) => repairer.finish(entry, &ids, Outcome::Refused(why)).await?,
             (None, error @ (Error::Stale | Error::Waiting(_))) => {
@@ -89,6 +93,7 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
             (None, error) => return Err(error),
         }
     }
+
     Ok(())
 }
 
@@ -107,13 +112,16 @@ impl Repairer {
                         last => by_outcome.entry(last).or_default().push(id),
                     }
                 }
+
                 for (outcome, ids) in by_outcome {
                     self.finish(entry, &ids, outcome).await?;
                 }
             }
+
             if left.is_empty() {
                 return Ok(());
             }
+
             n_idle_iterations += u32::from(left.len() == ids.len());
             ids = left;
             sleep(ITERATION_PAUSE).await;
@@ -129,10 +137,12 @@ impl Repairer {
                 .map(|id| (*id, Outcome::Refused("the task was cut over".to_owned())))
                 .collect());
         }
+
         let mut checkout = self.job.context.check_out_for_scan().await?;
         let subtask = &self.job.context.subtask;
         let misfit =
             |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
+
         // All shards are read, because a key does not determine whose row it is.
         let comparison = match entry
             .plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut checkout.servers)
@@ -141,6 +151,7 @@ impl Repairer {
             Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
             Ok(_) | Err(_) => return Ok(ids.iter().copied().map(misfit).collect()),
         };
+
         let key_of = |stored: &StoredDifference| comparison.plan.pack_key(&stored.difference.key);
         let keys: Vec<Key> = self
             .store
@@ -151,9 +162,11 @@ impl Repairer {
             .collect();
         let (batch, hold) =
             Box::pin(Batch::observe(&mut checkout, &comparison, &self.target, &keys)).await?;
+
         // An operator may have withdrawn a request while replication was catching up.
         let mut current = self.store.differences(requested(ids), ids.len()).await?;
         current.sort_by_key(rank);
+
         let mut outcomes = Vec::new();
         let mut tried = Vec::new();
         for stored in &current {
@@ -168,6 +181,7 @@ impl Repairer {
                 None => outcomes.push(misfit(stored.id)),
             }
         }
+
         let equal = batch.equal_keys(&mut checkout, &keys).await?;
         checkout.release();
         outcomes.extend(tried.into_iter().map(|(id, outcome, key)| match outcome {
@@ -177,6 +191,7 @@ impl Repairer {
             }
             outcome => (id, outcome),
         }));
+
         Ok(outcomes)
     }
 
@@ -196,7 +211,9 @@ impl Repairer {
                 (DifferenceState::Open, format!("not repaired: {why}"))
             }
         };
+
         self.store.mark(requested(ids), state, &note).await?;
+
         Ok(())
     }
 }
@@ -235,6 +252,7 @@ async fn write(
             let mark =
                 scope.mark_sql(requested(&[stored.id]), stored.state, &format!("{note}{WRITTEN}"));
             statements.push(SqlWrite::new(mark));
+
             hold.write(statements).await.map_or_else(Outcome::Again, |()| Outcome::Repaired(note))
         }
     }

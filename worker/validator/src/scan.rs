@@ -52,6 +52,7 @@ pub(crate) async fn run(
             }
         }
     }
+
     let traversals: Vec<_> = comparisons
         .iter()
         .flat_map(|it| it.plan.traversals().into_iter().map(move |traversal| (it, traversal)))
@@ -62,7 +63,9 @@ pub(crate) async fn run(
     {
         walk(&job, comparison, (traversal_idx, traversal), lower.take()).await?;
     }
+
     recheck::after_scan(&job, &entry, &open).await?;
+
     let state = match comparisons
         .iter()
         .map(|it| &it.plan.unmatched_columns)
@@ -75,6 +78,7 @@ pub(crate) async fn run(
         None => TableState::Compared,
     };
     job.send(Event::Finished { table, state, notes: notes(&job, &comparisons[0]) }).await;
+
     Ok(())
 }
 
@@ -91,7 +95,9 @@ async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Pla
             return Err(Error::Stale);
         }
     }
+
     checkout.release();
+
     Ok(planned)
 }
 
@@ -110,6 +116,7 @@ async fn walk(
     {
         return Err(Error::Stale);
     }
+
     let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<u64>>)> = VecDeque::new();
     loop {
         let upper = next_bound(job, comparison, &traversal, lower.as_ref()).await?;
@@ -124,6 +131,7 @@ async fn walk(
                 chunk,
             )),
         ));
+
         // Chunks run in parallel only without a load limit. After the last chunk (no `lower`), wait
         // for all.
         let runs_ahead = lower.is_some() && job.context.scan_pace.is_unlimited();
@@ -132,6 +140,7 @@ async fn walk(
         {
             let n_rows = task.await.map_err(|_| Error::Panic)??;
             let cursor = (traversal_idx + usize::from(upper.is_none()), upper);
+
             // Later traversals read the same rows again.
             job.send(Event::Scanned {
                 table: comparison.name().clone(),
@@ -140,6 +149,7 @@ async fn walk(
             })
             .await;
         }
+
         if lower.is_none() {
             return Ok(());
         }
@@ -156,9 +166,11 @@ async fn next_bound(
     if traversal.order.is_empty() {
         return Ok(None);
     }
+
     let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
     let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
+
     let mut checkout = job.context.check_out_for_scan().await?;
     let reader = &comparison.plan.readers(traversal.driver)[0];
     let server = match traversal.driver {
@@ -167,6 +179,7 @@ async fn next_bound(
     };
     let bound = server.bound(reader, &traversal.order, lower, n_rows).await?;
     checkout.release();
+
     Ok(bound)
 }
 
@@ -179,9 +192,11 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
             plan.ignored_columns.join(", ")
         ));
     }
+
     if let Some(reason) = entry.reason_for_extra_rows(subtask) {
         notes.push(format!("rows that only the target has are not reported, because {reason}"));
     }
+
     if subtask.is_replicating()
         && plan.sources.iter().any(|reader| reader.side.table_def.has_cascades())
     {
@@ -189,6 +204,7 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
             "changes by foreign-key cascades after the last scan are not compared".to_owned(),
         );
     }
+
     if entry.is_merged() && !plan.has_unique_key {
         let first = &entry.group[0].name;
         let source = &subtask.source(entry.group[0].source_idx).id.source;
@@ -197,5 +213,6 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
              source {source}"
         ));
     }
+
     notes
 }

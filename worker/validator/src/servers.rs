@@ -127,6 +127,7 @@ impl Sources {
             Entry::Occupied(open) => return Ok(open.into_mut()),
             Entry::Vacant(vacant) => vacant,
         };
+
         let config = self.subtask.source(source_idx);
         let mut connection = Connection::open(
             &self.subtask.config,
@@ -136,10 +137,12 @@ impl Sources {
         .await?;
         connection.limiter = self.subtask.limiter.clone();
         connection.set_isolation(Isolation::Committed).await?;
+
         let uuid = &connection.facts().server_uuid;
         if self.uuids[source_idx].get_or_init(|| uuid.clone()) != uuid {
             return Err(Error::Failover);
         }
+
         Ok(vacant.insert(connection))
     }
 }
@@ -164,6 +167,7 @@ impl Connection {
             latency,
         };
         connection.execute(SET_SQL_MODE).await?;
+
         Ok(connection)
     }
 
@@ -219,6 +223,7 @@ impl Connection {
         if facts.is_tidb || !facts.log_bin {
             return Ok(None);
         }
+
         let has_new_syntax = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
         let sql = if has_new_syntax { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
         let take = |row: &[Option<&[u8]>]| {
@@ -229,6 +234,7 @@ impl Connection {
                     offset.map(|offset| BinlogPosition::new(String::from_utf8_lossy(file), offset));
             }
         };
+
         self.query(sql, take).await.map(|()| end)
     }
 
@@ -254,6 +260,7 @@ impl Connection {
     ) -> Result<()> {
         let mut row = Row::default();
         let limiter = self.limiter.clone();
+
         self.query(sql, |values| {
             charge(&limiter, values);
             reader.read(values, &mut row);
@@ -277,18 +284,21 @@ impl Connection {
                 self.latency.login(login).await.map_err(|error| self.error(error))?
             }
         };
+
         let mut row = Row::default();
         let convert = |values: &[Option<&[u8]>]| {
             charge(&self.limiter, values);
             reader.read(values, &mut row);
             take(&row);
         };
+
         let sql = reader.chunk_query(chunk);
         self.latency
             .request(&self.limiter, scanner.read_rows(&sql, convert))
             .await
             .map_err(|error| self.error(error))?;
         self.scanner = Some((scanner, Instant::now()));
+
         Ok(())
     }
 
@@ -312,6 +322,7 @@ impl Connection {
             })
             .await?;
         }
+
         Ok(())
     }
 
@@ -332,6 +343,7 @@ impl Connection {
             reader.read(compared, &mut row);
             take(&row, selected);
         };
+
         self.query(&sql, split).await
     }
 
@@ -347,11 +359,13 @@ impl Connection {
         if order.is_empty() {
             return Ok(None);
         }
+
         let mut bound = None;
         self.query(&reader.bound_query(order, lower, n_rows), |row| {
             bound = reader.bound(order, row)
         })
         .await?;
+
         Ok(bound.filter(|bound| Some(bound) != lower))
     }
 
@@ -371,10 +385,12 @@ impl Connection {
                 found.entry(row.key().to_vec()).or_default().add(row);
             }
         };
+
         let mut results = vec![None; lookups.len()];
         for (found, idx) in self.read_all(&queries, add).await?.into_iter().zip(&idxs) {
             results[*idx] = found;
         }
+
         Ok(results)
     }
 
@@ -388,6 +404,7 @@ impl Connection {
         if queries.is_empty() {
             return Ok(Vec::new());
         }
+
         let mut results = vec![T::default(); queries.len()];
         let mut row = Row::default();
         let take = |idx: usize, values: &[Option<&[u8]>]| {
@@ -395,6 +412,7 @@ impl Connection {
             queries[idx].0.read(values, &mut row);
             add(idx, &mut results[idx], &row);
         };
+
         let sql = queries.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join(";");
         let request = Box::pin(self.inspector.read_results(&sql, queries.len(), take));
         let are_exact = self
@@ -402,6 +420,7 @@ impl Connection {
             .request(&self.limiter, request)
             .await
             .map_err(|error| self.error(error))?;
+
         Ok(results
             .into_iter()
             .zip(are_exact)

@@ -93,9 +93,11 @@ impl<'a> Session<'a> {
         if is_default && !inbox.lacks_connections && store.status().await?.pass == 0 {
             context.pool.fill().await?;
         }
+
         if subtask.is_replicating() {
             inbox.replication_started().await;
         }
+
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
         let is_requested =
@@ -103,6 +105,7 @@ impl<'a> Session<'a> {
         let requested: Vec<TableName> =
             ledger.tables().map(|table| table.source.clone()).filter(is_requested).collect();
         requested.iter().for_each(|table| ledger.reset(table));
+
         Ok(Self {
             subtask,
             jobs: Jobs::new(Arc::clone(&context)),
@@ -134,6 +137,7 @@ impl<'a> Session<'a> {
             Err(error) => error,
         };
         let failed = Status { error: Some(error.to_report()), ..self.saved.clone() };
+
         // The target may be the cause. Then only the worker's own status has the error.
         let _ = self.store.save_status(self.subtask.epoch, &failed).await;
         Err(error)
@@ -147,22 +151,26 @@ impl<'a> Session<'a> {
         loop {
             let settings = self.store.settings().await?;
             self.step(&settings).await?;
+
             let is_replicating = self.subtask.is_replicating();
             let is_done =
                 || !self.runs_passes() || self.ledger.due(Some(self.status.pass)).next().is_none();
             if !is_replicating && is_done() {
                 return Ok(settings);
             }
+
             if !self.is_idle() {
                 worked_at = Some(Instant::now());
             } else if is_replicating && worked_at.is_none_or(|at| at.elapsed() >= STANDBY_AFTER) {
                 return Ok(settings);
             }
+
             // The result of the last scan is saved at once.
             let stepped_at = Instant::now();
             let was_scanning = self.jobs.n_scans() > 0;
             let mut next_step =
                 stepped_at + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
+
             while !was_scanning || self.jobs.n_scans() > 0 {
                 tokio::select! {
                     biased;
@@ -170,6 +178,7 @@ impl<'a> Session<'a> {
                     Some(request) = self.inbox.requests.recv() => self.on_request(request),
                     Some((id, event)) = self.jobs.next_event() => self.on_event(id, event).await?,
                 }
+
                 let has_advanced = || {
                     self.status.validated != self.saved.validated
                         || self.status.watched != self.saved.watched
@@ -184,22 +193,26 @@ impl<'a> Session<'a> {
     async fn step(&mut self, settings: &Settings) -> Result<()> {
         self.apply(settings);
         self.note_detachments();
+
         if !self.status.is_stopped {
             // Scan the tables in which replication has missed a row. Nobody waits for the reply.
             for table in self.inbox.take_suspects() {
                 self.on_request(ScanRequest { table, reply: oneshot::channel().0 });
             }
         }
+
         // In every mode, replication may record the row that blocks a suspended table.
         let has_detached = !self.inbox.progress.borrow().applied.detached.is_empty();
         if self.status.is_in_use() || has_detached {
             self.status.differences = self.store.difference_counts().await?;
         }
+
         if self.has_work() {
             self.claim().await?;
             self.start_jobs().await?;
         }
         self.context.pool.close_expired();
+
         self.save().await
     }
 
@@ -208,12 +221,14 @@ impl<'a> Session<'a> {
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
         self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
+
         let is_urgent = self.is_urgent;
         if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent)
         {
             self.watch_failures = WatchFailures::default();
         }
         self.subtask.limiter.set_lifted(self.is_urgent);
+
         let (mut mode, given_budget) = if self.is_urgent {
             (Mode::Full, Some(Budget::UNLIMITED))
         } else {
@@ -222,26 +237,32 @@ impl<'a> Session<'a> {
             (settings.mode.unwrap_or(configured_mode(config)), budget)
         };
         let budget = given_budget.unwrap_or_default();
+
         if mode.follows_changes() && !self.subtask.is_replicating() {
             mode = Mode::Once;
         }
+
         // Changes were not followed until now, so the follower has no binlog location (`validated`)
         // to resume from.
         if mode.follows_changes() && !self.status.mode.follows_changes() {
             self.status.validated = None;
         }
+
         (self.status.mode, self.status.budget, self.status.is_stopped) =
             (mode, budget, settings.is_stopped && !self.is_urgent);
         self.status.cutover.clone_from(&settings.cutover);
+
         // In `Full`, scans and the follower both run, and get half of the budget each.
         let share = if mode == Mode::Full { budget.half() } else { budget };
         self.context.scan_pace.set_budget(share);
         self.context.change_pace.set_budget(share);
+
         // An operator requests a fresh pass by raising `min_pass`.
         if settings.min_pass > self.status.min_pass {
             self.status.min_pass = settings.min_pass;
             self.reset(|_| true);
         }
+
         let follows = self.follows();
         let runs_passes = self.runs_passes();
         let watches = self.watches();
@@ -249,12 +270,14 @@ impl<'a> Session<'a> {
             && !self.inbox.lacks_connections
             && runs_passes
             && self.status.is_first_pass();
+
         if self.uses_headroom && self.context.scan_pace.is_unlimited() {
             self.status.budget = Budget::UNLIMITED;
         }
         if !watches {
             self.status.target_watch = TargetWatch::Off;
         }
+
         self.jobs.retain(|kind| match kind {
             JobKind::Follower => follows,
             JobKind::TargetWatch => watches,
@@ -263,6 +286,7 @@ impl<'a> Session<'a> {
                 true
             }
         });
+
         self.jobs.stop_scans(|table| {
             // A cutover needs scans only of tables without a current result; the follower keeps the
             // others current.
@@ -296,6 +320,7 @@ impl<'a> Session<'a> {
             finished_pass < pass.max(min_pass).max(1)
                 || self.ledger.due(Some(pass)).next().is_some()
         };
+
         self.follows()
             || self.status.differences.n_open > 0
             || !self.inbox.unanswered.is_empty()
@@ -333,9 +358,11 @@ impl<'a> Session<'a> {
     async fn save(&mut self) -> Result<()> {
         let status = &mut self.status;
         let context = &self.context;
+
         if self.is_listed || status.tables.is_some() {
             self.ledger.summarize(status);
         }
+
         // The follower ignores tables that differ as a whole or cannot be compared.
         let has_given_up = |state: &TableState| {
             matches!(state, TableState::Different(_) | TableState::NotCompared(_))
@@ -344,11 +371,13 @@ impl<'a> Session<'a> {
         context.set_given_up(given_up.map(|table| table.source.clone()).collect());
         status.busy_ms += context.scan_pace.take_busy_ms() + context.change_pace.take_busy_ms();
         (self.status.waiting, self.status.error) = (self.obstacle(), None);
+
         self.status.replicated = self.follows().then(|| {
             let Applied { location, detached, prepared } =
                 self.inbox.progress.borrow().applied.clone();
             Replicated { location, n_detached: detached.len(), prepared }
         });
+
         // This counter alone is not worth a write.
         self.saved.busy_ms = self.status.busy_ms;
         let tables = self.ledger.take_unsaved();
@@ -358,7 +387,9 @@ impl<'a> Session<'a> {
             self.store.save_status(self.subtask.epoch, &self.status).await?;
             self.saved.clone_from(&self.status);
         }
+
         self.inbox.status.send_replace(self.status.clone());
+
         Ok(())
     }
 
@@ -374,13 +405,16 @@ impl<'a> Session<'a> {
         if self.context.is_stalled() {
             return Some("replication to catch up".to_owned());
         }
+
         let progress = self.inbox.progress.borrow();
+
         // `due(None)` yields the tables without a result. The scans of a *stuck* table keep being
         // interrupted.
         let detached = self.ledger.due(None).find(|table| progress.is_detached(table));
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));
         let stuck = stuck.map(|table| format!("an uninterrupted scan of {table}"));
+
         detached
             .map(|table| format!("{table} to catch up with the other tables"))
             .or_else(deferred)

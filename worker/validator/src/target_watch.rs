@@ -46,11 +46,13 @@ pub(crate) async fn run(job: Job, mut target: Connection, from: TargetPosition) 
     let TargetPosition { server_uuid, position: mut read } = from;
     let mut binlog = Binlog::of_target(&context.subtask, target.facts(), read.clone()).await?;
     let mut attribution = Attribution::default();
+
     loop {
         let end = target.binlog_position().await?;
         if !end.has_reached(&read) {
             return Err(Error::BinlogLost);
         }
+
         if end != read {
             attribution.read(&mut binlog, &end).await?;
             read.clone_from(binlog.boundary());
@@ -58,6 +60,7 @@ pub(crate) async fn run(job: Job, mut target: Connection, from: TargetPosition) 
             job.send(Event::Watched { until, changes: std::mem::take(&mut attribution.foreign) })
                 .await;
         }
+
         if end == read {
             context.rest(PERIOD).await;
         }
@@ -85,6 +88,7 @@ impl Attribution {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -112,6 +116,7 @@ impl Attribution {
                 if !self.is_open {
                     return true;
                 }
+
                 let head =
                     String::from_utf8_lossy(query.sql.get(..HEAD_BYTES).unwrap_or(&query.sql));
                 self.is_own =
@@ -120,6 +125,7 @@ impl Attribution {
             }
             _ => {}
         }
+
         false
     }
 

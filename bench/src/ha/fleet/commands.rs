@@ -37,14 +37,17 @@ impl Commands {
                 output.stderr.trim()
             ));
         }
+
         let answer = output.answer()?;
         ensure!(answer["result"] == true, "{answer}");
+
         // In a status, the element of a source describes its worker and not the command.
         if args[0] != "query-status" {
             for source in answer["sources"].as_array().into_iter().flatten() {
                 ensure!(source["result"] == true, "{source}");
             }
         }
+
         Ok(())
     }
 
@@ -61,6 +64,7 @@ impl Commands {
         {
             report.note(message);
         }
+
         report.count(&format!("{step}: commands"), Limit::NONE, self.n_run);
         report.count(
             &format!("{step}: commands that dmctl repeated"),

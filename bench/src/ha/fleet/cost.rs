@@ -35,6 +35,7 @@ pub(super) async fn check_task(fleet: &Fleet) -> Result<Vec<Duration>> {
         dmctl.ok(&["check-task", &file]).await?;
         times.push(begun.elapsed());
     }
+
     Ok(times)
 }
 
@@ -43,6 +44,7 @@ pub(super) async fn copy(fleet: &Fleet, task: &Task) -> Result<Vec<Duration>> {
     let dmctl = fleet.cluster.dmctl();
     let begun = Instant::now();
     dmctl.ok(&["start-task", &task.file()]).await?;
+
     let copied = wait::until_every(
         Duration::from_millis(100),
         "the end of the copy",
@@ -54,6 +56,7 @@ pub(super) async fn copy(fleet: &Fleet, task: &Task) -> Result<Vec<Duration>> {
         },
     )
     .await;
+
     dmctl.ok(&["stop-task", &task.name]).await?;
     Ok(vec![copied?])
 }
@@ -65,6 +68,7 @@ pub(super) async fn reads(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> 
     for worker in fleet.cluster.worker_names() {
         all.push(fleet.cluster.worker_addr(&worker)?);
     }
+
     for (what, times) in [
         ("query-status", query_status(fleet, &masters).await),
         ("the console's list of tasks", get(&masters, "/dashboard/", "fleet_").await),
@@ -74,6 +78,7 @@ pub(super) async fn reads(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> 
             report.times(what, READ_GATE, &times);
         }
     }
+
     Ok(())
 }
 
@@ -88,6 +93,7 @@ async fn query_status(fleet: &Fleet, masters: &[String]) -> Result<Vec<Duration>
         let n_tasks = answer["tasks"].as_array().map_or(0, Vec::len);
         ensure!(n_tasks == fleet.tasks.len(), "{addr} listed {n_tasks} tasks");
     }
+
     Ok(times)
 }
 
@@ -99,11 +105,13 @@ async fn get(addrs: &[String], path: &str, expected: &str) -> Result<Vec<Duratio
         let bytes =
             timeout(RECOVERY_LIMIT, download(addr, path)).await.context("wait for a page")??;
         times.push(begun.elapsed());
+
         let answer = String::from_utf8_lossy(&bytes);
         let (head, body) = answer.split_once("\r\n\r\n").context("read the head of a page")?;
         let is_ok = head.split(' ').nth(1) == Some("200");
         ensure!(is_ok && body.contains(expected), "{addr}{path} lacks `{expected}`: {head}");
     }
+
     Ok(times)
 }
 
@@ -114,6 +122,7 @@ async fn download(addr: &str, path: &str) -> Result<Vec<u8>> {
     // With this version, the body does not come in chunks.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).await?;
     Ok(bytes)
@@ -126,6 +135,7 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
     let server_pids: Vec<u32> =
         servers.filter_map(|server| u32::try_from(server.pid()?).ok()).collect();
     let groups = [pids(fleet, &master_names)?, pids(fleet, &worker_names)?, server_pids];
+
     let cpu =
         || groups.each_ref().map(|group| group.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>());
     sleep(CALM_TIME).await;
@@ -134,9 +144,11 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
     let before = cpu();
     let begun = Instant::now();
     sleep(IDLE_TIME).await;
+
     let after = cpu();
     let seconds = begun.elapsed().as_secs_f64();
     let n_statements = sum_of_status(fleet, "Questions").await? - n_statements;
+
     // The query itself has a connection to each server.
     let n_connections =
         sum_of_status(fleet, "Threads_connected").await? - (fleet.sources.len() + 1) as f64;
@@ -152,6 +164,7 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
         masters + workers,
     );
     report.value("idle: CPU of the database servers, of one core", "%", Limit::NONE, servers);
+
     let n_tasks = fleet.tasks.len() as f64;
     report.value("idle: connections per task", "", Limit::NONE, n_connections / n_tasks);
     report.value(
@@ -160,6 +173,7 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
         Limit::NONE,
         n_statements / seconds / n_tasks,
     );
+
     Ok(())
 }
 
@@ -177,5 +191,6 @@ async fn sum_of_status(fleet: &Fleet, variable: &str) -> Result<f64> {
     for server in fleet.sources.iter().chain([&fleet.target]) {
         sum += server.number(&sql).await? as f64;
     }
+
     Ok(sum)
 }

@@ -66,20 +66,24 @@ impl Fleet {
         let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)
             .context("raise the limit of open files")?;
+
         let servers =
             (1..=N_SOURCE_SERVERS as u32 + 1).map(|server_id| start_server(server_id, n_tasks));
         let mut sources = try_join_all(servers).await?;
         let target = sources.pop().context("find the target")?;
+
         let options = Options {
             n_workers: N_WORKERS,
             raft_profile: "lan",
             master_args: vec!["--openapi".to_owned()],
             ..Options::default()
         };
+
         let task = |kind: &str, idx: usize, server_idx: usize| Task {
             name: format!("{kind}_{idx:05}"),
             server_idx,
         };
+
         let server_of = |idx: usize| {
             if idx.is_multiple_of(CANARY_DISTANCE) {
                 CANARY_SERVER_IDX
@@ -96,6 +100,7 @@ impl Fleet {
             copies: [0, 1].map(|idx| task("copy", idx, 1)),
         };
         try_join_all((0..N_SOURCE_SERVERS).map(|server_idx| fleet.prepare(server_idx))).await?;
+
         Ok(fleet)
     }
 
@@ -106,6 +111,7 @@ impl Fleet {
         let folder = self.cluster.folder();
         let from = config_text::database(server.port());
         let to = config_text::database(self.target.port());
+
         let mut conn = server.root().await?;
         let all = self.tasks.iter().chain(&self.spares).chain(&self.copies);
         for task in all.filter(|task| task.server_idx == server_idx) {
@@ -118,6 +124,7 @@ impl Fleet {
             ))
             .await?;
             fs::write(folder.join(task.source_file()), config_text::source(name, &from, true))?;
+
             let head = config_text::task_head(name, "all", &to);
             let text = format!(
                 "{head}mysql-instances: [{{source-id: {name}, block-allow-list: own}}]\n\
@@ -125,9 +132,11 @@ impl Fleet {
             );
             fs::write(folder.join(task.file()), text)?;
         }
+
         // MariaDB finds a stream's first GTID by reading its binlog file from the beginning.
         conn.query_drop("FLUSH BINARY LOGS").await?;
         conn.disconnect().await?;
+
         Ok(())
     }
 
@@ -139,6 +148,7 @@ impl Fleet {
             .iter()
             .filter_map(|source| source["source"].as_str().zip(source["worker"].as_str()))
             .collect();
+
         let mut placement: BTreeMap<String, Vec<Task>> = BTreeMap::new();
         for task in &self.tasks {
             if let Some(worker) =
@@ -147,6 +157,7 @@ impl Fleet {
                 placement.entry((*worker).to_owned()).or_default().push(task.clone());
             }
         }
+
         Ok(placement)
     }
 

@@ -52,21 +52,26 @@ async fn write_gaps(fleet: &mut Fleet, fault: LeaderFault) -> Result<Vec<Duratio
             leader::settle(&prober).await?;
             let former = cluster.wait_leader(RECOVERY_LIMIT).await?;
             let begun = Instant::now();
+
             match fault {
                 LeaderFault::Transfer => leader::transfer(cluster, &former).await?,
                 LeaderFault::Kill => cluster.process(&former)?.kill()?,
             }
+
             leader::wait_another(cluster, &former).await?;
             prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
             gaps.push(prober.longest_gap(begun));
+
             if fault == LeaderFault::Kill {
                 cluster.start_master(&former)?;
                 cluster.wait_ready(&former).await?;
             }
         }
+
         anyhow::Ok(gaps)
     };
     let gaps = Box::pin(sampled).await;
+
     // The writes must not continue into the next step, even after an error.
     prober.stop().await;
     gaps
@@ -76,24 +81,29 @@ async fn write_gaps(fleet: &mut Fleet, fault: LeaderFault) -> Result<Vec<Duratio
 pub(super) async fn kill_worker(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<Duration> {
     let (worker, tasks) =
         fleet.placement().await?.pop_last().context("find a worker with tasks")?;
+
     // The canaries are written to as in the rolling restart, so that both stalls are measured under
     // the same load.
     let canaries = Canaries::start(fleet).await?;
     let mut probe = Probe::connect(fleet).await?;
     let killed = Instant::now();
     fleet.cluster.process(&worker)?.kill()?;
+
     let written = probe.write(&tasks, killed).await;
     let delays = probe.finish().await;
     fleet.cluster.start_worker(&worker)?;
+
     let delays = written.and(delays)?;
     report.times(
         &format!("worker SIGKILL: next row of each of its {} tasks", tasks.len()),
         NEXT_ROW_GATE,
         &delays,
     );
+
     let stalls = canaries.stop().await?;
     report.times("worker SIGKILL: longest stall of each canary", Limit::NONE, &stalls);
     fleet.cluster.wait_ready(&worker).await?;
+
     Ok(delays.into_iter().chain(stalls).max().unwrap_or_default())
 }
 
@@ -110,17 +120,21 @@ pub(super) async fn rolling_restart(
     let restarted = Box::pin(restart_all(fleet, report)).await;
     drop(running);
     operator.await.context("end the operator")?.report("rolling restart", Limit::NONE, report);
+
     let stalls = canaries.stop().await?;
     report.times("rolling restart: longest stall of each canary", Limit::NONE, &stalls);
+
     let delays = restarted?;
     report.times(
         "rolling restart: next row of each task after its worker's exit",
         Limit::NONE,
         &delays,
     );
+
     let longest = delays.into_iter().chain(stalls).max().unwrap_or_default();
     let gate = stall_of_kill.map_or(Limit::NONE, |stall| Limit::max(stall.as_millis() as f64));
     report.times("rolling restart: longest stall; the gate is that of SIGKILL", gate, &[longest]);
+
     Ok(())
 }
 
@@ -131,27 +145,34 @@ async fn restart_all(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<Vec<D
     let first = fleet.cluster.wait_leader(RECOVERY_LIMIT).await?;
     let mut names = fleet.cluster.master_names();
     names.sort_by_key(|name| *name != first);
+
     for name in names {
         terminate(fleet, &name, report)?;
         fleet.cluster.start_master(&name)?;
         fleet.cluster.wait_ready(&name).await?;
     }
+
     let mut delays = Vec::new();
+
     // The worker that was killed is the last. By its turn, it has got the tasks of the first.
     for name in fleet.cluster.worker_names() {
         let tasks = fleet.placement().await?.remove(&name).unwrap_or_default();
         let mut probe = Probe::connect(fleet).await?;
         terminate(fleet, &name, report)?;
+
         let exited = Instant::now();
         fleet.cluster.start_worker(&name)?;
         probe.write(&tasks, exited).await?;
+
         let own = probe.finish().await?;
         let longest = own.iter().max().copied().unwrap_or_default();
         report.note(&format!("its {} tasks had their next row {longest:.1?} later", tasks.len()));
         delays.extend(own);
         fleet.cluster.wait_ready(&name).await?;
     }
+
     ensure!(!delays.is_empty(), "no worker had a task");
+
     Ok(delays)
 }
 
@@ -162,6 +183,7 @@ fn terminate(fleet: &mut Fleet, name: &str, report: &mut Report<'_>) -> Result<(
     if code != Some(0) {
         report.count(&format!("rolling restart: {name} ended with {code:?}"), Limit::max(0.0), 1);
     }
+
     Ok(())
 }
 
@@ -180,5 +202,6 @@ async fn operate(dmctl: Dmctl, spares: Vec<Task>, is_running: watch::Receiver<()
         }
         repetition += 1;
     }
+
     commands
 }

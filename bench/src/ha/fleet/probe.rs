@@ -48,6 +48,7 @@ impl Probe {
         for server in &fleet.sources {
             sources.push(server.root().await?);
         }
+
         Ok(Self {
             sources,
             target: fleet.target.root().await?,
@@ -68,6 +69,7 @@ impl Probe {
                     .push(format!("INSERT INTO {}.t VALUES ({id})", task.name));
             }
         }
+
         for (server_idx, statements) in inserts {
             let conn = &mut self.sources[server_idx];
             conn.query_drop("BEGIN").await?;
@@ -76,6 +78,7 @@ impl Probe {
             }
             conn.query_drop("COMMIT").await?;
         }
+
         Ok(())
     }
 
@@ -103,6 +106,7 @@ impl Probe {
         if self.missing.is_empty() {
             return Ok(());
         }
+
         let sql = union(self.missing.keys(), "COALESCE(MAX(id), 0)");
         let newest: Vec<(String, u64)> = self.target.query(sql).await?;
         for (task, newest_id) in newest {
@@ -113,6 +117,7 @@ impl Probe {
             let longest = self.delays.entry(task).or_default();
             *longest = since.elapsed().max(*longest);
         }
+
         Ok(())
     }
 }
@@ -140,6 +145,7 @@ impl Canaries {
             }
             anyhow::Ok(probe)
         });
+
         Ok(Self { running, writer })
     }
 
@@ -159,6 +165,7 @@ pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) ->
     let mut probe = Probe::connect(fleet).await?;
     probe.write(&fleet.tasks, Instant::now()).await?;
     probe.wait(BURST_LIMIT).await?;
+
     let late = mem::take(&mut probe.missing);
     report.times(
         "burst: until the row of each task has arrived",
@@ -171,6 +178,7 @@ pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) ->
         Limit::max(0.0),
         n_expired().saturating_sub(n_expired_before),
     );
+
     if let Some(term) = report.step("burst: read the term", fleet.term().await) {
         report.count(
             "burst: elections (Raft terms)",
@@ -178,9 +186,11 @@ pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) ->
             term.saturating_sub(term_before),
         );
     }
+
     let n_different =
         different_tasks(fleet).await?.iter().filter(|task| !late.contains_key(*task)).count();
     report.count("tasks whose rows differ at the end", Limit::max(0.0), n_different);
+
     Ok(())
 }
 
@@ -193,6 +203,7 @@ async fn different_tasks(fleet: &Fleet) -> Result<BTreeSet<String>> {
         let arrived = rows(fleet.target.root().await?, &sql).await?;
         different.extend(written.symmetric_difference(&arrived).map(|(task, _)| task.clone()));
     }
+
     Ok(different)
 }
 

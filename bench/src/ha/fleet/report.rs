@@ -45,6 +45,7 @@ impl<'a> Report<'a> {
         for time in times {
             samples.push_ms(*time, Duration::ZERO);
         }
+
         let median = samples.quantile(0.5);
         self.add(samples);
         median

@@ -28,6 +28,7 @@ pub(super) async fn first_task(fleet: &Fleet) -> Result<()> {
     for task in fleet.spares.iter().chain(&fleet.copies).chain([first]) {
         dmctl.ok(&["operate-source", "create", &task.source_file()]).await?;
     }
+
     dmctl.ok(&["start-task", &first.file()]).await?;
     wait_caught_up(fleet, 1).await
 }
@@ -37,6 +38,7 @@ pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Resul
     let tasks = &fleet.tasks[1..];
     let term = fleet.term().await?;
     let begun = Instant::now();
+
     let mut commands = Commands::default();
     for batch in tasks.chunks(N_SOURCES_PER_COMMAND) {
         let files: Vec<String> = batch.iter().map(|task| task.source_file()).collect();
@@ -44,6 +46,7 @@ pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Resul
         args.extend(files.iter().map(String::as_str));
         commands.run(&dmctl, &args).await;
     }
+
     report.note("the sources are created");
 
     let next_idx = AtomicUsize::new(0);
@@ -56,8 +59,10 @@ pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Resul
                 }
             }
         }
+
         own
     };
+
     for own in join_all((0..N_OPERATORS).map(|_| operator())).await {
         commands.merge(own);
     }
@@ -71,14 +76,17 @@ pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Resul
             begun.elapsed().as_secs_f64(),
         );
     }
+
     report.count(
         "start: elections (Raft terms)",
         Limit::max(0.0),
         fleet.term().await?.saturating_sub(term),
     );
+
     for (worker, placed) in fleet.placement().await? {
         report.note(&format!("{worker} has {} tasks", placed.len()));
     }
+
     Ok(())
 }
 

@@ -51,12 +51,14 @@ impl Shards {
             table_def: Some(first.hash()),
             state: MemberState::Active,
         };
+
         let members = (0..n_tables).map(member).collect();
         let report = ShardReport {
             members,
             table_defs: [(first.hash(), first)].into(),
             ..ShardReport::default()
         };
+
         Ok(Self { client, id, epoch: assigned.epoch, report: Arc::new(report) })
     }
 
@@ -77,7 +79,9 @@ impl Shards {
                 positions: Vec::new(),
             });
         }
+
         report.table_defs.insert(after.hash(), after);
+
         Ok(())
     }
 
@@ -98,11 +102,13 @@ impl Shards {
             {
                 return Ok(n_executed);
             }
+
             ensure!(
                 begun.elapsed() < RECOVERY_LIMIT,
                 "the lock does not end: {:?}",
                 answer.verdicts.first()
             );
+
             n_executed += answer.executions.iter().filter(|it| !it.statements.is_empty()).count();
             self.follow(answer);
             sleep(POLL).await;
@@ -122,6 +128,7 @@ impl Shards {
                 refusal: None,
             });
         }
+
         let verdicts: BTreeMap<_, _> = answer.verdicts.into_iter().collect();
         for member in &mut report.members {
             if let (MemberState::Waiting(ddl), Some(Verdict::Skip { .. })) =

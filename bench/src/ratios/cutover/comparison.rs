@@ -35,6 +35,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let n_rows: u64 = if options.quick { 100_000 } else { 1_000_000 };
     let version = if tidb::origin().is_some() { Version::TIDB } else { Version::MYSQL_8_4 };
     writeln!(out, "rollback by comparison: {n_rows} rows, from {version}")?;
+
     let servers = Box::pin(start_servers(version, n_rows)).await?;
     let folder = tempfile::tempdir()?;
     let members = cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
@@ -51,6 +52,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         &insert,
     ];
     target.execute(&changes).await?;
+
     let began = Instant::now();
     let report =
         cut_over(&cluster, "rollback", &["--method", "compare", "--max-downtime", "5m", ACCEPTED])
@@ -66,6 +68,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let downtime_ms: f64 = downtime.trim_matches('"').parse().context("read the downtime")?;
     let what = format!("rollback by comparison, {n_rows} rows: pause, ms");
     verdicts.add(what, Goal::None, "", Series::from_iter([downtime_ms]));
+
     Ok(())
 }
 
@@ -79,6 +82,7 @@ async fn start_servers(target: Version, n_rows: u64) -> Result<[Server; 2]> {
         Server::start(Version::MYSQL_8_4, options),
         Server::start(target, of_target.with_server_id(2))
     )?;
+
     for server in [&source, &target] {
         server
             .execute_as_root(&[
@@ -87,6 +91,7 @@ async fn start_servers(target: Version, n_rows: u64) -> Result<[Server; 2]> {
             ])
             .await?;
     }
+
     source.execute(&["CREATE DATABASE app", TABLE]).await?;
     for first in (0..n_rows).step_by(ROWS_PER_INSERT as usize) {
         let insert = format!(
@@ -96,5 +101,6 @@ async fn start_servers(target: Version, n_rows: u64) -> Result<[Server; 2]> {
         );
         source.execute(&[&insert]).await?;
     }
+
     Ok([source, target])
 }

@@ -41,6 +41,7 @@ pub fn draw() -> Result<String> {
     for (title, bars) in load()? {
         y += LINE_HEIGHT + 12;
         writeln!(body, r#"<text x="16" y="{y}" font-weight="bold">{title}</text>"#)?;
+
         let scale = BAR_WIDTH / bars.iter().map(|(_, [.., max])| *max).fold(1.0, f64::max);
         for (name, rates) in bars {
             y += LINE_HEIGHT;
@@ -55,7 +56,9 @@ pub fn draw() -> Result<String> {
             )?;
         }
     }
+
     let height = y + 2 * LINE_HEIGHT;
+
     Ok(format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" width="720" viewBox="0 0 720 {height}" font-family="sans-serif" font-size="13" fill="#1f2328">
 <rect width="100%" height="100%" rx="8" fill="#fff"/>

@@ -84,6 +84,7 @@ impl Contest<'_> {
         entries.retain(|Entry(_, name, _)| {
             !self.options.ours_only || name == OURS || name == BASELINE
         });
+
         let mut costs: Vec<Vec<Cost>> = entries.iter().map(|_| Vec::new()).collect();
         for repetition in 0..self.n_repetitions() {
             for at in (0..entries.len()).map(|turn| (turn + repetition) % entries.len()) {
@@ -99,6 +100,7 @@ impl Contest<'_> {
                     }
                     cost => cost.context(OURS)?,
                 };
+
                 let Cost { seconds, program_cpu, target_cpu } = cost;
                 writeln!(
                     self.out,
@@ -110,6 +112,7 @@ impl Contest<'_> {
                 costs[at].push(cost);
             }
         }
+
         let finishers =
             entries.into_iter().zip(costs).filter(|(_, costs)| costs.len() == self.n_repetitions());
         let (entries, costs): (Vec<_>, Vec<_>) = finishers.unzip();
@@ -117,6 +120,7 @@ impl Contest<'_> {
             let repetitions = || costs[0].iter().zip(theirs);
             let speed = repetitions().map(|(ours, theirs)| theirs.seconds / ours.seconds).collect();
             self.verdicts.add(format!("{title}: speed over {name}"), *goal, "×", speed);
+
             if name == BASELINE {
                 let cpu = repetitions()
                     .map(|(ours, theirs)| ours.program_cpu / theirs.program_cpu)
@@ -124,6 +128,7 @@ impl Contest<'_> {
                 self.verdicts.add(format!("{title}: CPU over {name}"), Goal::None, "×", cpu);
             }
         }
+
         let rates = costs
             .iter()
             .map(|costs| costs.iter().map(|cost| n_rows / cost.seconds).collect::<Series>());

@@ -35,6 +35,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
         Entry(Contender::Worker(env::current_exe()?), OURS.into(), Goal::None),
         Entry(Contender::Mydumper, "mydumper + myloader".into(), Goal::AtLeast(1.0)),
     ];
+
     entries.extend(
         Spirit::is_available()
             .then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))),
@@ -42,6 +43,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
     entries.extend(
         contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)),
     );
+
     if distance == Distance::Near && !contest.options.ours_only {
         let scripts = try_join_all(tables().map(|table| script(servers, table))).await?;
         entries.push(Entry(
@@ -50,6 +52,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
             Goal::AtLeast(0.8),
         ));
     }
+
     let n_rows = f64::from(N_TABLES * servers.size.n_table_rows);
     contest
         .hold(&distance.title("Full copy"), n_rows, entries, async |it| {
@@ -63,6 +66,7 @@ async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> R
     let target = servers.empty_target().await?;
     let (port, _proxy) = distance.link(&target).await?;
     let stopwatch = Stopwatch::start(&target)?;
+
     match contender {
         Contender::Worker(program) => {
             let mut subtask =
@@ -92,6 +96,7 @@ async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> R
             execute(&target, scripts).await?;
         }
     }
+
     let cost = stopwatch.read(None)?;
     servers.verify(&target).await.map(|()| cost)
 }
@@ -104,15 +109,18 @@ async fn dump_and_load(servers: &Servers, target_port: u16, n_threads: u32) -> R
         let flags = format!("-h 127.0.0.1 -u root -P {port} -v 1 -t {n_threads} {flags}");
         output(Command::new(program).args(flags.split(' ')).arg(folder.path())).await
     };
+
     // One file for each thread
     let n_file_rows = servers.size.n_table_rows * N_TABLES / n_threads;
     run("mydumper", servers.source.port(), &format!("-B {SCHEMA} --rows {n_file_rows} -o")).await?;
+
     for table in tables() {
         fs::write(
             folder.path().join(format!("{table}-schema.sql")),
             format!("CREATE TABLE {table} {COLUMNS};\n"),
         )?;
     }
+
     run("myloader", target_port, "--enable-binlog -d").await.map(drop)
 }
 
@@ -124,5 +132,6 @@ async fn script(servers: &Servers, table: String) -> Result<Vec<String>> {
         rows.chunks(5_000).map(|rows| format!("INSERT INTO {table} VALUES ({})", rows.join("),("))),
     );
     statements.push(add_indexes(&table));
+
     Ok(statements)
 }

@@ -33,6 +33,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     let target = contest.servers.target_before_backlog().await?;
     let stopwatch = Stopwatch::start(&target)?;
     let _subtask = start_worker(&env::current_exe()?, source, target.port())?;
+
     let with_backlog = size.n_transactions as f64
         / caught_up(contest.servers, &target, &stopwatch, None).await?.seconds;
     let live = size.write(source, &format!("--time={SECONDS}")).await? / SECONDS as f64;
@@ -43,6 +44,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
          with a backlog)"
     )?;
     caught_up(contest.servers, &target, &stopwatch, None).await?;
+
     let mut p99 = Series::default();
     for repetition in 1..=contest.n_repetitions() {
         let (_, [[median, tail, max]]) =
@@ -53,6 +55,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         )?;
         p99.push(1e3 * tail.as_secs_f64());
     }
+
     contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
     caught_up(contest.servers, &target, &stopwatch, None).await.map(drop)
 }
@@ -71,12 +74,14 @@ pub(super) async fn measure<const N: usize>(
     let watching = try_join_all(targets.map(|target| watch(target, first)));
     let (n_transactions, sent, seen) =
         tokio::try_join!(servers.size.write(source, &flags), send(source, first), watching)?;
+
     let percentiles = |idx: usize| {
         let mut lags: Vec<Duration> =
             seen[idx].iter().zip(&sent).map(|(seen, sent)| *seen - *sent).collect();
         lags.sort_unstable();
         [50, 99, 100].map(|percent: usize| lags[N_HEARTBEATS * percent / 100 - 1])
     };
+
     Ok((n_transactions, std::array::from_fn(percentiles)))
 }
 
@@ -90,6 +95,7 @@ async fn send(source: &Server, first: usize) -> Result<Vec<Instant>> {
         session.query_drop(format!("INSERT INTO {SCHEMA}.heartbeat VALUES ({id})")).await?;
         times.push(Instant::now());
     }
+
     Ok(times)
 }
 
@@ -100,6 +106,7 @@ async fn watch(target: &Server, first: usize) -> Result<Vec<Instant>> {
     let mut times = Vec::new();
     while times.len() < N_HEARTBEATS {
         ensure!(began.elapsed() < LIMIT, "heartbeats do not arrive");
+
         let next = first + times.len();
         let ids: Vec<usize> = session
             .query(format!("SELECT id FROM {SCHEMA}.heartbeat WHERE id >= {next} ORDER BY id"))
@@ -112,5 +119,6 @@ async fn watch(target: &Server, first: usize) -> Result<Vec<Instant>> {
         );
         sleep(Duration::from_millis(2)).await;
     }
+
     Ok(times)
 }

@@ -59,13 +59,16 @@ pub async fn small_tables(
         Server::start(Version::MYSQL_8_4, ServerOptions::default().with_gtid(true)).await?;
     let mut conn = source.session().await?;
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}; USE {SCHEMA}")).await?;
+
     for n in 0..N_SMALL_TABLES {
         conn.query_drop(format!("CREATE TABLE t{n} (id INT PRIMARY KEY, v{n} INT)")).await?;
         conn.query_drop(format!("INSERT INTO t{n} VALUES (1, {n})")).await?;
     }
+
     let durable =
         || ServerOptions::default().with_server_id(2).with_flush(1).with("--sync-binlog=1");
     let target = async || Server::start(Version::MYSQL_8_4, durable()).await;
+
     measure(&format!("{N_SMALL_TABLES} small tables"), &source, target, options, out, verdicts)
         .await
 }
@@ -85,9 +88,11 @@ pub async fn under_load(
         let target = servers.empty_target().await?;
         let mut subtask = start(&program, &servers.source, target.port())?;
         until(&mut subtask, &target, |it| it.pass > 0).await?;
+
         let set = async |values: &str| {
             target.execute(&[&format!("UPDATE dm_meta.dm_validation SET {values}")]).await
         };
+
         for n_clients in N_CLIENTS {
             let mut ratios = Series::default();
             for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
@@ -95,6 +100,7 @@ pub async fn under_load(
                 let before = until(&mut subtask, &target, |it| it.is_stopped).await?;
                 let alone = p99(&servers, n_clients).await?;
                 set(&format!("is_stopped = 0, min_round = {}", before.pass + 1)).await?;
+
                 let beside = p99(&servers, n_clients).await?;
                 let n_rows = until(&mut subtask, &target, |_| true).await?.n_rows_compared
                     - before.n_rows_compared;
@@ -105,6 +111,7 @@ pub async fn under_load(
                 )?;
                 ratios.push(beside.div_duration_f64(alone));
             }
+
             verdicts.add(
                 format!("{name}, {n_clients} clients: p99 in the first pass over alone"),
                 Goal::None,
@@ -113,6 +120,7 @@ pub async fn under_load(
             );
         }
     }
+
     Ok(())
 }
 
@@ -140,10 +148,12 @@ async fn measure(
                 )?;
                 ratios.push(proof.div_duration_f64(copy));
             }
+
             let goal = if name == OURS { Goal::AtMost(1.4) } else { Goal::None };
             verdicts.add(format!("{title}: time to valid over copy"), goal, "×", ratios);
         }
     }
+
     Ok(())
 }
 
@@ -156,12 +166,14 @@ async fn copy_time(
 ) -> Result<Duration> {
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
+
     let began = Instant::now();
     let mut subtask = Subtask::start_program(program, (source.port(), port), "full", "", "")?;
     while subtask.ended()?.is_none() {
         ensure!(began.elapsed() < LIMIT, "the copy takes more than {LIMIT:?}");
         sleep(POLL).await;
     }
+
     Ok(began.elapsed())
 }
 
@@ -175,12 +187,15 @@ async fn proof_times(
 ) -> Result<[Duration; 2]> {
     let (port, _proxy) = distance.link(target).await?;
     data::flush_disk();
+
     let began = Instant::now();
     let mut subtask = start(program, source, port)?;
     until(&mut subtask, target, |it| it.pass > 0).await?;
+
     let pass = began.elapsed();
     let status = until(&mut subtask, target, |it| it.finished_pass > 0).await?;
     ensure!(status.verdict(None) == Verdict::Valid && status.n_pass_rows > 0, "{status:?}");
+
     Ok([pass, began.elapsed()])
 }
 
@@ -215,10 +230,12 @@ async fn until(
         if is_so(&status) {
             return Ok(status);
         }
+
         ensure!(
             subtask.ended()?.is_none() && began.elapsed() < LIMIT,
             "validation does not advance: {status:?}"
         );
+
         sleep(POLL).await;
     }
 }
@@ -230,6 +247,7 @@ async fn p99(servers: &Servers, n_clients: usize) -> Result<Duration> {
         let mut conn = servers.source.session().await?;
         let mut times = Vec::new();
         conn.query_drop(format!("USE {SCHEMA}")).await?;
+
         while Instant::now() < end {
             let began = Instant::now();
             let id = rand::random_range(1..servers.size.n_table_rows);
@@ -239,8 +257,10 @@ async fn p99(servers: &Servers, n_clients: usize) -> Result<Duration> {
             .await?;
             times.push(began.elapsed());
         }
+
         anyhow::Ok(times)
     };
+
     let mut times = try_join_all((0..n_clients).map(client)).await?.concat();
     times.sort_unstable();
     times.get(times.len() * 99 / 100).copied().context("the application has run no query")

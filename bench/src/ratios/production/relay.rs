@@ -38,6 +38,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
     let mut ratios = Series::default();
     let mut pair = Vec::<Contender>::new();
+
     for repetition in 1..=n_repetitions {
         pair.clear();
         let mut cpu = [0.0_f64; 2];
@@ -50,6 +51,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             start_up = start_up.min(Box::pin(contender.restart_task()).await?);
             pair.push(contender);
         }
+
         let [without, with] = cpu
             .map(|seconds| micros_per_row(seconds - start_up, servers.size.n_transactions as f64));
         writeln!(
@@ -59,9 +61,11 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         )?;
         ratios.push(with / without);
     }
+
     verdicts.add("Relay log: CPU per row of a backlog", Goal::AtMost(1.1), "×", ratios);
     pair.sort_by_key(|it| it.has_relay);
     let [direct, relayed] = pair.as_slice() else { return Ok(()) };
+
     Box::pin(run_live(&servers, [direct, relayed], n_repetitions, out, verdicts)).await
 }
 
@@ -84,17 +88,21 @@ async fn run_live(
              lag: median {:.1} → {:.1} ms, p99 {:.1} → {:.1} ms",
             direct[0], relayed[0], direct[1], relayed[1]
         )?;
+
         ratios.push(with / without);
         median.push(relayed[0] - direct[0]);
         tail.push(relayed[1] - direct[1]);
     }
+
     verdicts.add("Relay log: CPU per row, live", Goal::AtMost(1.1), "×", ratios);
     verdicts.add("Relay log: added lag, median", Goal::AtMost(20.0), " ms", median);
     verdicts.add("Relay log: added lag, p99", Goal::AtMost(20.0), " ms", tail);
+
     for contender in pair {
         caught_up(servers, &contender.target, &Stopwatch::start(&contender.target)?, None).await?;
         contender.verify_origin().await?;
     }
+
     Ok(())
 }
 
@@ -119,6 +127,7 @@ impl Contender {
         let source =
             format!("{source}enable-relay: {has_relay}\nrelay-binlog-name: mysql-bin.000001\n");
         fs::write(folder.path().join("source.yaml"), source)?;
+
         let task = format!(
             "{}block-allow-list: {{b: {{do-dbs: [{SCHEMA}]}}}}\nvalidators: {{v: {{mode: none}}}}\n\
              mysql-instances:\n  - {{source-id: one, block-allow-list: b, \
@@ -126,9 +135,11 @@ impl Contender {
             config_text::task_head("t", "incremental", &database(target.port()))
         );
         fs::write(folder.path().join("task.yaml"), task)?;
+
         let options = cluster::Options { n_masters: 1, n_workers: 1, ..Default::default() };
         let mut cluster = Cluster::start(folder.path(), options).await?;
         let pid = cluster.process("worker1")?.pid();
+
         Ok(Self { cluster, target, pid, has_relay, _folder: folder })
     }
 
@@ -141,6 +152,7 @@ impl Contender {
             dmctl.ok(&["start-task", "task.yaml"]).await?;
             caught_up(servers, &self.target, &stopwatch, None).await
         });
+
         let (_, [seconds]) = cpu_seconds_during([self.pid], apply).await?;
         self.verify_origin().await?;
         Ok(seconds)
@@ -150,12 +162,14 @@ impl Contender {
     async fn restart_task(&self) -> Result<f64> {
         let dmctl = self.cluster.dmctl();
         dmctl.ok(&["pause-task", "t"]).await?;
+
         let resume = Box::pin(async {
             dmctl.ok(&["resume-task", "t"]).await?;
             sleep(START_UP).await;
             anyhow::Ok(())
         });
         let ((), [seconds]) = cpu_seconds_during([self.pid], resume).await?;
+
         Ok(seconds)
     }
 
@@ -167,6 +181,7 @@ impl Contender {
             status.result && is_relayed == self.has_relay,
             "the task reads the wrong binlog: {status:?}"
         );
+
         Ok(())
     }
 }

@@ -49,6 +49,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
             goal,
         ));
     }
+
     entries.extend(
         Spirit::is_available()
             .then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))),
@@ -56,6 +57,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
     entries.extend(
         contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)),
     );
+
     if distance == Distance::Near && !contest.options.ours_only {
         entries.push(Entry(
             Contender::Clients(net_changes(servers).await?),
@@ -63,6 +65,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
             Goal::None,
         ));
     }
+
     let title = distance.title("Replication");
     let n_rows = servers.size.n_transactions * ROWS_PER_TRANSACTION;
     contest
@@ -76,6 +79,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
 async fn net_changes(servers: &Servers) -> Result<Vec<Vec<String>>> {
     const N_CLIENTS: usize = 16;
     const UPSERT: &str = "AS new ON DUPLICATE KEY UPDATE k = new.k, c = new.c, pad = new.pad";
+
     let target = servers.target_before_backlog().await?;
     let mut scripts = vec![Vec::new(); N_CLIENTS];
     for table in tables() {
@@ -89,6 +93,7 @@ async fn net_changes(servers: &Servers) -> Result<Vec<Vec<String>>> {
             script.push(format!("INSERT INTO {table} VALUES ({}) {UPSERT}", rows.join("),(")));
         }
     }
+
     Ok(scripts)
 }
 
@@ -96,6 +101,7 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
     if let Some(text) = &contest.options.replica {
         return text.split(':').next().unwrap_or_default().parse().context("read --replica");
     }
+
     let mut best = (f64::MAX, 0);
     for n_workers in [4, 16, 64] {
         let cost =
@@ -106,16 +112,19 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
             "trial: a replica with {n_workers} workers takes {:.2} s",
             cost.seconds
         )?;
+
         if cost.seconds < best.0 {
             best = (cost.seconds, n_workers);
         }
     }
+
     Ok(best.1)
 }
 
 async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
     let source = &servers.source;
     let target = servers.target_before_backlog().await?;
+
     // A replica runs in the target, so the distance lies between it and the source.
     let (port, _proxy) = distance
         .link(if matches!(contender, Contender::Replica(_)) { source } else { &target })
@@ -141,6 +150,7 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
                     "START REPLICA",
                 ])
                 .await?;
+
             caught_up(servers, &target, &stopwatch, None).await?
         }
         Contender::Spirit => {
@@ -157,6 +167,7 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
             cost
         }
     };
+
     Ok(cost)
 }
 
@@ -176,15 +187,18 @@ pub(super) async fn caught_up(
 ) -> Result<Cost> {
     const CHANGES: &str = "SELECT SUM(count) FROM information_schema.innodb_metrics \
                            WHERE name IN ('dml_inserts', 'dml_updates', 'dml_deletes')";
+
     let has_last_row = format!("SELECT COUNT(*) FROM {SCHEMA}.heartbeat");
     let mut session = target.session().await?;
     let mut n_changes = 0;
     let mut last = stopwatch.read(pid)?;
+
     loop {
         sleep(2 * POLL).await;
         let n_now: u64 = session.query_first(CHANGES).await?.unwrap_or(0);
         let now = stopwatch.read(pid)?;
         let quiet_seconds = now.seconds - last.seconds;
+
         if n_now >= n_changes + N_NOISE_ROWS {
             (n_changes, last) = (n_now, now);
         } else if quiet_seconds >= QUIET_SECONDS
@@ -193,6 +207,7 @@ pub(super) async fn caught_up(
         {
             return Ok(last);
         }
+
         ensure!(
             quiet_seconds < 30.0 && last.seconds < LIMIT.as_secs_f64(),
             "the target does not become equal to the source"

@@ -43,6 +43,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     let n_runs = contest.n_repetitions();
     let earlier = contest::baseline().unwrap_or_else(|| ours.clone());
     writeln!(contest.out, "Copy and catch-up under {RATE} transactions/s")?;
+
     let mut measure = async |name: &str, program: &Path, age: Option<f64>, sections: &str| {
         let keys = age
             .map(|age| format!(", mydumper: {{max-view-age: {:.0}ms}}", 1e3 * age))
@@ -53,11 +54,14 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
             contest.out,
             "  {name:<20} {seconds:6.2} s, {n_views:2} views, history list up to {max_history}"
         )?;
+
         anyhow::Ok(outcome)
     };
+
     let mut ratios = Series::default();
     for _ in 0..n_runs {
         let single = measure("one view", &earlier, None, "").await?;
+
         // A round outlasts its view by the batches that are queued, so the age is lowered until
         // there are enough.
         let mut age = single.rows_seconds / N_ROUNDS / 2.0;
@@ -70,13 +74,16 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         };
         ratios.push(rounds.seconds / single.seconds);
     }
+
     let throttle = format!(
         "throttle: {{copy-rows-per-second: {}}}",
         N_TABLES * servers.size.n_table_rows / THROTTLED
     );
     measure("throttled, one view", &earlier, None, &throttle).await?;
+
     let rounds = measure("throttled, rounds", &ours, Some(f64::from(AGE)), &throttle).await?;
     contest.verdicts.add("Copy in ten rounds: time over one view", Goal::AtMost(1.2), "×", ratios);
+
     let history = Series::from_iter([rounds.max_history as f64 / f64::from(RATE * AGE)]);
     contest.verdicts.add(
         format!("History list in rounds of {AGE} s: over {AGE} s of writes"),
@@ -84,6 +91,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         "×",
         history,
     );
+
     Ok(())
 }
 
@@ -95,6 +103,7 @@ async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> 
     })
     .await?;
     data::flush_disk();
+
     let began = Instant::now();
     let flags = format!("--time=0 --rate={RATE}");
     let mut subtask =
@@ -114,21 +123,26 @@ async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> 
                 sleep(SAMPLE).await;
             }
         }
+
         heartbeat(source, &target).await?;
         outcome.seconds = began.elapsed().as_secs_f64();
         outcome.n_views = target
             .number("SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk")
             .await?;
+
         Ok(outcome)
     };
+
     let outcome = tokio::select! {
         outcome = watch => outcome?,
         ended = servers.size.write(source, &flags) => bail!("sysbench has ended: {ended:?}"),
     };
     heartbeat(source, &target).await?;
+
     // Appliers commit out of order, so the heartbeat may be slightly ahead.
     wait::until("equal tables", LIMIT / 10, || async { servers.verify(&target).await.map(Some) })
         .await?;
+
     Ok(outcome)
 }
 
@@ -137,6 +151,7 @@ async fn heartbeat(source: &Server, target: &Server) -> Result<()> {
     let newest = format!("SELECT MAX(id) FROM {SCHEMA}.heartbeat");
     let id = source.number(&newest).await? + 1;
     source.execute(&[&format!("INSERT INTO {SCHEMA}.heartbeat VALUES ({id})")]).await?;
+
     wait::until("the heartbeat", LIMIT, || async {
         Ok((target.number(&newest).await? == id).then_some(()))
     })

@@ -44,15 +44,18 @@ impl Servers {
         } else {
             Size { n_table_rows: 300_000, n_transactions: 30_000, buffer_pool_mb: 128 }
         };
+
         let suffix = if Spirit::is_available() { "-spirit" } else { "" };
         let folder = data::cache()?.join(format!("production-{}{suffix}", size.n_table_rows));
         if !folder.join("complete").exists() {
             writeln!(out, "generating {} (once)", folder.display())?;
             Box::pin(size.generate(&folder)).await?;
         }
+
         let source =
             Server::start_from(Version::MYSQL_8_4, size.options(SOURCE_ID), &folder.join("source"))
                 .await?;
+
         Ok(Self { source, size, folder })
     }
 
@@ -87,6 +90,7 @@ impl Servers {
         let contents = async |server| {
             anyhow::Ok((data::checksums(server).await?, server.text(&indexes).await?))
         };
+
         let (expected, found) = tokio::try_join!(contents(&self.source), contents(target))?;
         ensure!(found == expected, "the target has {found:?}, and the source {expected:?}");
         Ok(())
@@ -111,17 +115,21 @@ impl Size {
             fs::remove_dir_all(folder)?;
         }
         fs::create_dir_all(folder)?;
+
         let source = Server::start(Version::MYSQL_8_4, self.options(SOURCE_ID)).await?;
         let target = Server::start(Version::MYSQL_8_4, self.options(TARGET_ID)).await?;
         self.fill(&source).await?;
+
         // spirit can resume only from a checkpoint of its own.
         if Spirit::is_available() {
             Spirit::copy_and_checkpoint(&source, &target).await?;
         } else {
             self.fill(&target).await?;
         }
+
         self.write(&source, &format!("--time=0 --events={}", self.n_transactions)).await?;
         source.execute(&[&format!("INSERT INTO {SCHEMA}.heartbeat VALUES (0)")]).await?;
+
         for (mut server, name) in [(source, "source"), (target, "target")] {
             // Otherwise the purge would take place during each measurement.
             let history = "SELECT count FROM information_schema.innodb_metrics \
@@ -130,10 +138,12 @@ impl Size {
                 Ok((server.number(history).await? < 500).then_some(()))
             })
             .await?;
+
             server.stop().await?;
             output(Command::new("mv").arg(server.dir().join("data")).arg(folder.join(name)))
                 .await?;
         }
+
         Ok(fs::write(folder.join("complete"), "")?)
     }
 
@@ -141,10 +151,12 @@ impl Size {
     /// repeated.
     async fn fill(self, server: &Server) -> Result<()> {
         const UNLOGGED: &str = "SET sql_log_bin = 0, cte_max_recursion_depth = 1000000";
+
         let database = format!("CREATE DATABASE IF NOT EXISTS {SCHEMA}");
         let heartbeat = format!("CREATE TABLE {SCHEMA}.heartbeat (id INT PRIMARY KEY)");
         server.execute(&["RESET BINARY LOGS AND GTIDS", &database, UNLOGGED, &heartbeat]).await?;
         let n_rows = self.n_table_rows;
+
         // sysbench's strings consist of digits, so they spread over indexes of strings that begin
         // with a digit.
         let fill = async |table: String| {
@@ -158,6 +170,7 @@ impl Size {
             let analyze = format!("ANALYZE TABLE {table}");
             server.execute(&[UNLOGGED, &create, &insert, &add_indexes(&table), &analyze]).await
         };
+
         try_join_all(tables().map(fill)).await?;
         let sql = format!(
             "SELECT SUM(data_length + index_length) >> 20 FROM information_schema.tables \
@@ -168,6 +181,7 @@ impl Size {
             data_mb >= 4 * self.buffer_pool_mb,
             "{data_mb} MB are less than four times the buffer pool"
         );
+
         Ok(())
     }
 

@@ -40,6 +40,7 @@ impl Spirit {
             .kill_on_drop(true)
             .spawn()
             .context("start the program that SPIRIT names")?;
+
         Ok(Self { child, log })
     }
 
@@ -52,6 +53,7 @@ impl Spirit {
             "spirit has failed: {}",
             fs::read_to_string(&spirit.log)?
         );
+
         Ok(())
     }
 

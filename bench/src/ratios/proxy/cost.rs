@@ -33,6 +33,7 @@ const WORKLOADS: [(&str, &str); 3] = [
          --order-ranges=0 --distinct-ranges=0",
     ),
 ];
+
 const N_IDLE: u32 = 3_000;
 
 /// # Errors
@@ -42,10 +43,12 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let [source, target] = &deployment.servers;
     writeln!(out, "dm-proxy in front of {}", source.version())?;
     sysbench(source.port(), "oltp_point_select --create-secondary=off prepare").await?;
+
     let replicated = || async {
         Ok((target.number("SELECT COUNT(*) FROM app.sbtest1").await? == 10_000).then_some(()))
     };
     wait::until("replication", Duration::from_secs(120), replicated).await?;
+
     // First, while the allocator has no freed memory that would hide growth.
     let growth_mb = slow_reader_mb(&deployment).await?;
     verdicts.add(
@@ -55,6 +58,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         Series::from_iter([growth_mb]),
     );
     throughput(&deployment, options, out, verdicts).await?;
+
     let seconds = if options.quick { 1 } else { 3 };
     let arguments = format!("{} --time={seconds} run", WORKLOADS[1].1);
     let rate = async || {
@@ -66,6 +70,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 
     let pid = deployment.proxy.process.pid();
     forget_peak(pid);
+
     let before_mb = peak_mb(pid);
     let mut sessions = deployment.connect(N_IDLE).await?;
     let idle = Box::pin(async {
@@ -73,11 +78,13 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         Ok(())
     });
     let ((), [cpu_seconds]) = cpu_seconds_during([pid], idle).await?;
+
     for conn in &mut sessions {
         conn.query_drop("SELECT c FROM sbtest1 LIMIT 1000")
             .await
             .context("use an idle connection")?;
     }
+
     let size_mb = peak_mb(pid);
     let percent = cpu_seconds / 2.0 * 100.0;
     writeln!(
@@ -85,12 +92,14 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         "  {N_IDLE} idle connections: from {before_mb:.0} to {size_mb:.0} MB, \
          {percent:.1} % of a core"
     )?;
+
     verdicts.add(
         format!("dm-proxy: size with {N_IDLE} connections, MB"),
         Goal::None,
         "",
         Series::from_iter([size_mb]),
     );
+
     Ok(())
 }
 
@@ -100,6 +109,7 @@ async fn slow_reader_mb(deployment: &Deployment) -> Result<f64> {
     let pid = deployment.proxy.process.pid();
     let mut conn = deployment.connect(1).await?.remove(0);
     forget_peak(pid);
+
     let before_mb = peak_mb(pid);
     let mut n_rows = 0;
     let mut rows = conn.query_iter("SELECT SPACE(100000) FROM sbtest1").await?;
@@ -109,7 +119,9 @@ async fn slow_reader_mb(deployment: &Deployment) -> Result<f64> {
             sleep(Duration::from_millis(100)).await;
         }
     }
+
     ensure!(n_rows == 10_000, "the slow reader has got {n_rows} rows");
+
     Ok(peak_mb(pid) - before_mb)
 }
 
@@ -127,6 +139,7 @@ async fn throughput(
          timeout server 1h\n bind 127.0.0.1:{port}\n server source 127.0.0.1:{server_port}\n"
     );
     std::fs::write(folder.join("haproxy.cfg"), config)?;
+
     let program = dm_tests::tool::find("haproxy")?;
     let haproxy = Process::start(
         folder,
@@ -135,10 +148,12 @@ async fn throughput(
         &["-f", "haproxy.cfg"].map(str::to_owned),
         &[],
     )?;
+
     let listens = || async { Ok(Some(TcpStream::connect(("127.0.0.1", port)).await?)) };
     wait::until("HAProxy", Duration::from_secs(60), listens)
         .await
         .with_context(|| haproxy.log_tail(20))?;
+
     let earlier = start_baseline(deployment).await?;
     let ours = &deployment.proxy;
     let mut contenders = vec![
@@ -147,9 +162,11 @@ async fn throughput(
     ];
     contenders
         .extend(earlier.iter().map(|it| ("earlier version", &it.process, it.port, Goal::None)));
+
     let seconds = if options.quick { 1 } else { 3 };
     for (what, arguments) in WORKLOADS {
         let arguments = format!("{arguments} --time={seconds} run");
+
         // The rates, the CPU time of a query, and our rate over each rate
         let mut results = vec![<[Series; 3]>::default(); contenders.len()];
         for repetition in 0..options.n_repetitions() {
@@ -164,10 +181,12 @@ async fn throughput(
                 rates.push(n_queries[idx] / f64::from(seconds));
                 cpu_us.push(cpu * 1e6 / n_queries[idx]);
             }
+
             for ([_, _, ratios], theirs) in results.iter_mut().zip(&n_queries) {
                 ratios.push(n_queries[0] / theirs);
             }
         }
+
         for ((name, ..), [rates, cpu_us, _]) in contenders.iter().zip(&results) {
             writeln!(
                 out,
@@ -176,10 +195,12 @@ async fn throughput(
                 cpu_us.text(1)
             )?;
         }
+
         for ((name, _, _, goal), [_, _, ratios]) in contenders.iter().zip(results).skip(1) {
             verdicts.add(format!("dm-proxy ÷ {name}: {what}"), *goal, "×", ratios);
         }
     }
+
     Ok(())
 }
 
@@ -209,5 +230,6 @@ async fn sysbench(port: u16, arguments: &str) -> Result<String> {
         "sysbench has failed: {report}{}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(report.into_owned())
 }

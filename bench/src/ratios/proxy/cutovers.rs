@@ -43,24 +43,29 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             }
             Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=settings"], &servers[1..]),
         };
+
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());
         writeln!(out, "{what}: {N_CLIENTS} connections, {rate} transactions/s")?;
+
         let application = Application::default();
         let sessions = deployment.connect(N_CLIENTS).await?;
         let began = Instant::now();
         let clients = try_join_all(
             sessions.into_iter().zip(0..).map(|(conn, id)| application.client(conn, id, rate)),
         );
+
         let cutovers = Box::pin(move_repeatedly(&deployment, &application, n_cutovers, flags, out));
         let logs = || deployment.cluster.log_tails() + &deployment.proxy.process.log_tail(20);
         let (_, stalls) = tokio::try_join!(clients, cutovers).with_context(logs)?;
         let n_commits = application.n_commits.get();
         let achieved = Series::from_iter([n_commits as f64 / began.elapsed().as_secs_f64()]);
+
         try_join_all(current.iter().map(|server| verify(server, n_commits))).await?;
         writeln!(
             out,
             "  {n_commits} transactions: no error, no closed connection, no lost or doubled write"
         )?;
+
         verdicts.add(
             format!("{what}: longest stall"),
             Goal::AtMost(500.0),
@@ -68,6 +73,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             Series::from_iter([stalls.max()]),
         );
         verdicts.add(format!("{what}: stall, ms"), Goal::None, "", stalls);
+
         // A rate above the default is meant to saturate the machine.
         let expected = f64::from(rate.min(TRANSACTIONS_PER_SECOND));
         verdicts.add(
@@ -77,6 +83,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             achieved,
         );
     }
+
     Ok(())
 }
 
@@ -97,6 +104,7 @@ async fn move_repeatedly(
         "  before the first cutover: longest stall {:.0?}",
         application.longest_stall.take()
     )?;
+
     let [source, target] = &deployment.servers;
     for (verb, server) in
         [("cutover", target), ("rollback", source)].into_iter().cycle().take(n_cutovers)
@@ -109,6 +117,7 @@ async fn move_repeatedly(
             witness.query_first("SELECT @@port").await? == Some(port),
             "the proxy has not changed sides"
         );
+
         sleep(STAY).await;
         let stall_ms = application.longest_stall.take().as_secs_f64() * 1000.0;
         stalls.push(stall_ms);
@@ -118,7 +127,9 @@ async fn move_repeatedly(
             outage_text(&report)
         )?;
     }
+
     application.is_stopped.set(true);
+
     Ok(stalls)
 }
 
@@ -136,6 +147,7 @@ impl Application {
             self.longest_stall.set(self.longest_stall.get().max(began.elapsed()));
             self.n_commits.set(self.n_commits.get() + 1);
         }
+
         Ok(())
     }
 }
@@ -147,14 +159,17 @@ async fn write(conn: &mut Conn, id: u32, n: u32) -> Result<()> {
     if is_explicit {
         conn.query_drop("BEGIN").await?;
     }
+
     if is_prepared {
         conn.exec_drop("INSERT INTO orders (client, n) VALUES (?, ?)", (id, n)).await?;
     } else {
         conn.query_drop(format!("INSERT INTO orders (client, n) VALUES ({id}, {n})")).await?;
     }
+
     if is_explicit {
         conn.query_drop("COMMIT").await?;
     }
+
     Ok(())
 }
 

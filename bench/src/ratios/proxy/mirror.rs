@@ -30,9 +30,11 @@ pub(super) async fn run(
         let before = rate().await?;
         start_mirror(&deployment.cluster, "app").await?;
         target.freeze()?;
+
         let hanging = rate().await;
         target.thaw()?;
         let hanging = hanging?;
+
         // Its exit code depends on what the mirror has found.
         deployment.cluster.dmctl().run(&["mirror", "app", "--stop"]).await?;
         let after = rate().await?;
@@ -42,15 +44,18 @@ pub(super) async fn run(
         spread.push(after / before);
         ratios.push(hanging / off);
     }
+
     writeln!(
         out,
         "  mirror off: {} queries/s; its target hangs: {}",
         off_rates.text(0),
         hanging_rates.text(0)
     )?;
+
     let least = spread.min().min(1.0 / spread.max());
     verdicts.add("dm-proxy: mirror off ÷ mirror off, the spread", Goal::None, "×", spread);
     let goal = Goal::AtLeast((least * 100.0).floor() / 100.0);
     verdicts.add("dm-proxy: mirror with a hanging target ÷ mirror off", goal, "×", ratios);
+
     Ok(())
 }

@@ -58,6 +58,7 @@ impl Threads {
             "conservative" => Mode::Conservative,
             _ => bail!("{mode} is neither optimistic nor conservative"),
         };
+
         Ok(Self { n_threads: threads.parse().context("read a number of threads")?, mode })
     }
 }
@@ -79,6 +80,7 @@ pub async fn n_transactions(source: &Server) -> Result<u64> {
     if first.as_deref() != Some(FIRST_BINLOG) {
         bail!("the source's binlog begins with {first:?}");
     }
+
     let at: Option<String> =
         root.query_first("SELECT @@gtid_binlog_pos").await.context("read the source's GTIDs")?;
     root.disconnect().await?;
@@ -111,12 +113,14 @@ pub async fn check(conn: &mut Conn) -> Result<()> {
     let row: Option<Row> =
         conn.query_first("SHOW SLAVE STATUS").await.context("read the replica's status")?;
     let Some(row) = row else { return Ok(()) };
+
     for column in ["Last_SQL_Error", "Last_IO_Error"] {
         let error: Option<String> = row.get(column);
         if let Some(error) = error.filter(|error| !error.is_empty()) {
             bail!("the replica stopped: {error}");
         }
     }
+
     Ok(())
 }
 
@@ -126,6 +130,7 @@ pub async fn check(conn: &mut Conn) -> Result<()> {
 /// The server refuses.
 pub async fn point(conn: &mut Conn, source: &Server, threads: Threads) -> Result<()> {
     set(conn, threads).await?;
+
     let sql = format!(
         "CHANGE MASTER TO master_host = '127.0.0.1', master_port = {}, master_user = 'dm', \
          master_password = '{}', master_use_gtid = slave_pos",
@@ -161,25 +166,31 @@ pub async fn find_best(env: &Environment<'_>, out: &mut dyn Write) -> Result<Thr
             .into_iter()
             .filter(|at| !env.options.quick || at.n_threads == 4),
     );
+
     let share = env.n_transactions / (tried.len() as u64 + 1);
     let target = env.target().await?;
     let mut conn = target.root().await?;
     point(&mut conn, env.source, Threads { n_threads: 0, mode: Mode::Optimistic }).await?;
+
     let mut best: Option<(Threads, f64)> = None;
     let mut line = Vec::new();
     for threads in tried {
         set(&mut conn, threads).await?;
         let before = position(&mut conn).await?;
+
         // without an end it would run ahead while it is told to stop
         let until = format!("START SLAVE UNTIL master_gtid_pos = '0-1-{}'", before + share);
         conn.query_drop(until).await.context("start the replica")?;
+
         let rate = rate(&mut conn, before, share).await?;
         conn.query_drop("STOP SLAVE").await.context("stop the replica")?;
         line.push(format!("{threads} {rate:.0}"));
+
         if best.is_none_or(|(_, other)| rate > other) {
             best = Some((threads, rate));
         }
     }
+
     conn.disconnect().await?;
     writeln!(out, "  replica's settings tried, rows/s: {}", line.join("; "))?;
     best.map(|(threads, _)| threads).context("no setting was tried")

@@ -112,6 +112,7 @@ pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome
     let source_pid = pid(env.source)?;
     let mut conn = target.root().await?;
     process::forget_peak(target_pid);
+
     let begun = Instant::now();
     let mut subtask = match contender {
         Contender::Replica(threads) => {
@@ -123,12 +124,14 @@ pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome
     };
     let worker_pid = subtask.as_ref().map(Subtask::pid);
     let mut first: Option<Reading> = None;
+
     loop {
         if let Some(subtask) = &mut subtask
             && subtask.ended()?.is_some()
         {
             bail!("the subtask ended before its work was done");
         }
+
         let (n_transactions, commits) = progress(&mut conn, contender).await?;
         let is_end = n_transactions >= env.n_transactions;
         if (first.is_none() && n_transactions > 0) || is_end {
@@ -144,10 +147,12 @@ pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome
                 statements: status(&mut conn, "Questions").await?,
                 commits,
             };
+
             let Some(first) = &first else {
                 first = Some(now);
                 continue;
             };
+
             let outcome = Outcome {
                 seconds: (now.at - first.at).as_secs_f64().max(1e-3),
                 n_transactions: now.n_transactions - first.n_transactions,
@@ -167,13 +172,16 @@ pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome
                     n_appliers: now.n_appliers,
                 }),
             };
+
             drop(subtask);
             conn.disconnect().await?;
             return Ok((outcome, target));
         }
+
         if begun.elapsed() > LIMIT {
             bail!("{n_transactions} of {} transactions after {LIMIT:?}", env.n_transactions);
         }
+
         tokio::time::sleep(POLL).await;
     }
 }
@@ -186,10 +194,12 @@ fn worker(env: &Environment<'_>, target: &Server) -> Result<Subtask> {
     let mut syncer = Vec::new();
     syncer.extend(env.options.worker_count.map(|n| format!("worker-count: {n}")));
     syncer.extend(env.options.batch.map(|n| format!("batch: {n}")));
+
     let instance = format!(
         ", syncer-config-name: s, meta: {{binlog-name: {}, binlog-pos: 4}}",
         replica::FIRST_BINLOG
     );
+
     Subtask::start(
         env.source,
         target,
@@ -209,6 +219,7 @@ async fn progress(conn: &mut Conn, contender: Contender) -> Result<(u64, Option<
         Contender::Worker => {
             let sql = "SELECT low_watermark, committed_above, row_version \
                        FROM dm_meta.dm_applier_progress ORDER BY applier";
+
             // the table comes with the takeover
             let rows: Vec<(u64, Vec<u8>, u64)> = conn.query(sql).await.unwrap_or_default();
             let mut done = CommittedAbove::new();
@@ -221,12 +232,14 @@ async fn progress(conn: &mut Conn, contender: Contender) -> Result<(u64, Option<
                         .context("read an applier's committed-above set")?,
                 );
             }
+
             done.drop_up_to(low_watermark);
             let used = rows.iter().filter(|(_, _, seq)| *seq > 1).count();
             let commits = Commits {
                 n_commits: rows.iter().map(|(_, _, seq)| *seq as f64).sum(),
                 n_appliers: used as f64,
             };
+
             Ok((low_watermark.0 + done.len(), Some(commits)))
         }
     }

@@ -34,15 +34,18 @@ struct Customers<'a> {
 
 pub(super) async fn measure(n_tables: u32, out: &mut dyn Write) -> Result<Vec<Cost>> {
     writeln!(out, "{n_tables} databases of one table, MariaDB")?;
+
     // A shared tablespace keeps file creation from hiding DM's own cost.
     let server = |id| (ServerKind::MariaDb, data::options(id, 2).with("--innodb-file-per-table=0"));
     let mut pair = Pair::start_both(server(1), server(2)).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
     pair.set_validator("mode: none");
+
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     let mut customers = Customers { pair: &pair, n_tables, task, costs: Vec::new(), out };
     customers.create().await?;
     Box::pin(customers.migrate()).await?;
+
     Ok(customers.costs)
 }
 
@@ -70,6 +73,7 @@ impl Customers<'_> {
             "w = 3",
         )
         .await?;
+
         self.time("takeover", async |task| {
             task.kill_owner().await?;
             pair.on_source(&["UPDATE c1.t SET v = 4"]).await?;
@@ -78,6 +82,7 @@ impl Customers<'_> {
         .await?;
         self.task.dmctl("validation update t --budget 100%").await?;
         self.time("validation", async |task| task.run_pass().await.map(drop)).await?;
+
         let status = self.task.status().await?;
         ensure!(
             status.n_pass_rows == u64::from(self.n_tables),
@@ -87,6 +92,7 @@ impl Customers<'_> {
             self.task.differences().await?.is_empty(),
             "the target has other rows than the source"
         );
+
         Box::pin(self.ddl_without_copy()).await
     }
 
@@ -96,6 +102,7 @@ impl Customers<'_> {
         let task = self.pair.task_yaml().replace("task-mode: all", "task-mode: incremental");
         std::fs::write(self.task.cluster().folder().join("task.yaml"), task)?;
         self.task.dmctl("start-task task.yaml --remove-meta").await?;
+
         self.backlog(
             "DDL, no copy",
             |n| format!("ALTER TABLE c{n}.t ADD x INT; UPDATE c{n}.t SET x = 5"),
@@ -114,6 +121,7 @@ impl Customers<'_> {
     ) -> Result<()> {
         self.task.dmctl("pause-task t").await?;
         self.for_each(change).await?;
+
         let pair = self.pair;
         let last = self.n_tables;
         self.time(stage, async |task| {
@@ -140,6 +148,7 @@ impl Customers<'_> {
             self.task.pids()?.into_iter().map(|pid| (pid, process::cpu_seconds(pid))).collect();
         let began = Instant::now();
         Box::pin(work(&mut self.task)).await?;
+
         let wall = began.elapsed().as_secs_f64();
         let cpu: f64 = self
             .task
@@ -147,6 +156,7 @@ impl Customers<'_> {
             .iter()
             .map(|pid| process::cpu_seconds(*pid) - before.get(pid).unwrap_or(&0.0))
             .sum();
+
         let [wall_ms, cpu_ms] =
             [wall, cpu].map(|seconds| 1_000.0 * seconds / f64::from(self.n_tables));
         writeln!(
@@ -154,6 +164,7 @@ impl Customers<'_> {
             "  {stage:<12} {wall:>6.1} s; per table {wall_ms:>6.2} ms, and {cpu_ms:.2} ms of CPU"
         )?;
         self.costs.push(Cost { stage, wall_ms, cpu_ms });
+
         Ok(())
     }
 }

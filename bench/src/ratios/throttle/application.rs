@@ -36,10 +36,12 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     let mut pair = filled_pair(ROWS_PER_CORE * n_cores).await?;
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     let sections = pair.sections.clone();
+
     for (n_clients, threshold) in CASES {
         writeln!(out, "back-off: {n_clients} clients, max-threads-running {threshold}")?;
         pair.sections = format!("{sections}throttle: {{max-threads-running: {threshold}}}");
         std::fs::write(task.cluster().folder().join("task.yaml"), pair.task_yaml())?;
+
         let mut with = Series::default();
         let mut without = Series::default();
         for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
@@ -53,6 +55,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             with.push(backing_off / alone);
             without.push(unlimited / alone);
         }
+
         verdicts.add(
             format!("{n_clients} clients: throughput beside a copy"),
             Goal::AtLeast(0.8),
@@ -66,6 +69,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             without,
         );
     }
+
     Ok(())
 }
 
@@ -80,22 +84,27 @@ async fn repetition(
     for _ in 0..n_clients {
         clients.spawn(client(pair.source.session().await?, Arc::clone(&n_done)));
     }
+
     let alone = throughput(&n_done, WINDOW).await;
     task.dmctl("start-task task.yaml --remove-meta").await?;
+
     // The window includes the time that the copy needs to react.
     wait::until("the table", LIMIT, || async {
         pair.on_target(&["DESCRIBE app.t"]).await.map(Some)
     })
     .await?;
+
     let backing_off = throughput(&n_done, 2 * WINDOW).await;
     let explanation = task.dmctl("explain t").await?["subtasks"][0]["explanation"].take();
     writeln!(out, "  explain: {}", explanation["summary"].as_str().unwrap_or_default())?;
     task.dmctl("throttle t --max-threads-running 0").await?;
+
     let unlimited = throughput(&n_done, WINDOW).await;
     clients.try_join_next().transpose()?.transpose()?;
     clients.shutdown().await;
     task.dmctl("stop-task t").await?;
     pair.on_target(&["DROP DATABASE app"]).await?;
+
     Ok([alone, backing_off, unlimited])
 }
 

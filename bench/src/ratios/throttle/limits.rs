@@ -23,24 +23,30 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let mut pair = filled_pair(N_ROWS).await?;
     pair.sections += "throttle: {copy-rows-per-second: 10, replication-rows-per-second: 10, \
                       validation-rows-per-second: 10}";
+
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     writeln!(out, "rate limits: averages over {WINDOW:?}")?;
+
     for work in ["copy", "replication", "validation"] {
         begin(&pair, &task, work).await?;
         let set = |[rows, bytes]: [u64; 2]| {
             format!("throttle t --{work}-rows-per-second {rows} --{work}-bytes-per-second {bytes}")
         };
+
         for (unit, limit) in LIMITS {
             task.dmctl(&set(LIMITS.map(|(other, _)| if other == unit { limit } else { 0 })))
                 .await?;
             sleep(SETTLE).await;
+
             let began = Instant::now();
             let before = counter(&pair, work, unit).await?;
             sleep(WINDOW).await;
+
             let elapsed = began.elapsed();
             let after = counter(&pair, work, unit).await?;
             let rate = (after - before) as f64 / elapsed.as_secs_f64();
             writeln!(out, "  {work}: {rate:.0} {unit}/s with a limit of {limit}")?;
+
             let deviation = Series::from_iter([(rate / limit as f64 - 1.0).abs() * 100.0]);
             verdicts.add(
                 format!("deviation from {work}-{unit}-per-second"),
@@ -49,12 +55,14 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
                 deviation,
             );
         }
+
         task.dmctl(&set([0, 0])).await?;
         let sum = "SELECT SUM(CRC32(CONCAT(id, name))) FROM app.t";
         let expected = pair.source.text(sum).await?;
         let is_equal = || async { Ok((pair.target.text(sum).await? == expected).then_some(())) };
         wait::until_every(SETTLE, "equal rows", LIMIT, is_equal).await?;
     }
+
     Ok(())
 }
 
@@ -83,6 +91,7 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
             task.until("the first rows", |it| it.n_pass_rows > 0).await?;
         }
     }
+
     Ok(())
 }
 
@@ -93,6 +102,7 @@ async fn counter(pair: &Pair, work: &str, unit: &str) -> Result<u64> {
              WHERE variable_name = '{name}'"
         )
     };
+
     match (work, unit) {
         ("validation", "rows") => pair.source.number(&status("Rows_sent")).await,
         (_, "rows") => pair.target.number("SELECT COUNT(*) FROM app.t").await,

@@ -35,6 +35,7 @@ pub(super) async fn run(
         let mut with = 0.0;
         let mut without = 0.0;
         let mut busy_ms = 0;
+
         for validates in [repetition.is_multiple_of(2), !repetition.is_multiple_of(2)] {
             if task.status().await?.is_stopped == validates {
                 let command = if validates {
@@ -44,6 +45,7 @@ pub(super) async fn run(
                 };
                 task.dmctl(command).await?;
             }
+
             let before =
                 task.until("the command to take effect", |it| it.is_stopped != validates).await?;
             let rate = rows_per_second(pair, n_rows).await?;
@@ -54,7 +56,9 @@ pub(super) async fn run(
                 without = rate;
             }
         }
+
         ensure!(busy_ms > 0, "the validator did not work during the measurement");
+
         writeln!(
             out,
             "  replication {repetition}: {with:.0} rows/s with {busy_ms} ms of validation, \
@@ -62,12 +66,14 @@ pub(super) async fn run(
         )?;
         ratios.push(with / without);
     }
+
     verdicts.add(
         "validation: replication's throughput with the default budget",
         Goal::AtLeast(0.95),
         "×",
         ratios,
     );
+
     // Appliers work in parallel, so the counter may have overtaken the last rows.
     task.dmctl("validation start t --mode full").await?;
     task.dmctl("validation update t --budget 100%").await?;
@@ -80,6 +86,7 @@ async fn rows_per_second(pair: &Pair, n_rows: u64) -> Result<f64> {
     let first = pair.source.number(COUNTER).await?;
     let began = Instant::now();
     let mut counter = first;
+
     while began.elapsed() < DURATION {
         for _ in 0..TRANSACTIONS_PER_BATCH {
             let from = rand::random_range(2..=n_rows - ROWS_PER_TRANSACTION);
@@ -88,10 +95,12 @@ async fn rows_per_second(pair: &Pair, n_rows: u64) -> Result<f64> {
                 .query_drop(format!("UPDATE app.t SET n = n + 1 WHERE id >= {from} AND id < {to}"))
                 .await?;
         }
+
         source.query_drop("UPDATE app.t SET n = n + 1 WHERE id = 1").await?;
         counter += 1;
         reach(&mut target, counter.saturating_sub(BATCHES_AHEAD)).await?;
     }
+
     reach(&mut target, counter).await?;
     Ok(((counter - first) * TRANSACTIONS_PER_BATCH * ROWS_PER_TRANSACTION) as f64
         / began.elapsed().as_secs_f64())

@@ -31,6 +31,7 @@ impl SlowTarget {
                 tokio::spawn(serve(client, server_port, delay));
             }
         });
+
         Ok(Self { port, listener })
     }
 }
@@ -45,6 +46,7 @@ async fn serve(mut client: TcpStream, server_port: u16, delay: Duration) -> io::
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+
     let (from_client, mut to_client) = client.split();
     let (mut from_server, to_server) = server.split();
     tokio::select! {
@@ -61,16 +63,19 @@ async fn forward_commands(
     loop {
         let mut packet = vec![0_u8; HEADER_BYTES];
         from.read_exact(&mut packet).await?;
+
         let n_bytes = u32::from_le_bytes([packet[0], packet[1], packet[2], 0]);
         let sequence_id = packet[3];
         packet.resize(HEADER_BYTES + n_bytes as usize, 0);
         from.read_exact(&mut packet[HEADER_BYTES..]).await?;
+
         if let (0, [COM_QUERY, sql @ ..]) = (sequence_id, &packet[HEADER_BYTES..]) {
             // The benchmark's values contain no semicolons.
             let n_statements =
                 sql.split(|byte| *byte == b';').filter(|it| !it.trim_ascii().is_empty()).count();
             sleep(delay.mul_f64(n_statements as f64)).await;
         }
+
         to.write_all(&packet).await?;
     }
 }

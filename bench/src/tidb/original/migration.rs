@@ -83,6 +83,7 @@ impl Migration {
         let n_table_rows = size.copy_rows / N_TABLES;
         let n_table_transactions = size.transactions / N_TABLES;
         create(&source, N_TABLES, PRIMARY_KEY).await?;
+
         let inserts: Vec<Vec<String>> =
             (0..N_TABLES).map(|table| bulk(table, n_table_rows).collect()).collect();
         clients(&source, &inserts).await?;
@@ -91,10 +92,12 @@ impl Migration {
         let from = config_text::database(source.port());
         fs::write(folder.path().join("source.yaml"), config_text::source("source", &from, true))?;
         fs::write(folder.path().join("task.yaml"), task_file(&target, tuning))?;
+
         let mut cluster = Cluster::start(folder.path(), Options::plain(programs)).await?;
         let dmctl = cluster.dmctl();
         let worker_pid = cluster.process(WORKER)?.pid();
         dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
+
         Ok(Self {
             cluster,
             dmctl,
@@ -111,9 +114,11 @@ impl Migration {
     pub(super) async fn copy(&self) -> Result<f64> {
         let begun = Instant::now();
         self.dmctl.ok(&["start-task", "task.yaml"]).await?;
+
         // Polling with dmctl all the time would take CPU time from the copy.
         self.wait_rows(&format!("id = {}", self.n_table_rows - 1), N_TABLES).await?;
         self.wait_status("replication", |subtask| subtask.unit() == UnitType::Sync).await?;
+
         let seconds = begun.elapsed().as_secs_f64();
         self.wait_equal().await?;
         Ok((self.n_table_rows * N_TABLES) as f64 / seconds)
@@ -124,6 +129,7 @@ impl Migration {
         self.pause().await?;
         let backlog: Vec<_> = (0..N_TABLES).map(|table| self.backlog(table)).collect();
         clients(&self.source, &backlog).await?;
+
         let first = self.n_table_rows;
         let end = self.n_table_rows + self.n_table_transactions;
         let watch = async {
@@ -133,21 +139,26 @@ impl Migration {
                 .await?;
             anyhow::Ok(begun.elapsed().as_secs_f64())
         };
+
         let (seconds, _) = tokio::try_join!(watch, self.dmctl.ok(&["resume-task", TASK]))?;
         self.wait_equal().await?;
+
         Ok((self.n_table_transactions * N_TABLES * CHANGES_PER_TRANSACTION) as f64 / seconds)
     }
 
     /// Seconds from the worker's SIGKILL until a standby worker has replicated a new change.
     pub(super) async fn fail_over(&mut self) -> Result<f64> {
         self.cluster.add_worker().await?;
+
         // Pausing saves the checkpoint, so the original need not replay the backlog after the kill.
         self.pause().await?;
         self.dmctl.ok(&["resume-task", TASK]).await?;
         self.replicate_update(-1).await?;
+
         let begun = Instant::now();
         self.cluster.process(WORKER)?.kill()?;
         self.replicate_update(-2).await?;
+
         let seconds = begun.elapsed().as_secs_f64();
         self.wait_equal().await?;
         Ok(seconds)
@@ -175,6 +186,7 @@ impl Migration {
                 "COMMIT".to_owned(),
             ]
         };
+
         (0..self.n_table_transactions).flat_map(transaction).collect()
     }
 
@@ -206,6 +218,7 @@ impl Migration {
         let Err(error) = wait::until_every(POLL, condition, LIMIT, ask).await else {
             return Ok(());
         };
+
         Err(error.context(self.dmctl.ok(&["query-status", TASK]).await?))
     }
 

@@ -58,8 +58,10 @@ pub fn parse(list: &str, default_port: u16) -> Result<Vec<(&str, u16)>, &'static
         if all.len() == MAX_ADDRESSES {
             return Err("has more than 16 addresses");
         }
+
         all.push(address);
     }
+
     Ok(all)
 }
 
@@ -71,9 +73,11 @@ fn host_and_port(address: &str, default_port: u16) -> Result<(&str, u16), &'stat
     if host.is_empty() || !host.chars().all(|c| c.is_alphanumeric() || "-._:".contains(c)) {
         return Err("has no valid host");
     }
+
     if port.is_empty() {
         return Ok((host, default_port));
     }
+
     let port = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     Ok((host, port.ok_or("has a port that is not a number from 1 to 65535")?))
 }

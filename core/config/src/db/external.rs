@@ -72,10 +72,12 @@ impl AllowedPasswords {
             let expected = "the name of a variable, or a prefix followed by `*`";
             return Err(Error::Value { key: "allowed-password-env", text, expected });
         }
+
         if let Some(text) = paths.iter().find(|it| !is_path(it)).cloned() {
             let expected = "an absolute path below `/` without `..`";
             return Err(Error::Value { key: "allowed-password-paths", text, expected });
         }
+
         Ok(Self { env, paths })
     }
 
@@ -134,6 +136,7 @@ mod tests {
                 "{name}"
             );
         }
+
         for (path, expected) in
             [("/run/db/..data/a", true), ("/run/db2/a", false), ("/run/db/../a", false)]
         {

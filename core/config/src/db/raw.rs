@@ -151,6 +151,7 @@ impl Db {
             // A single host may be an IPv6 address without brackets.
             Ok(_) | Err(_) => (host.clone(), port),
         };
+
         let mut session: BTreeMap<String, String> = BTreeMap::new();
         for (name, value) in self.session.iter().flatten() {
             let value = value.clone().unwrap_or_default();
@@ -161,9 +162,11 @@ impl Db {
                 ));
             }
         }
+
         if let Some(timezone) = timezone {
             session.insert("time_zone".to_owned(), timezone.as_str().to_owned());
         }
+
         let given = self.password.clone().unwrap_or_default();
         let config = DbConfig {
             host,
@@ -185,9 +188,11 @@ impl Db {
                 .transpose()?
                 .flatten(),
         };
+
         if config.enable_cleartext_plugin && !config.allows_cleartext() {
             return Err(Error::CleartextUnverified { key: section });
         }
+
         Ok(config)
     }
 
@@ -204,6 +209,7 @@ impl Db {
                     );
                 }
             };
+
         external.problem().map_or(Ok(Some(external)), Err)
     }
 }
@@ -218,6 +224,7 @@ impl Security {
                 {
                     return Ok(Some(bytes));
                 }
+
                 if let Some(text) = base64.as_deref().filter(|text| !text.is_empty()) {
                     let compact: String = text.split_whitespace().collect();
                     let decoded = BASE64.decode(compact);
@@ -225,6 +232,7 @@ impl Security {
                         .map(Some)
                         .map_err(|_| problem(section, &format!("`{name}-base64` is not base64")));
                 }
+
                 match path.as_deref() {
                     None | Some("") => Ok(None),
                     Some(path) => Err(problem(
@@ -236,6 +244,7 @@ impl Security {
                     )),
                 }
             };
+
         let tls = TlsConfig {
             ca_pem: part("ssl-ca", &self.ssl_ca_bytes, &self.ssl_ca_base64, &self.ssl_ca)?,
             cert_pem: part(
@@ -250,9 +259,11 @@ impl Security {
             verify_identity: self.ssl_verify_identity.unwrap_or(false),
             skip_verify: self.ssl_skip_verify.unwrap_or(false),
         };
+
         if tls.cert_pem.is_some() != tls.key_pem.is_some() {
             return Err(problem(section, "`ssl-cert` and `ssl-key` must be given together"));
         }
+
         if tls.skip_verify
             && (tls.ca_pem.is_some() || tls.verify_identity || !tls.cert_allowed_cn.is_empty())
         {
@@ -260,8 +271,10 @@ impl Security {
                         `cert-allowed-cn`";
             return Err(problem(section, text));
         }
+
         let checks_name = tls.verify_identity || !tls.cert_allowed_cn.is_empty();
         let any = tls.ca_pem.is_some() || tls.cert_pem.is_some() || checks_name || tls.skip_verify;
+
         Ok(any.then_some(tls))
     }
 }
@@ -312,6 +325,7 @@ mod tests {
              ssl-key-base64: RUY=}}",
         )
         .unwrap();
+
         let tls = db.tls.unwrap();
         assert_eq!(tls.ca_pem.as_deref(), Some(b"AB".as_slice()));
         assert_eq!(tls.cert_pem.as_deref(), Some(b"CD".as_slice()));
@@ -325,6 +339,7 @@ mod tests {
         let with = |security| {
             parse(&format!("{{host: h, enable-cleartext-plugin: true, security: {{{security}}}}}"))
         };
+
         for security in ["", "ssl-skip-verify: true"] {
             assert!(matches!(with(security), Err(Error::CleartextUnverified { .. })), "{security}");
         }

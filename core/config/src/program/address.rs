@@ -40,6 +40,7 @@ pub(crate) fn url(text: &str) -> Option<String> {
         Some(_) => return None,
         None => ("http", text),
     };
+
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     split(authority)?;
     Some(format!("{scheme}://{authority}"))
@@ -82,6 +83,7 @@ mod tests {
         for text in ["", "ftp://h:1", "http://h", "http://h:1/path"] {
             assert_eq!(url_list(text), None, "{text}");
         }
+
         assert_eq!(url_host("https://h2:2"), "h2");
         assert_eq!(client_address("http://h:8261").as_deref(), Some("h:8261"));
         assert_eq!(client_address(":8261"), None);

@@ -87,6 +87,7 @@ impl Config {
             .map(on_this_machine)
             .map(|one| address::client_address(&one))
             .collect();
+
         Ok(ResolvedCtl {
             master_addr: addresses.filter(|addresses| !addresses.is_empty()).ok_or(
                 Error::Value { key: "master-addr", text, expected: "a comma list of host:port" },

@@ -29,6 +29,7 @@ impl master::ResolvedMaster {
         file.set("name", self.name.as_str());
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
+
         file.set("status-addr", self.status_addr.as_deref().unwrap_or_default());
         file.set("worker-cert-name", self.worker_cert_name.as_deref().unwrap_or_default());
         file.set("web-addr", self.web_addr.as_deref().unwrap_or_default());
@@ -36,27 +37,32 @@ impl master::ResolvedMaster {
         file.set("peer-urls", self.peer_urls.join(","));
         file.set("advertise-peer-urls", self.advertise_peer_urls.join(","));
         file.set("data-dir", self.data_dir.as_str());
+
         match &self.membership {
             InitialMembership::Join(addresses) => file.set("join", addresses.join(",")),
             InitialMembership::Bootstrap(members) => file.set_initial_cluster(members, "new"),
             InitialMembership::Existing(members) => file.set_initial_cluster(members, "existing"),
             InitialMembership::Auto(members) => file.set_initial_cluster(members, "auto"),
         }
+
         let profile = match self.raft_profile {
             RaftProfile::Lan => "lan",
             RaftProfile::Fast => "fast",
             RaftProfile::Wan => "wan",
         };
+
         file.set("raft", Table::from_iter([("profile".to_owned(), Value::from(profile))]));
         if self.webhook.is_some() {
             file.set("webhook", Table::from_iter([("url".to_owned(), Value::from("******"))]));
         }
+
         if !self.cutover.is_empty() {
             file.set(
                 "cutover",
                 Table::from_iter(self.cutover.iter().map(|(task, it)| (task.clone(), masked(it)))),
             );
         }
+
         file.0.to_string()
     }
 }
@@ -68,6 +74,7 @@ fn masked(traffic: &TrafficConfig) -> Value {
         ("switch-command", &traffic.switch_command),
         ("resume-command", &traffic.resume_command),
     ];
+
     let commands = commands
         .into_iter()
         .filter(|(_, text)| text.is_some())
@@ -76,6 +83,7 @@ fn masked(traffic: &TrafficConfig) -> Value {
         "command-timeout",
         traffic.command_timeout.unwrap_or(GoDuration(DEFAULT_TIMEOUT)).to_string(),
     );
+
     Value::Table(
         commands
             .chain([timeout])
@@ -96,6 +104,7 @@ impl worker::ResolvedWorker {
         file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("worker-addr", self.worker_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
+
         file.set("status-addr", self.status_addr.as_deref().unwrap_or_default());
         file.set("ephemeral", self.ephemeral);
         file.set("join", self.join.join(","));
@@ -104,6 +113,7 @@ impl worker::ResolvedWorker {
             "self-fence-after",
             GoDuration(self.self_fence_after.unwrap_or_default()).to_string(),
         );
+
         file.0.to_string()
     }
 }
@@ -126,12 +136,14 @@ impl File {
         file.set("secret-key-path", secret_key_path.unwrap_or_default());
         file.set("allowed-password-env", passwords.env.clone());
         file.set("allowed-password-paths", passwords.paths.clone());
+
         if let Some(tls) = tls {
             file.set("ssl-ca", tls.ca.as_str());
             file.set("ssl-cert", tls.cert.as_str());
             file.set("ssl-key", tls.key.as_str());
             file.set("cert-allowed-cn", tls.allowed_cn.clone());
         }
+
         file
     }
 
@@ -167,6 +179,7 @@ mod tests {
             .iter()
             .fold(sample.to_owned(), |text, key| text.replace(&format!("# {key}"), key))
         };
+
         let read = |text: &str| master::Config::from_toml(text).unwrap().0.finish("host").unwrap();
         for given in [
             read(&more(master::SAMPLE)),
@@ -174,6 +187,7 @@ mod tests {
         ] {
             assert_eq!(read(&given.to_toml()), given);
         }
+
         let read = |text: &str| worker::Config::from_toml(text).unwrap().0.finish().unwrap();
         for given in [read(&more(worker::SAMPLE)), read(worker::SAMPLE)] {
             assert_eq!(read(&given.to_toml()), given);

@@ -15,9 +15,11 @@ pub fn normalize_args(args: Vec<String>, known: &[&str]) -> Vec<String> {
         }
         let Some(rest) = arg.strip_prefix('-') else { return arg };
         let name = rest.split_once('=').map_or(rest, |(name, _)| name);
+
         // One letter is always a short option.
         if name.chars().count() > 1 && known.contains(&name) { format!("--{rest}") } else { arg }
     };
+
     args.into_iter().enumerate().map(normalize).collect()
 }
 

@@ -93,6 +93,7 @@ impl RawLog {
         let level = self.log_level.unwrap_or_default().to_lowercase();
         let format = self.log_format.unwrap_or_default().to_lowercase();
         let rotate = self.log_rotate.unwrap_or_default().to_lowercase();
+
         Ok(LogOptions {
             level: match level.as_str() {
                 "trace" => LogLevel::Trace,

@@ -286,6 +286,7 @@ impl Config {
     pub fn no_effect(&self) -> Vec<Warning> {
         const NO_REQUESTS: &str =
             "masters send no orders to workers' ports: each worker holds one stream to the leader";
+
         Warning::no_effects([
             ("rpc-timeout", self.rpc.rpc_timeout.is_some(), NO_REQUESTS),
             ("rpc-rate-limit", self.rpc.rpc_rate_limit.is_some(), NO_REQUESTS),
@@ -317,6 +318,7 @@ impl Config {
         overlay(&mut self.advertise_addr, flags.advertise_addr);
         overlay(&mut self.http.status_addr, flags.http.status_addr);
         overlay(&mut self.worker_cert_name, flags.worker_cert_name);
+
         overlay(&mut self.http.web_addr, flags.http.web_addr);
         overlay(&mut self.http.allowed_hosts, flags.http.allowed_hosts);
         overlay(&mut self.peer_urls, flags.peer_urls);
@@ -325,6 +327,7 @@ impl Config {
         overlay(&mut self.initial_cluster, flags.initial_cluster);
         overlay(&mut self.initial_cluster_state, flags.initial_cluster_state);
         overlay(&mut self.join, flags.join);
+
         overlay(&mut self.rpc.rpc_timeout, flags.rpc.rpc_timeout);
         overlay(&mut self.rpc.rpc_rate_limit, flags.rpc.rpc_rate_limit);
         overlay(&mut self.rpc.rpc_rate_burst, flags.rpc.rpc_rate_burst);
@@ -345,17 +348,20 @@ impl Config {
             text: name,
             expected: "a name of at most 255 bytes",
         })?;
+
         // A member of a larger cluster must not advertise a loopback address by accident.
         let is_alone =
             self.join.is_none() && self.initial_cluster.is_none() && self.advertise_addr.is_none();
         let local = is_alone.then(|| LOCAL_ADDR.to_owned());
         let master_addr =
             set(self.master_addr).or(local).ok_or(Error::Missing { key: "master-addr" })?;
+
         let bare =
             master_addr.split_once("://").map_or(master_addr.as_str(), |(_, rest)| rest).to_owned();
         if address::split(&bare).is_none() {
             return Err(Error::MasterAddr { key: "master-addr", text: master_addr });
         }
+
         let advertise = set(self.advertise_addr).unwrap_or_else(|| bare.clone());
         let advertise =
             advertise.split_once("://").map_or(advertise.as_str(), |(_, rest)| rest).to_owned();
@@ -363,9 +369,11 @@ impl Config {
             Some((host, _)) if address::is_concrete(host) => {}
             Some(_) | None => return Err(Error::MasterAdvertise { text: advertise }),
         }
+
         let peer_text = set(self.peer_urls).unwrap_or_else(|| "http://127.0.0.1:8291".to_owned());
         let peer_urls = address::url_list(&peer_text)
             .ok_or(Error::MasterUrl { key: "peer-urls", text: peer_text })?;
+
         let advertise_peer_urls = match set(self.advertise_peer_urls) {
             None => peer_urls.clone(),
             Some(text) => address::url_list(&text)
@@ -374,6 +382,7 @@ impl Config {
         if !advertise_peer_urls.iter().all(|url| address::is_concrete(address::url_host(url))) {
             return Err(Error::MasterAdvertisePeer { text: advertise_peer_urls.join(",") });
         }
+
         let membership = membership(
             &name,
             &advertise_peer_urls,
@@ -381,11 +390,13 @@ impl Config {
             set(self.initial_cluster_state),
             set(self.join),
         )?;
+
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
         let rpc_rate_limit =
             self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
         self.cutover.values().try_for_each(TrafficConfig::check)?;
+
         Ok(ResolvedMaster {
             log: self.log.finish()?,
             tls,
@@ -449,13 +460,16 @@ fn membership(
         if initial_cluster.is_some() {
             return Err(refuse("join", "it cannot stand beside `initial-cluster`".to_owned()));
         }
+
         let addresses: Option<Vec<String>> =
             address::list(&join).map(address::client_address).collect();
+
         return match addresses {
             Some(addresses) if !addresses.is_empty() => Ok(InitialMembership::Join(addresses)),
             Some(_) | None => Err(refuse("join", format!("`{join}` is not a list of host:port"))),
         };
     }
+
     let mut members: BTreeMap<MasterName, Vec<String>> = BTreeMap::new();
     match initial_cluster {
         None => {
@@ -471,6 +485,7 @@ fn membership(
                 })?;
                 members.entry(member).or_default().push(url);
             }
+
             let may_join = state.as_deref() == Some("auto") && !members.is_empty();
             if !may_join && !members.contains_key(name) {
                 return Err(refuse(
@@ -480,6 +495,7 @@ fn membership(
             }
         }
     }
+
     match state.as_deref() {
         None | Some("new") => Ok(InitialMembership::Bootstrap(members)),
         Some("existing") => Ok(InitialMembership::Existing(members)),

@@ -44,6 +44,7 @@ impl RawTls {
         let set = |path: Option<String>| path.filter(|path| !path.is_empty());
         let ca = set(self.ssl_ca);
         let allowed_cn = self.cert_allowed_cn.unwrap_or_default();
+
         match (set(self.ssl_cert), set(self.ssl_key)) {
             (Some(cert), Some(key)) => match ca {
                 Some(ca) => Ok(Some(TlsPaths { ca, cert, key, allowed_cn })),

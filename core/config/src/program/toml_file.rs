@@ -32,10 +32,12 @@ pub(crate) fn parse<T: DeserializeOwned>(
         }
         None => true,
     });
+
     let unknown = unknown(&table, keys.known);
     if !unknown.is_empty() {
         return Err(TomlProblem::UnknownKeys(unknown.join(", ")));
     }
+
     // Deserializing from the text keeps lines in messages; it is only possible when nothing was
     // taken out.
     let parsed = if warnings.is_empty() { toml::from_str(text) } else { table.try_into() };
@@ -59,5 +61,6 @@ fn unknown(table: &Table, known: &[&str]) -> Vec<String> {
             _ => paths.push(key.clone()),
         }
     }
+
     paths
 }

@@ -182,6 +182,7 @@ impl Config {
         overlay(&mut self.advertise_addr, flags.advertise_addr);
         overlay(&mut self.status_addr, flags.status_addr);
         overlay(&mut self.ephemeral, flags.ephemeral);
+
         overlay(&mut self.join, flags.join);
         overlay(&mut self.keepalive_ttl, flags.keepalive_ttl);
         overlay(&mut self.self_fence_after, flags.self_fence_after);
@@ -197,6 +198,7 @@ impl Config {
         let bare =
             |text: String| text.split_once("://").map_or(text.clone(), |(_, rest)| rest.to_owned());
         let tls = self.tls.finish()?;
+
         // Only a worker of a local cluster has default addresses.
         let local = self.join.is_none().then(|| LOCAL_ADDR.to_owned());
         let worker_addr =
@@ -204,6 +206,7 @@ impl Config {
         if address::split(&worker_addr).is_none() {
             return Err(Error::WorkerAddr { key: "worker-addr", text: worker_addr });
         }
+
         let advertise_addr = set(self.advertise_addr).map_or_else(|| worker_addr.clone(), bare);
         match address::split(&advertise_addr) {
             Some((host, _)) if address::is_concrete(host) => {}
@@ -211,6 +214,7 @@ impl Config {
                 return Err(Error::WorkerAddr { key: "advertise-addr", text: advertise_addr });
             }
         }
+
         let local =
             advertise_addr.starts_with("127.0.0.1:").then(|| super::master::LOCAL_ADDR.to_owned());
         let join_text = set(self.join).or(local).ok_or(Error::Missing { key: "join" })?;
@@ -219,12 +223,14 @@ impl Config {
         let join = join
             .filter(|addresses| !addresses.is_empty())
             .ok_or(Error::WorkerAddr { key: "join", text: join_text })?;
+
         let name = set(self.name).unwrap_or_else(|| advertise_addr.clone());
         let name = WorkerName::parse(name.clone()).map_err(|_| Error::Value {
             key: "name",
             text: name,
             expected: "a name of at most 255 bytes",
         })?;
+
         let ttl_s = self
             .keepalive_ttl
             .filter(|seconds| *seconds > 0)
@@ -234,6 +240,7 @@ impl Config {
             let expected = "a URL such as `https://minio:9000`";
             return Err(Error::Value { key: "allowed-s3-endpoints", text, expected });
         }
+
         Ok(ResolvedWorker {
             log: self.log.finish()?,
             tls,
@@ -267,6 +274,7 @@ fn seconds_or_duration<'de, D: Deserializer<'de>>(
         Seconds(u64),
         Text(String),
     }
+
     match Given::deserialize(deserializer)? {
         Given::Seconds(seconds) => Ok(Some(GoDuration::from_secs(seconds))),
         Given::Text(text) => match GoDuration::parse(&text) {

@@ -8,6 +8,7 @@ pub(super) fn hide(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut hidden_depth = None;
     let mut at = 0;
+
     for line in text.split_inclusive('\n') {
         let bare = line.trim_start_matches([' ', '\t', '-', '#']);
         let depth = line.len() - bare.len();
@@ -24,8 +25,10 @@ pub(super) fn hide(text: &str) -> String {
                 None => result.push_str(line),
             }
         }
+
         at += line.len();
     }
+
     result
 }
 
@@ -37,6 +40,7 @@ fn secret(text: &str, start: usize, line: &str) -> Option<usize> {
         .match_indices('#')
         .filter(opens)
         .filter_map(|(at, _)| Some((at, at + value(&line[at..])?)));
+
     found.find(|(at, _)| is_comment(text, start + at)).map(|(_, secret)| secret)
 }
 
@@ -49,6 +53,7 @@ fn value(comment: &str) -> Option<usize> {
         let rest = comment[end..].trim_start_matches([' ', '"', '\'']);
         rest.starts_with([':', '=']).then_some(comment.len() - rest.len() + 1)
     });
+
     values.min()
 }
 
@@ -61,6 +66,7 @@ fn is_comment(text: &str, at: usize) -> bool {
     };
     let end = text[at..].find('\n').map_or(text.len(), |length| at + length);
     let without = format!("{}{}", &text[..at], &text[end..]);
+
     // in a text that is not valid YAML it may be one
     data(text).is_none_or(|whole| data(&without) == Some(whole))
 }

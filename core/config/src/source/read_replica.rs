@@ -20,6 +20,7 @@ impl ReadReplica {
         let invalid = |problem: &str| {
             Err(Error::Database { key: "read-replica", problem: problem.to_owned() })
         };
+
         let host = raw.host.unwrap_or_default();
         let validate = raw.validate.unwrap_or(false);
         if host.is_empty() {
@@ -29,10 +30,12 @@ impl ReadReplica {
                 Ok(None)
             };
         }
+
         let is_name = host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it));
         if !is_name && host.parse::<core::net::Ipv6Addr>().is_err() {
             return invalid("`host` must be a host name or an IP address, without a port");
         }
+
         Ok(Some(Self {
             host,
             port: raw.port.filter(|port| *port > 0).unwrap_or(from.port),

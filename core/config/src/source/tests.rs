@@ -26,6 +26,7 @@ fn the_minimal_file_gets_its_defaults() {
     assert_eq!(source.purge, Purge { interval_s: 3600, expires_h: 0, remain_space_gib: 15 });
     assert_eq!(source.checker.backoff_max, GoDuration::from_secs(300));
     assert_eq!(source.checker.check_interval, GoDuration::from_secs(5));
+
     let db = source.database(None).unwrap();
     assert_eq!(
         (db.host.as_str(), db.port, db.user.as_str(), db.password.0.as_str()),

@@ -40,6 +40,7 @@ pub fn decrypt(text: &str, key: Option<&SecretKey>) -> Result<String, Error> {
         }
         values.push((range, utf8_percent_encode(&value, ENCODED).to_string()));
     }
+
     Ok(splice(text, values.into_iter()))
 }
 
@@ -57,6 +58,7 @@ pub fn encrypt(
     let meaning = |file: &str| {
         decrypt(&yaml::parse::<serde_json::Value>(file).ok()?.to_string(), Some(key)).ok()
     };
+
     (meaning(file) == meaning(&encrypted)).then_some(encrypted)
 }
 
@@ -96,11 +98,13 @@ mod tests {
         let exported = encrypted(&file).unwrap();
         assert!(!exported.contains("hush"), "{exported}");
         assert_eq!(encrypted(&exported).unwrap(), exported);
+
         let source = SourceConfig::parse(&exported).unwrap().0;
         assert_eq!(
             source.relay_address(Some(&key())).unwrap(),
             crate::storage::Address::parse(URL).unwrap()
         );
+
         for wrong in [None, Some(&SecretKey::new([8; 32]))] {
             assert!(matches!(source.relay_address(wrong), Err(Error::StorageKey {})));
         }
@@ -116,6 +120,7 @@ mod tests {
         let resolve = |file: &str| {
             SubtaskConfig::resolve(&TaskConfig::parse(file).unwrap().0, &source, Some(&key()))
         };
+
         let subtask = resolve(&encrypted(&file).unwrap()).unwrap();
         assert_eq!(subtask.load.address().unwrap().to_string(), "s3://b/p/a");
         assert_eq!(subtask, resolve(&file).unwrap());

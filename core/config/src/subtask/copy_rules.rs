@@ -59,22 +59,26 @@ impl CopyRules {
         if new.mode.reads_dump() {
             return Ok((self != Self::of(new)).then_some(CopyConflict::Load));
         }
+
         let Self { case, block_allow_list, online_ddl, routes, row_condition } = self;
         if row_condition != new.dump.row_condition() {
             return Ok(Some(CopyConflict::RowCondition));
         }
+
         let old = SubtaskConfig { case, block_allow_list, online_ddl, routes, ..new.clone() };
         let tables = new.taken_in(tables)?;
         let before = old.taken_in(tables.iter().cloned())?;
         if let Some(table) = tables.difference(&before).next() {
             return Ok(Some(CopyConflict::Added(table.clone())));
         }
+
         let old_router = old.rules()?.router;
         let new_router = new.rules()?.router;
         let source = new.id.source.as_str();
         let is_routed = |table: &TableName| {
             old_router.route_table(table, source).ok() != new_router.route_table(table, source).ok()
         };
+
         Ok(tables.into_iter().find(is_routed).map(CopyConflict::Routed))
     }
 }

@@ -30,6 +30,7 @@ fn task_and_source_become_one() {
     let source = "{source-id: a, enable-gtid: true, flavor: mariadb, server-id: 7, \
                   from: {host: s, user: dm, password: x}}";
     let subtask = resolve(&task, source).unwrap();
+
     assert_eq!(subtask.id.to_string(), "shop/a");
     assert_eq!((subtask.from.host.as_str(), subtask.from.port), ("s", 3306));
     assert_eq!(subtask.from.session["time_zone"], "+08:00");
@@ -77,6 +78,7 @@ fn source_filters_follow_the_tasks_and_lose_on_equal_patterns() {
          events: [all], action: Ignore}], source-id",
     );
     let subtask = resolve(&task, &source).unwrap();
+
     let patterns: Vec<&str> =
         subtask.filters.iter().map(|rule| rule.schema_pattern.as_str()).collect();
     assert_eq!(patterns, ["Shop", "b"]);
@@ -110,9 +112,11 @@ fn rules_of_the_merge_example_work_together() {
     let table = TableName::new("shop_01", "orders_7");
     assert!(rules.block_allow.allows_table(&table));
     assert!(!rules.block_allow.allows_table(&TableName::new("shop_01", "tmp_7")));
+
     let target = rules.router.route_table(&table, "mysql-01").unwrap();
     assert_eq!(target.table.to_string(), "`shop`.`orders`");
     assert_eq!(target.extracted, [("c_table".to_owned(), "7".to_owned())]);
+
     let drop = rules.event_filter.evaluate(
         "shop_01",
         "orders_7",
@@ -158,6 +162,7 @@ fn a_full_copy_of_other_tables_than_the_rules_say_is_refused() {
             &format!("{{source-id: a, mydumper: {{extra-args: '{args}'}}}}"),
         )
     };
+
     refusals(
         &task("-t 2 -B shop"),
         SOURCE,
@@ -166,6 +171,7 @@ fn a_full_copy_of_other_tables_than_the_rules_say_is_refused() {
              docs/reference/dump.md lists the supported flags and the alternatives"
         ],
     );
+
     let is_refused = |task: &str| !resolve(task, SOURCE).unwrap().refusals().is_empty();
     for args in [
         "-Bshop",
@@ -181,6 +187,7 @@ fn a_full_copy_of_other_tables_than_the_rules_say_is_refused() {
             "{args}"
         );
     }
+
     for args in
         ["", "-F 64", "--filetype sql", "--where \"a = 1 -B\"", "--consistency none --no-views"]
     {
@@ -207,6 +214,7 @@ fn a_meta_schema_is_never_a_destination() {
         let task = TASK.replace("source-id: a", "source-id: a, route-rules: [r]");
         resolve(&format!("{task}meta-schema: own\nroutes: {{r: {{{route}}}}}"), SOURCE)
     };
+
     for (route, schema, expected) in [
         ("schema-pattern: app", "OWN", [false; 3]),
         ("schema-pattern: app", "dm_meta", [false; 3]),
@@ -218,6 +226,7 @@ fn a_meta_schema_is_never_a_destination() {
         let [a, b] = ["a", "b"].map(|table| list.allows_table(&TableName::new(schema, table)));
         assert_eq!([list.allows_schema(schema), a, b], expected, "{route}: {schema}");
     }
+
     assert!(
         routed("schema-pattern: app, target-schema: Own")
             .unwrap_err()

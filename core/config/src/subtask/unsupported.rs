@@ -13,6 +13,7 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
     let mut refuse = |key, what: String, workaround| {
         refusals.push(Error::NotSupportedYet { key, what, workaround })
     };
+
     if subtask.mode.has_load() && subtask.load.import_mode != ImportMode::Logical {
         let what = format!("`import-mode: {}`", subtask.load.import_mode);
         refuse(
@@ -22,6 +23,7 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
              see docs/special/large-databases.md",
         );
     }
+
     if subtask.mode.has_dump()
         && let Err(flag) = ExtraArgs::parse(&subtask.dump.extra_args)
     {
@@ -32,9 +34,11 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
             "remove it; docs/reference/dump.md lists the supported flags and the alternatives",
         );
     }
+
     if subtask.mode.reads_dump() && subtask.dump.row_condition().is_some() {
         let what = format!("`where` with `task-mode: {}`", subtask.mode);
         refuse("where", what, "pass the condition to the tool that creates the dump");
     }
+
     refusals
 }

@@ -35,6 +35,7 @@ pub(super) fn shard_mode(
         None => None,
         Some(text) => Some(ShardMode::parse(&text).ok_or(Error::ShardMode { mode: text })?),
     };
+
     match (mode, is_sharding) {
         (None, Some(true)) => Ok(Some(ShardMode::Pessimistic)),
         (Some(mode), Some(false)) => {
@@ -71,6 +72,7 @@ pub(super) fn online_ddl(
         Some("gh-ost" | "pt") => true,
         Some(scheme) => return Err(Error::OnlineDdlScheme { scheme: scheme.to_owned() }),
     };
+
     Ok(OnlineDdlPatterns {
         enabled: forced || raw.online_ddl.unwrap_or(true),
         shadow_table_rules: name_patterns(
@@ -99,12 +101,14 @@ fn name_patterns(
     let Some(given) = given.filter(|patterns| !patterns.is_empty()) else {
         return Ok(vec![default.to_owned()]);
     };
+
     let check = |pattern: String| {
         let start = if pattern.starts_with('^') { "" } else { "^" };
         let end = if pattern.ends_with('$') { "" } else { "$" };
         let anchored = format!("{start}{pattern}{end}");
         let refuse =
             |reason: String| Error::OnlineDdlRegex { key, pattern: pattern.clone(), reason };
+
         let regex = regexes
             .compile(&anchored, CaseSensitivity::Sensitive)
             .map_err(|error| refuse(Chain(&error).to_string()))?;
@@ -113,6 +117,7 @@ fn name_patterns(
             n => Err(refuse(format!("it has {n} capture groups instead of one"))),
         }
     };
+
     given.into_iter().map(check).collect()
 }
 
@@ -126,11 +131,13 @@ pub(super) fn import_modes(
     if !mode.has_load() {
         return Ok(());
     }
+
     let import_mode = first.load.import_mode;
     if let Some(other) = rest.iter().find(|instance| instance.load.import_mode != import_mode) {
         let text = format!("{import_mode} and {}", other.load.import_mode);
         return Err(Error::ImportMode { text });
     }
+
     if import_mode == ImportMode::ImportInto {
         if !rest.is_empty() || shard_mode.is_some() {
             return Err(Error::ImportInto {});
@@ -139,6 +146,7 @@ pub(super) fn import_modes(
             return Err(Error::ImportIntoDir { dir: first.load.dir.clone() });
         }
     }
+
     Ok(())
 }
 
@@ -148,12 +156,14 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     if crate::db::foreign_key_checks(&target.session).is_none() {
         return Ok(());
     }
+
     if instances.iter().any(|instance| instance.sync.compact) {
         return Err(Error::ForeignKeys { key: "compact" });
     }
     if instances.iter().any(|instance| instance.sync.multiple_rows) {
         return Err(Error::ForeignKeys { key: "multiple-rows" });
     }
+
     // The target would have to execute the cascades, but may lack some foreign keys of these
     // tables.
     if instances
@@ -163,6 +173,7 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     {
         return Err(Error::ForeignKeys { key: "shard-column" });
     }
+
     Ok(())
 }
 
@@ -193,6 +204,7 @@ pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
                 expected: "allowed: it is a system schema",
             });
         }
+
         if key == "target-schema" && is_meta_schema(schema, &task.meta_schema) {
             return Err(Error::Value {
                 key,
@@ -201,6 +213,7 @@ pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
             });
         }
     }
+
     Ok(())
 }
 
@@ -232,6 +245,7 @@ pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result
         CaseSensitivity::of_flag(task.case_sensitive),
         regexes,
     )?;
+
     for rule in &task.ignore_columns {
         let is_unknown =
             |id: &&String| task.instances.iter().all(|it| it.source_id.as_str() != id.as_str());
@@ -240,6 +254,7 @@ pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result
             return Err(dm_projection::Error::Rule { rule: rule.to_string(), reason }.into());
         }
     }
+
     let skips_precheck = task.ignore_checking_items.iter().any(|item| item == "all");
     let conflicts = [
         (
@@ -264,6 +279,7 @@ pub(super) fn rules(
     for instance in &task.instances {
         BlockAllowList::compile_with(&instance.block_allow_list, case, regexes)?;
         Router::compile_with(&instance.routes, case, regexes)?;
+
         let filter = EventFilter::compile_with(&instance.filters, case, regexes)?;
         for rule in filter.collisions() {
             let source = &instance.source_id;
@@ -271,6 +287,7 @@ pub(super) fn rules(
                 "source {source}: filter {rule} has no effect: another has its patterns"
             )));
         }
+
         for filter in &instance.expression_filters {
             let Filter { name, old, new, .. } = filter.parse()?;
             for pattern in old.iter().chain(&new).flat_map(Expression::regexes) {
@@ -284,6 +301,7 @@ pub(super) fn rules(
             }
         }
     }
+
     Ok(())
 }
 
@@ -299,15 +317,18 @@ pub(super) fn deprecated(raw: &raw::Task) -> Vec<Warning> {
             raw.target_database.as_ref().is_some_and(|target| target.max_allowed_packet.is_some()),
         ),
     ];
+
     let ignored = given.iter().filter(|(_, given)| *given);
     let mut warnings: Vec<Warning> =
         ignored.map(|(key, _)| Warning(format!("`{key}` is deprecated and ignored"))).collect();
     if raw.online_ddl_scheme.as_deref().is_some_and(|scheme| !scheme.is_empty()) {
         warnings.push(Warning("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned()));
     }
+
     if raw.black_white_list.is_some() {
         warnings
             .push(Warning("`black-white-list` is deprecated: use `block-allow-list`".to_owned()));
     }
+
     warnings
 }

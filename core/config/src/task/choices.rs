@@ -46,6 +46,7 @@ choice!(
         LoadAndSync => "load&sync",
     }
 );
+
 choice!(
     /// How tables of several sources are merged into one.
     ShardMode {
@@ -53,6 +54,7 @@ choice!(
         Optimistic => "optimistic",
     }
 );
+
 choice!(
     /// What happens when the target refuses a row or a DDL.
     OnRefused {
@@ -62,6 +64,7 @@ choice!(
         Suspend => "suspend",
     }
 );
+
 choice!(
     /// Whether the upstream's default collation is written into CREATE statements.
     Collation {
@@ -69,6 +72,7 @@ choice!(
         Strict => "strict",
     }
 );
+
 choice!(
     /// Which of the tables that the full copy creates get their secondary indexes after their rows.
     DeferIndexes {
@@ -78,6 +82,7 @@ choice!(
         Never => "never",
     }
 );
+
 choice!(
     /// How full data gets into the target.
     ImportMode {
@@ -86,6 +91,7 @@ choice!(
         ImportInto => "import-into",
     }
 );
+
 choice!(
     /// What happens to a row that already exists, in a logical import.
     OnDuplicate {
@@ -97,6 +103,7 @@ choice!(
         Ignore => "ignore",
     }
 );
+
 choice!(
     /// What happens to a row that already exists, in a physical import.
     OnDuplicatePhysical {
@@ -104,6 +111,7 @@ choice!(
         Manual => "manual",
     }
 );
+
 choice!(
     /// How important an operation after a physical import is.
     Necessity {
@@ -112,6 +120,7 @@ choice!(
         Off => "off",
     }
 );
+
 choice!(
     /// What validation compares.
     ValidationMode {

@@ -33,12 +33,14 @@ impl ExpressionFilter {
         let required = |key, text| {
             set(text).ok_or_else(|| Error::ExpressionEmpty { name: name.to_owned(), key })
         };
+
         let schema = required("schema", raw.schema)?;
         let table = required("table", raw.table)?;
         let insert = set(raw.insert_value_expr);
         let delete = set(raw.delete_value_expr);
         let old = set(raw.update_old_value_expr);
         let new = set(raw.update_new_value_expr);
+
         let keys: Vec<&str> = [
             ("insert-value-expr", insert.is_some()),
             ("update-old-value-expr/update-new-value-expr", old.is_some() || new.is_some()),
@@ -61,8 +63,10 @@ impl ExpressionFilter {
                 });
             }
         };
+
         let filter = Self { name: name.to_owned(), schema, table, condition };
         filter.parse()?;
+
         Ok(filter)
     }
 
@@ -72,6 +76,7 @@ impl ExpressionFilter {
             Condition::Update { old, new } => (FilteredChange::Update, old.as_ref(), new.as_ref()),
             Condition::Delete(old) => (FilteredChange::Delete, Some(old), None),
         };
+
         let parse = |sql: &String| {
             Expression::parse(sql).map_err(|error| Error::ExpressionGrammar {
                 name: self.name.clone(),
@@ -81,6 +86,7 @@ impl ExpressionFilter {
         };
         let old = old.map(parse).transpose()?;
         let new = new.map(parse).transpose()?;
+
         Ok(Filter {
             name: self.name.clone(),
             table: TableName::new(&self.schema, &self.table),

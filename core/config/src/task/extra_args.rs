@@ -57,6 +57,7 @@ impl ExtraArgs {
                 }
                 Some(_) | None => (word.clone(), None),
             };
+
             let refuse = || word.clone();
             let takes_value = !matches!(
                 flag.as_str(),
@@ -68,9 +69,11 @@ impl ExtraArgs {
             if takes_value && value.is_none() {
                 value = words.next_if(|next| !next.starts_with('-'));
             }
+
             let number =
                 || value.as_deref().and_then(|text| text.parse::<u64>().ok()).filter(|n| *n > 0);
             let is_on = matches!(value.as_deref(), None | Some("true"));
+
             match flag.as_str() {
                 "-t" | "--threads" => {
                     args.threads =
@@ -111,6 +114,7 @@ impl ExtraArgs {
                 _ => return Err(refuse()),
             }
         }
+
         Ok(args)
     }
 }
@@ -121,6 +125,7 @@ fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
+
     for c in text.chars() {
         match quote {
             Some(end) if c == end => quote = None,
@@ -133,6 +138,7 @@ fn words(text: &str) -> Vec<String> {
             None => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     words
 }

@@ -38,11 +38,13 @@ pub(super) fn check(
     if given.is_empty() {
         return Err(Error::NoInstance {});
     }
+
     let mut instances: Vec<Instance> = Vec::with_capacity(given.len());
     let mut repeated = Vec::new();
     for (index, raw) in given.into_iter().enumerate() {
         let raw = raw.ok_or(Error::EmptyInstance { index })?;
         repeated.extend(names_twice(index, &raw));
+
         let instance = named.resolve(index, raw, mode, warnings)?;
         if let Some(first) =
             instances.iter().position(|earlier| earlier.source_id == instance.source_id)
@@ -50,12 +52,16 @@ pub(super) fn check(
             let source_id = instance.source_id.to_string();
             return Err(Error::SameSource { first, second: index, source_id });
         }
+
         instances.push(instance);
     }
+
     if !repeated.is_empty() {
         return Err(Error::NamedTwice { items: repeated.join("; ") });
     }
+
     named.all_used()?;
+
     Ok(instances)
 }
 
@@ -68,6 +74,7 @@ impl NamedSections {
             let checked = ExpressionFilter::check(&name, filter.unwrap_or_default())?;
             Ok((name, checked))
         });
+
         Ok(Self {
             routes: Sections::new("routes", raw.routes.take()),
             filters: Sections::new("filters", raw.filters.take()),
@@ -97,15 +104,18 @@ impl NamedSections {
                 SourceId::parse(text).map_err(|source| Error::InstanceSourceId { index, source })?
             }
         };
+
         let meta = raw.meta.map(Meta::from);
         if meta.is_some() && !mode.takes_meta() {
             warnings.push(Warning(format!(
                 "`meta` of mysql-instances[{index}] is ignored: `task-mode` is `{mode}`"
             )));
         }
+
         if let Some(name) = raw.column_mapping_rules.unwrap_or_default().into_iter().next() {
             return Err(Error::NoColumnMapping { index, name });
         }
+
         let routes = self.routes.all(raw.route_rules, |name| Error::NoRoute { index, name })?;
         let filters = self.filters.all(raw.filter_rules, |name| Error::NoFilter { index, name })?;
         let expression_filters = self
@@ -120,6 +130,7 @@ impl NamedSections {
         if name.is_some() && inline.is_some() {
             return Err(Error::DumpTwice { index });
         }
+
         let dump = self
             .dumps
             .one(name, |name| Error::NoDump { index, name })?
@@ -135,6 +146,7 @@ impl NamedSections {
         if name.is_some() && inline.is_some() {
             return Err(Error::LoadTwice { index });
         }
+
         let load = self
             .loads
             .one(name, |name| Error::NoLoad { index, name })?
@@ -146,6 +158,7 @@ impl NamedSections {
         if name.is_some() && inline.is_some() {
             return Err(Error::SyncTwice { index });
         }
+
         let sync = self
             .syncs
             .one(name, |name| Error::NoSync { index, name })?
@@ -158,11 +171,13 @@ impl NamedSections {
             .validators
             .one(validator, |name| Error::NoValidator { index, name })?
             .unwrap_or_default();
+
         let validation_mode = if mode.has_load() && mode.has_source() {
             ValidationMode::Once
         } else {
             ValidationMode::None
         };
+
         Ok(Instance {
             source_id,
             meta,
@@ -256,6 +271,7 @@ fn names_twice(index: usize, raw: &raw::Instance) -> Vec<String> {
         ("column-mapping-rules", &raw.column_mapping_rules),
     ];
     let mut repeated = Vec::new();
+
     for (key, names) in lists {
         let mut seen = BTreeSet::new();
         for name in names.iter().flatten() {
@@ -264,6 +280,7 @@ fn names_twice(index: usize, raw: &raw::Instance) -> Vec<String> {
             }
         }
     }
+
     repeated
 }
 

@@ -6,10 +6,13 @@ use crate::Warning;
 
 const COPY_IN_MEMORY: &str = "this task mode writes no files; use `task-mode: dump` to get a dump";
 const KEEPS_DUMP: &str = "a task deletes neither its complete dump nor files that it did not write";
+
 const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, \
                       so `where` and the target's own DATETIME defaults use UTC; \
                       only expression filters use the task's zone";
+
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
+
 const NO_SAFE_MODE: &str = "without `safe-mode-duration` the task does not begin in safe mode, \
                             as it does in DM: if the target has changes from after the start \
                             position, it stops with 1062; set the key to `60s` for that, \
@@ -24,11 +27,13 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let named = raw.loaders.iter().flat_map(|loaders| loaders.values().flatten());
     let loaders: Vec<&raw::Load> =
         named.chain(instances().filter_map(|one| one.loader.as_ref())).collect();
+
     let syncer = |given: fn(&raw::Sync) -> bool| syncers.iter().any(|syncer| given(syncer));
     let mode = raw.task_mode.as_deref().and_then(TaskMode::parse).unwrap_or(TaskMode::All);
     let has_files = mode == TaskMode::Dump || mode.reads_dump();
     let has_dir = loaders.iter().any(|loader| is_other(&loader.dir, "./dumped_data"));
     let has_routes = raw.routes.as_ref().is_some_and(|routes| !routes.is_empty());
+
     let flushes_later =
         raw.experimental.as_ref().is_some_and(|raw| raw.async_checkpoint_flush == Some(true));
     let has_zone = raw.timezone.as_deref().is_some_and(|zone| !zone.is_empty());
@@ -68,16 +73,19 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     .filter(|(_, given, _)| *given)
     .map(|(key, _, why)| Warning::no_effect(key, why))
     .collect();
+
     let is_safe_mode_chosen =
         syncer(|raw| raw.safe_mode_duration.is_some() || raw.safe_mode == Some(true));
     if raw.task_mode.as_deref() == Some("incremental") && !is_safe_mode_chosen {
         warnings.push(Warning(NO_SAFE_MODE.to_owned()));
     }
+
     let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
     let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
     let of_units = dumpers
         .flat_map(|dumper| of_dumper(dumper, mode))
         .chain(loaders.iter().copied().flat_map(of_loader));
+
     let of_validators =
         raw.validators.iter().flat_map(|named| named.values().flatten()).flat_map(of_validator);
     for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)).chain(of_validators)
@@ -86,6 +94,7 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
             warnings.push(warning);
         }
     }
+
     let session = raw
         .target_database
         .iter()
@@ -94,12 +103,14 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let ours = session.filter(|name| {
         ["time_zone", "sql_mode", "autocommit"].contains(&name.to_lowercase().as_str())
     });
+
     warnings.extend(ours.map(|name| {
         Warning::no_effect(
             &format!("{name} in `session`"),
             "sessions need a value of their own to keep every row as it is",
         )
     }));
+
     warnings
 }
 
@@ -116,12 +127,14 @@ fn of_dumper(raw: &raw::Dump, mode: TaskMode) -> Vec<Warning> {
             "the full copy always reads and writes in UTC",
         ),
     ]);
+
     let extra =
         raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
     let ignored = extra.ignored.iter().filter(|_| mode != TaskMode::Dump);
     warnings.extend(
         ignored.map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), COPY_IN_MEMORY)),
     );
+
     warnings
 }
 
@@ -150,6 +163,7 @@ fn of_syncer(raw: &raw::Sync) -> Vec<Warning> {
 fn of_validator(raw: &raw::Validate) -> Vec<Warning> {
     const EVERY_SECOND: &str = "changed rows are compared, and the results saved, every second";
     const IN_BINLOG: &str = "changes wait in the source's binlog, not in memory";
+
     Warning::no_effects([
         ("check-interval", is_other(&raw.check_interval, "5s"), EVERY_SECOND),
         ("meta-flush-interval", is_other(&raw.meta_flush_interval, "5m"), EVERY_SECOND),
@@ -185,6 +199,7 @@ mod tests {
             "range-concurrency: 2",
             "pd-addr: x",
         ];
+
         for (section, keys) in
             [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])]
         {
@@ -210,6 +225,7 @@ mod tests {
             reported("clean-dump-file: true\ncollation_compatible: loose\ntimezone: ''\n"),
             [""; 0]
         );
+
         let all = reported(
             "clean-dump-file: false\ncollation_compatible: strict\ntimezone: '+08:00'\n\
              experimental: {async-checkpoint-flush: true}\n\

@@ -42,6 +42,7 @@ fn the_minimal_file_gets_its_defaults() {
     assert_eq!(task.meta_schema, "dm_meta");
     assert!(task.clean_dump_file && task.online_ddl.enabled && !task.async_checkpoint_flush);
     assert_eq!(task.online_ddl.shadow_table_rules, ["^_(.+)_(?:new|gho)$"]);
+
     let instance = &task.instances[0];
     assert_eq!(
         (instance.dump.threads, instance.dump.chunk_filesize_bytes, instance.dump.rows),
@@ -53,6 +54,7 @@ fn the_minimal_file_gets_its_defaults() {
         (instance.load.checksum_physical, instance.load.analyze),
         (Necessity::Required, Necessity::Optional)
     );
+
     assert_eq!(
         (instance.sync.worker_count, instance.sync.batch, instance.sync.queue_size),
         (16, 100, 1024)
@@ -69,7 +71,9 @@ fn a_merge_of_two_sources_is_read_whole() {
     let (task, warnings) = TaskConfig::parse(SHOP).unwrap();
     assert_eq!(warnings, []);
     assert_eq!(task.shard_mode, Some(ShardMode::Pessimistic));
+
     let [first, second] = task.instances.as_slice() else { panic!("two instances") };
+
     assert_eq!(
         (first.routes.len(), first.filters.len(), first.expression_filters.len()),
         (2, 1, 1)
@@ -93,6 +97,7 @@ fn old_spellings_still_mean_something() {
         "{source-id: a}",
         "{source-id: a, black-white-list: b, loader: {on-duplicate: error}}",
     );
+
     let (task, warnings) = TaskConfig::parse(&text).unwrap();
     assert_eq!(task.shard_mode, Some(ShardMode::Pessimistic));
     assert!(task.online_ddl.enabled);
@@ -231,6 +236,7 @@ fn a_start_time_stands_in_for_an_empty_meta() {
             .replace("{source-id: a}", &format!("{{source-id: a, {keys}}}"));
         TaskConfig::parse(&text).expect("a task").0
     };
+
     for empty in ["meta: {binlog-pos: 4}", "meta: {binlog-name: '', binlog-gtid: ''}"] {
         let refused =
             task("incremental", empty).check_start(None).expect_err("nothing says where to begin");
@@ -238,6 +244,7 @@ fn a_start_time_stands_in_for_an_empty_meta() {
         assert!(task("incremental", empty).check_start(Some("2026-01-02 03:04:05")).is_ok());
         assert!(task("all", empty).check_start(None).is_ok());
     }
+
     assert!(task("incremental", "meta: {binlog-name: b.000001}").check_start(None).is_ok());
 }
 
@@ -334,8 +341,10 @@ fn values_must_fit_together() {
         code(&two("loader: {import-mode: logical}", "loader: {import-mode: physical}")),
         20053
     );
+
     let into = "loader: {import-mode: import-into, dir: 's3://b/p'}";
     assert_eq!(code(&two(into, into)), 20068);
+
     let with_keys = |keys| {
         instance(keys).replace("password: ''", "password: '', session: {Foreign_Key_Checks: ON}")
     };
@@ -367,10 +376,12 @@ fn the_regular_expressions_of_a_task_share_one_size_limit() {
             f.replace('\\', r"\\")
         )
     };
+
     let error =
         TaskConfig::parse(&task(std::array::from_fn(|n| format!(r"\w{{110}}{n}")))).unwrap_err();
     assert_eq!(error.code().number, 20041, "{error}");
     assert!(error.to_string().contains("share 32 MiB"), "{error}");
+
     // Repetitions are free, and the advice of the error works.
     parse(&task(std::array::from_fn(|_| r"\w{110}".to_owned())));
     parse(&task(std::array::from_fn(|n| format!("[0-9a-z_]{{110}}{n}"))));

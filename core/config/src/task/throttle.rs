@@ -107,12 +107,14 @@ impl Throttle {
             text(raw.max_threads_running),
             raw.max_replica_lag,
         ];
+
         let replicas =
             raw.replicas.iter().flatten().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
         let mut throttle = Self { replicas, ..Self::default() };
         for (key, value) in KEYS.into_iter().zip(values) {
             value.map(|value| throttle.set(key, &value)).transpose()?;
         }
+
         Ok(throttle)
     }
 
@@ -129,6 +131,7 @@ impl Throttle {
             text: value.to_owned(),
             expected,
         })?;
+
         Ok(())
     }
 

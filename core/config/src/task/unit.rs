@@ -59,6 +59,7 @@ impl DumpOptions {
         let size = |n_bytes: u64, default: usize| {
             if n_bytes == 0 { default } else { n_bytes.clamp(1 << 10, 256 << 20) as usize }
         };
+
         FileOptions {
             n_threads: extra.threads.unwrap_or(self.threads).clamp(1, 16) as usize,
             file_bytes: size(extra.file_bytes.unwrap_or(self.chunk_filesize_bytes), 256 << 20),
@@ -182,6 +183,7 @@ impl DumpOptions {
             extra_args: raw.extra_args.unwrap_or_default(),
             mydumper_path: raw.mydumper_path.unwrap_or_else(|| "./bin/mydumper".to_owned()),
         };
+
         options.filter()?;
         Ok(options)
     }
@@ -207,6 +209,7 @@ impl LoadOptions {
             "sql" | "loader" => ImportMode::Logical,
             other => ImportMode::parse(other).ok_or(Error::ImportMode { text: mode.clone() })?,
         };
+
         let on_duplicate = non_empty(raw.on_duplicate_logical).or(non_empty(raw.on_duplicate));
         let quota = non_empty(raw.disk_quota_physical).unwrap_or_else(|| "0".to_owned());
         let compress_kv_pairs = raw.compress_kv_pairs.unwrap_or_default();
@@ -217,8 +220,10 @@ impl LoadOptions {
                 expected: "`gzip` or `gz`",
             });
         }
+
         let sorting_dir_physical = raw.sorting_dir_physical.unwrap_or_default();
         let pool_size = positive(threads).or(positive(raw.pool_size));
+
         Ok(Self {
             pool_size: pool_size.unwrap_or(16),
             has_pool_size: pool_size.is_some(),
@@ -267,7 +272,9 @@ impl SyncOptions {
         if safe_mode && safe_mode_duration == Some(Duration::ZERO) {
             return Err(Error::SafeModeConflict {});
         }
+
         let interval_s = positive(raw.checkpoint_flush_interval).unwrap_or(30);
+
         Ok(Self {
             worker_count: positive(threads).or(positive(raw.worker_count)).unwrap_or(16),
             batch: positive(raw.batch).unwrap_or(100),
@@ -293,8 +300,10 @@ impl ValidateOptions {
             text,
             expected: "a size",
         })?;
+
         let is_ignore =
             |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
+
         Ok(Self {
             mode: one_of(raw.mode, default, ValidationMode::parse)
                 .map_err(|text| Error::ValidationMode { text })?,

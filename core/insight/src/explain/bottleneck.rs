@@ -112,6 +112,7 @@ impl Cause {
 
     fn describe(self) -> (&'static str, &'static str, Option<Component>) {
         use Component::{Source, Target, Worker};
+
         match self {
             Self::Error => ("error", "error", None),
             Self::Paused => ("paused", "paused", None),

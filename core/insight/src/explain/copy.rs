@@ -60,9 +60,11 @@ impl Copying<'_> {
             (None, Some(it)) => slowest_stage(it),
             (None, None) => Bottleneck::new(Cause::Copy, "The full copy is under way."),
         };
+
         if let Some(left) = self.time_left.filter(|left| left.as_secs() > 1) {
             bottleneck.summary += &format!(" About {} left.", duration(left));
         }
+
         bottleneck
     }
 }
@@ -103,7 +105,9 @@ fn slowest_stage(profile: CopyProfile) -> Bottleneck {
                       and the worker.";
         (Cause::CopySource, "rows from the source", idle_percent, advice)
     };
+
     let summary = format!("The full copy waits for {awaited} {percent} % of the time.");
+
     // Every copy has a slowest stage.
     Bottleneck { needs_action: false, ..Bottleneck::new(cause, summary).advise(advice) }
 }
@@ -154,6 +158,7 @@ mod tests {
                 commit_age,
                 reads_dump: true,
             };
+
             let found =
                 Copying { time_left: None, profile: Some(profile), throttle: &[] }.explain();
             assert_eq!((found.cause, found.summary.contains("the dump")), (Cause::Copy, true));
@@ -176,6 +181,7 @@ mod tests {
                 }],
             )
         };
+
         assert!(
             after(5).summary.starts_with(
                 "The source's Threads_running is 40, and `max-threads-running` is 25."

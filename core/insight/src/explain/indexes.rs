@@ -32,6 +32,7 @@ pub(super) fn explain(
             format!("Commit or kill the open transaction of {}.", build.blockers.join(" or "));
         return Bottleneck::new(Cause::Ddl, summary).advise(advice);
     }
+
     let mut summary = format!(
         "All rows are copied, and the target is building secondary indexes (tables done: {n_done} \
          of {n_tables})."
@@ -42,5 +43,6 @@ pub(super) fn explain(
         summary +=
             &format!(" The ALTER of {table} has run for {}{percent}.", duration(build.elapsed));
     }
+
     Bottleneck::new(Cause::Copy, summary)
 }

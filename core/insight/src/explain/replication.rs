@@ -75,10 +75,12 @@ impl Replication<'_> {
             Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
             None => self.explain_wait(),
         };
+
         let others = [Work::Copy, Work::Validation]
             .into_iter()
             .filter_map(|it| throttled::explain(self.throttle, it));
         let notes = detached.chain(others).map(|it| it.summary).chain(self.hot_tables()).collect();
+
         Bottleneck { notes, ..bottleneck }
     }
 
@@ -88,6 +90,7 @@ impl Replication<'_> {
         if matches!(self.profile.trend, Trend::Shrinking { .. }) {
             return Vec::new();
         }
+
         let note = |(table, rate): &(TableName, u64)| {
             format!(
                 "{table} gets {} inserts a second at a rising key, and TiDB writes them all to one \
@@ -98,6 +101,7 @@ impl Replication<'_> {
                 table.table,
             )
         };
+
         self.profile.hot_tables.iter().map(note).collect()
     }
 
@@ -106,6 +110,7 @@ impl Replication<'_> {
             return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
                 .advise("Check the source, and the network between it and the worker.");
         }
+
         // The reader also runs into its limit while it fills the queues in front of a slower
         // target.
         let waits_for_target = matches!(self.profile.wait, Some((Wait::Ddl | Wait::Target, _)));
@@ -114,12 +119,14 @@ impl Replication<'_> {
         {
             return limited;
         }
+
         let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
         let Some((wait, percent)) = overloaded.or(self.profile.wait) else {
             let is_shrinking = matches!(self.profile.trend, Trend::Shrinking { .. });
             let cause = if is_shrinking { Cause::CatchingUp } else { Cause::Measuring };
             return Bottleneck::new(cause, "No single bottleneck stands out.");
         };
+
         match wait {
             Wait::Ddl => {
                 let summary = self.running_ddl.map_or_else(
@@ -142,6 +149,7 @@ impl Replication<'_> {
                 let advice = "Give the worker more CPU, or move the source to an idle worker \
                               with `transfer-source`. One subtask decodes on one core: \
                               if that is the limit, split the tables over several tasks.";
+
                 Bottleneck::new(Cause::WorkerCpu, summary)
                     .advise(advice)
                     .suggest(NextCommand::ListWorkers)
@@ -169,6 +177,7 @@ impl Replication<'_> {
         let has_been = |state: &str| {
             Bottleneck::new(cause, format!("For {}, {tables} has been {state}.", duration(age)))
         };
+
         match cause {
             Cause::SuspendedTables => has_been("suspended")
                 .advise(
@@ -197,10 +206,12 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     let is_slow = if is_mostly_commit { per_commit >= SLOW_COMMIT } else { per_row >= SLOW_ROW };
     let names: Vec<String> = profile.tables.iter().map(ToString::to_string).collect();
     let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
+
     let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
     let is_capped = n_appliers_busy * 2 > n_appliers && !profile.has_spare_appliers;
     let scale =
         if is_capped { " If the target has spare capacity, raise `worker-count`." } else { "" };
+
     // The times of a transaction are known only when it ends, so they say nothing about one that is
     // far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
@@ -233,6 +244,7 @@ fn explain_target(profile: &Profile) -> Bottleneck {
         let summary = format!(
             "Statements take {row_ms:.2} ms per row in the target, mostly on {tables}, {busy}."
         );
+
         Bottleneck::new(Cause::TargetStatements, summary).advise(format!(
             "Check that these tables have a primary key in the target, and look for lock waits and \
              CPU load there.{scale}"

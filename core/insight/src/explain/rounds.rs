@@ -16,6 +16,7 @@ pub(super) fn in_round(mut copy: Bottleneck, replication: &Replication<'_>) -> B
             duration(lag)
         ));
     }
+
     copy.notes.extend(
         replication.detached.iter().map(|group| replication.explain_detached(group).summary),
     );
@@ -24,12 +25,15 @@ pub(super) fn in_round(mut copy: Bottleneck, replication: &Replication<'_>) -> B
 
 pub(super) fn between(replication: &Replication<'_>) -> Bottleneck {
     const PHASE: &str = "The full copy is between two rounds, and the binlog is being applied.";
+
     let found = replication.explain();
     if found.cause == Cause::None {
         return Bottleneck::new(Cause::Copy, PHASE);
     }
+
     let is_stuck = replication.profile.trend == Trend::Growing
         || matches!(found.cause, Cause::SuspendedTables | Cause::ShardLock | Cause::TargetStalled);
+
     Bottleneck {
         summary: format!("{PHASE} {}", found.summary),
         needs_action: found.needs_action && is_stuck,

@@ -24,6 +24,7 @@ fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) ->
             );
         }
     }
+
     profiler.profile()
 }
 
@@ -53,6 +54,7 @@ fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
     let statements = Duration::from_millis(statements_ms);
     let commits = Duration::from_millis(commit_ms);
     let times = TargetTimes { statements, commits, n_commits: 1, n_rows: 100 };
+
     Probe {
         last_read: 900,
         oldest_uncommitted: Some(1),
@@ -156,6 +158,7 @@ fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
         age: secs(720),
         n_others: 2,
     }];
+
     let behind = Replication { detached, ..lagging(&profile) };
     assert_eq!(behind.explain().cause, Cause::TargetCommit);
     assert_eq!(

@@ -30,6 +30,7 @@ pub(super) fn explain(gauges: &[Gauge], work: Work) -> Option<Bottleneck> {
             "The copy speeds up when the replica has caught up. A limit of 0 ignores the replicas.",
         ),
     };
+
     let (summary, needs_action) = if cause == Cause::RateLimit {
         (gauge.to_string(), work == Work::Replication)
     } else {
@@ -38,6 +39,7 @@ pub(super) fn explain(gauges: &[Gauge], work: Work) -> Option<Bottleneck> {
             age >= LONG_BACK_OFF,
         )
     };
+
     Some(Bottleneck {
         needs_action,
         ..Bottleneck::new(cause, summary).advise(advice).suggest(NextCommand::Throttle)

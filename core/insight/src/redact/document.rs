@@ -87,6 +87,7 @@ loaders: {l: {dir: "s3://bucket/dump?access%2Dkey=ZZ"}}
 "#,
         )
         .unwrap();
+
         assert!(!redacted.contains("ZZ") && !redacted.contains("777"), "{redacted}");
         for kept in ["4000", "+08:00", "t_[0-9]*", "id = ? OR name = ", "s3://bucket/dump"] {
             assert!(redacted.contains(kept), "{kept} in {redacted}");

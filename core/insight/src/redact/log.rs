@@ -32,11 +32,13 @@ fn text_line(line: &str) -> Option<String> {
     static HEAD: LazyLock<Regex> = LazyLock::new(|| {
         pattern(r"^\[[0-9/ :.+-]+\] \[(?:INFO|WARN|ERROR)\] \[[a-z0-9_]+\.rs:[0-9]+\]")
     });
+
     // The last field of a truncated line has no end.
     static FIELD: LazyLock<Regex> = LazyLock::new(|| {
         pattern(r#"^ \[([a-z0-9_.]+=|)(?:"((?:[^"\\]|\\.)*)(?:"\]|$)|([^ "\]]*)\])"#)
     });
     static CONTROL: LazyLock<Regex> = LazyLock::new(|| pattern(r"\\(?:[nrt0]|u\{[0-9a-f]+\})"));
+
     let mut redacted = HEAD.find(line)?.as_str().to_owned();
     let mut rest = &line[redacted.len()..];
     while let Some(found) = FIELD.captures(rest) {
@@ -46,6 +48,7 @@ fn text_line(line: &str) -> Option<String> {
         redacted.extend([" [", name, quote, &value, quote, "]"]);
         rest = &rest[whole.len()..];
     }
+
     Some(redacted)
 }
 

@@ -44,6 +44,7 @@ pub fn message(text: &str) -> String {
     static TOKEN: LazyLock<Regex> =
         LazyLock::new(|| pattern(&format!("(?x)(?<last>{SERVER_ERROR}{TOKENS}")));
     static CAUSE: LazyLock<Regex> = LazyLock::new(|| pattern(SERVER_ERROR));
+
     let mut kept = String::new();
     let mut at = 0;
     for token in TOKEN.captures_iter(text) {
@@ -56,11 +57,13 @@ pub fn message(text: &str) -> String {
                 .map(|it| format!(" {}", it.as_str()));
             return format!("{kept}{}{REDACTED}{}", &text[at..end], cause.unwrap_or_default());
         }
+
         if let Some(number) = token.name("number") {
             kept.extend([&text[at..number.start()], "?"]);
             at = number.end();
         }
     }
+
     kept + &text[at..]
 }
 
@@ -103,6 +106,7 @@ mod tests {
                 assert!(!redacted.contains('Z') && !redacted.contains("777"), "{redacted}");
             }
         }
+
         assert_eq!(message("mysql://root:ZZ@db/shop"), "mysql<redacted>");
         assert_eq!(message("CHECK (a < 777 % 2)"), "CHECK (a < ? % ?)");
     }
@@ -124,6 +128,7 @@ mod tests {
         ] {
             assert_eq!(message(text), text);
         }
+
         let failed =
             "ADD c CHAR DEFAULT 'x', RawCause: Error 1060 (42S21): Duplicate column name 'c'";
         assert_eq!(message(failed), "ADD c CHAR DEFAULT <redacted> Error 1060 (42S21)");

@@ -153,6 +153,7 @@ impl Forecast {
         } else {
             String::new()
         };
+
         let risk = if advice.is_empty() { Risk::Safe } else { Risk::Expiring };
         let summary = summary(file, by_settings, by_purges, activity);
         Self { file: file.to_owned(), risk, by_settings, by_purges, summary, advice }
@@ -189,6 +190,7 @@ fn summary(
             format!("in {}", human::duration(left))
         }
     };
+
     let verdict = match (by_settings.map(when), by_purges.map(when)) {
         (None, None) => "does not expire by the source's settings".to_owned(),
         (Some(set), None) => format!("may be purged {set} by the source's settings"),
@@ -199,6 +201,7 @@ fn summary(
             )
         }
     };
+
     let copy = match activity {
         Activity::Copying { remaining: Some(remaining) } => {
             format!("; the copy needs it for up to {}", human::duration(remaining))
@@ -207,6 +210,7 @@ fn summary(
             String::new()
         }
     };
+
     format!("the oldest needed binlog, {file}, {verdict}{copy}")
 }
 

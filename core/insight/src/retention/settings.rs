@@ -8,6 +8,7 @@ use super::{DAY, HOUR};
 
 /// A cautious speed of the full copy, for the precheck. A running copy reports its own.
 const COPY_GIB_PER_HOUR: u64 = 20;
+
 /// No variable shows this policy.
 const ALIYUN_POLICY: &str = "In the Alibaba Cloud RDS console, raise the duration and the limits \
                              of the Local Log Retention Policy, or set `enable-relay: true` in \
@@ -43,6 +44,7 @@ impl Settings {
         let age = |name: &str, unit: Duration| {
             Duration::try_from_secs_f64(number(name)? * unit.as_secs_f64()).ok()
         };
+
         let seconds = age("binlog_expire_logs_seconds", Duration::from_secs(1));
         let days = age("expire_logs_days", DAY);
         let provider = Provider::detect(values);
@@ -69,7 +71,9 @@ impl Settings {
                 // Also on MySQL 8.0, which refuses to set the seconds while the days are set.
                 (days, AgeSetting::Days)
             };
+
         let size = |name: &'static str| Some((name, number(name)? as u64));
+
         Self {
             max_age,
             age_setting,
@@ -105,10 +109,12 @@ impl Settings {
                      {COPY_GIB_PER_HOUR} GiB/h"
                 );
             }
+
             text += ". If a round of the copy or a pause outlasts the binlogs, \
                      the task needs a new copy";
             (text, self.raise_age(needed))
         });
+
         let by_size = self.max_size.map(|(_, n_bytes)| {
             let text = format!(
                 "the source keeps at most {} of binlogs. If it writes more during a round of the \
@@ -117,6 +123,7 @@ impl Settings {
             );
             (text, self.lift_size_limit())
         });
+
         let by_policy = (self.provider == Some(Provider::Aliyun)).then(|| {
             let text = format!(
                 "the source purges binlogs by a policy that DM cannot read, \
@@ -125,6 +132,7 @@ impl Settings {
             );
             (text, ALIYUN_POLICY.to_owned())
         });
+
         by_age.into_iter().chain(by_size).chain(by_policy).collect()
     }
 
@@ -135,6 +143,7 @@ impl Settings {
             AgeSetting::Seconds(Flavor::MySql) => u64::from(u32::MAX) / DAY.as_secs(),
             AgeSetting::Seconds(Flavor::MariaDb) | AgeSetting::Days | AgeSetting::RdsDenied => 99,
         };
+
         let current = self.max_age.unwrap_or_default();
         let n_days = needed
             .max(current.saturating_mul(2))
@@ -147,6 +156,7 @@ impl Settings {
                     the source file."
                 .to_owned();
         }
+
         match self.age_setting {
             AgeSetting::RdsHours { .. } => {
                 format!(

@@ -49,12 +49,14 @@ fn the_precheck_wants_a_day_or_twice_the_longest_view() {
             "{values:?}: {fix}"
         );
     };
+
     check(&[(SECONDS, "86399")], 0, "SET PERSIST binlog_expire_logs_seconds = 259200;");
     check(&[(SECONDS, "86400")], 200, "");
     check(&[(SECONDS, "86400")], 1_000, "= 432000;");
     check(&[(SECONDS, "0")], 1_000, "");
     check(&[(SECONDS, "60"), ("binlog_expire_logs_auto_purge", "OFF")], 0, "");
     check(&[(SECONDS, "0"), ("expire_logs_days", "1")], 1_000, "SET GLOBAL expire_logs_days = 5;");
+
     check(&[(SECONDS, "2592000"), (RDS, "")], 0, "'binlog retention hours', 72);");
     check(&[(RDS, "denied")], 0, "Grant SELECT");
     check(&[(RDS, "24")], 5_000, ", 168);");
@@ -93,6 +95,7 @@ fn the_binlog_need_only_outlast_a_round() {
     assert_eq!(day.check(1 << 50, 0, HOUR * 12), []);
     assert!(day.check(1 << 50, 0, HOUR * 13)[0].0.contains("`max-view-age`"));
     assert_eq!(day.check(1 << 30, 0, HOUR * 13), [], "the copy ends before its first round does");
+
     let mut tracker = Tracker::new(listing(2..=10, &[(SECONDS, "28800")]));
     let mut risk = |view_age| {
         forecast(&mut tracker, 10, Activity::in_round(Some(HOUR * 99), view_age, HOUR), 10).risk
@@ -114,12 +117,14 @@ fn a_purge_counts_until_it_is_old_or_the_source_changes() {
         tracker.observe(listing(6..=10, &[]));
         tracker
     };
+
     let seen = forecast(&mut purged(), 8, Activity::Paused, 10);
     assert_eq!(
         (seen.by_settings, seen.by_purges, seen.risk),
         (None, Some(HOUR * 3), Risk::Expiring)
     );
     assert_eq!(forecast(&mut purged(), 8, Activity::Paused, 36).risk, Risk::Safe);
+
     let failed_over = Listing { server: "b".into(), ..listing(7..=10, &[]) };
     for next in [listing(6..=10, &[(SECONDS, "259200")]), failed_over, listing(1..=1, &[])] {
         let mut tracker = purged();

@@ -60,6 +60,7 @@ impl Tracker {
             *self = Self::new(next);
             return;
         };
+
         let mut n_written = self.written.back().map_or(0, |(_, n_bytes)| *n_bytes);
         for file in next.files.iter().filter(|file| end.is_before(file)) {
             let is_new = file.file != end.file;
@@ -68,12 +69,15 @@ impl Tracker {
             } else {
                 file.offset - end.offset
             });
+
             if is_new && next.at.saturating_sub(last.at) <= MAX_LISTING_GAP_SECONDS {
                 self.created_at.insert(file.file.clone(), last.at);
             }
         }
+
         self.written.retain(|(at, _)| elapsed(*at, next.at) <= HOUR);
         self.written.push_back((next.at, n_written));
+
         for purged in last
             .files
             .iter()
@@ -82,6 +86,7 @@ impl Tracker {
             self.created_at.remove(&purged.file);
             self.purged_at = Some(next.at);
         }
+
         if next.settings != last.settings {
             self.purged_at = None;
         }
@@ -122,6 +127,7 @@ impl Tracker {
         if self.oldest_if_purged(needed).is_some() {
             return Some(Forecast::purged(&needed.file));
         }
+
         let files = self.files_from(needed);
         let settings = &self.listing.settings;
         let age = match files.get(1) {
@@ -129,6 +135,7 @@ impl Tracker {
             // A source that does not answer may have rotated right after its last listing.
             None => elapsed(self.listing.at.saturating_add(MAX_LISTING_GAP_SECONDS), now),
         };
+
         let n_bytes = files.iter().fold(0, |sum, file| file.offset.saturating_add(sum));
         let limits = Limits {
             age,
@@ -138,6 +145,7 @@ impl Tracker {
                 .and_then(|(_, max_bytes)| self.time_to_write(max_bytes.saturating_sub(n_bytes))),
             purge_age: self.purge_age(now),
         };
+
         Some(Forecast::new(&needed.file, &limits, settings, activity))
     }
 

@@ -27,6 +27,7 @@ impl Debounce {
             self.0.remove(&signal);
             return false;
         }
+
         let needed_ms = match signal {
             Signal::Unassigned(_) => 30_000,
             Signal::Ready | Signal::NoDifferences => 10_000,
@@ -34,6 +35,7 @@ impl Debounce {
             Signal::Paused => 2_000,
             Signal::Recovered(_) | Signal::Running | Signal::NoSuspendedTable => 3_000,
         };
+
         let since = self.0.entry(signal).or_insert(now);
         *since = now.min(*since);
         now.0 - since.0 >= needed_ms

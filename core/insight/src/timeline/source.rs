@@ -43,26 +43,31 @@ impl SourceMark {
     ) -> Vec<(UnixMillis, EventKind, String)> {
         let mut events =
             Vec::from_iter(self.observe_owner(seen).map(|(kind, text)| (now, kind, text)));
+
         // After a restart, the copy unit runs briefly without writing.
         self.is_copying |= seen.unit == Some(UnitKind::Load) && seen.is_advancing;
         if seen.unit == Some(UnitKind::Sync) && std::mem::take(&mut self.is_copying) {
             events.push((now, EventKind::Copied, "The full copy is complete.".to_owned()));
         }
+
         events.extend(seen.ddls.iter().filter_map(|ddl| self.observe_ddl(ddl)));
         events.extend(
             self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)),
         );
+
         if let Some(outage) = &mut self.outage {
             outage.is_stop |= now.0 - outage.since.0 >= RETRY_GRACE_MS
                 && seen.health != Health::Unknown
                 && !seen.makes_progress();
         }
+
         events
     }
 
     fn observe_owner(&mut self, seen: &Observation) -> Option<(EventKind, String)> {
         let (epoch, worker) = seen.owner.as_ref().filter(|_| seen.owner != self.owner)?;
         self.last_ddl = None;
+
         Some(match self.owner.replace((*epoch, worker.clone())) {
             None => (EventKind::Started, format!("Started on {worker}.")),
             Some((_, former)) if former == *worker => {
@@ -77,6 +82,7 @@ impl SourceMark {
         if self.last_ddl.is_some_and(|(number, time)| (ddl.time, ddl.number) <= (time, number)) {
             return None;
         }
+
         let previous =
             self.last_ddl.replace((ddl.number, ddl.time)).map_or(0, |(number, _)| number);
         let text = match ddl.number.saturating_sub(previous + 1) {
@@ -86,6 +92,7 @@ impl SourceMark {
             }
             n_missed => format!("{}, after {n_missed} more", ddl.text),
         };
+
         Some((
             ddl.time,
             if ddl.is_translation { EventKind::Translation } else { EventKind::Ddl },
@@ -122,8 +129,10 @@ impl SourceMark {
                 return None;
             }
         };
+
         let since = self.outage.map_or(now, |outage| outage.since);
         let outage = Outage { error_hash, since, is_stop: is_stop || self.is_stopped() };
+
         self.outage
             .replace(outage)
             .is_none_or(|previous| previous.error_hash != error_hash)

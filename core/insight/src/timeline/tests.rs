@@ -46,6 +46,7 @@ fn play(steps: &[(u32, Observation)]) -> Timeline {
             );
         }
     }
+
     timeline
 }
 
@@ -109,6 +110,7 @@ fn an_outage_of_all_shards_is_one_notification() {
         &mut Debounce::default(),
         UnixMillis(1 << 41),
     );
+
     timeline.prune(24 << 10);
     assert_eq!(timeline.events().iter().filter(|event| event.is_unsent).count(), 1);
     assert!(timeline.encode().len() < 64 << 10);
@@ -122,6 +124,7 @@ fn a_burst_of_ddls_is_counted_and_displaces_no_error() {
         text: "DDL".into(),
         is_translation: false,
     };
+
     let with = |ddls| (1, Observation { ddls, ..running() });
     let mut timeline = play(&[
         (1, failed(true)),
@@ -129,6 +132,7 @@ fn a_burst_of_ddls_is_counted_and_displaces_no_error() {
         with(vec![ddl(90), ddl(100)]),
     ]);
     assert_eq!(timeline.events().len(), 93);
+
     timeline.prune(500);
     assert_eq!(kinds(&timeline), "started error ddl ddl ddl");
     assert_eq!(timeline.events()[4].text, "DDL, after 9 more");
@@ -145,6 +149,7 @@ fn translations_outlast_later_ddls_and_displace_no_error() {
             text: "DDL".into(),
             is_translation: number <= n_translations,
         };
+
         let mut timeline = play(&[
             (1, failed(true)),
             (2, Observation { ddls: (1..=90).map(entry).collect(), ..running() }),

@@ -112,8 +112,10 @@ mod tests {
         let mut all = Acknowledged::default();
         let mark = all.mark();
         assert!(!all.is_doubtful(mark));
+
         all.begin_comparison();
         assert!(all.is_doubtful(mark), "begun after COMMIT was sent");
+
         let during = all.mark();
         all.end_comparison();
         assert!(all.is_doubtful(during), "its rows may have been read before the commit");
@@ -132,6 +134,7 @@ mod tests {
             None,
             "others may have written since"
         );
+
         let lost = acknowledged.lost(&[row(0, 7), row(1, 3)]).expect("a lost commit");
         assert_eq!((lost.applier, lost.acknowledged, lost.found), (1, 4, 3));
         assert_eq!(acknowledged.lost(&[row(1, 4)]).expect("a lost row").found, 0);

@@ -100,6 +100,7 @@ impl CommittedAbove {
         if last < first {
             return;
         }
+
         let mut first = first.0;
         let mut last = last.0;
         while let Some((&start, &end)) = self.runs.range(..=last.saturating_add(1)).next_back() {
@@ -109,6 +110,7 @@ impl CommittedAbove {
             (first, last) = (first.min(start), last.max(end));
             self.runs.remove(&start);
         }
+
         self.runs.insert(first, last);
     }
 
@@ -118,6 +120,7 @@ impl CommittedAbove {
             self.runs.clear();
             return;
         };
+
         let kept = self.runs.split_off(&first_kept);
         let cut =
             self.runs.last_key_value().map(|(_, last)| *last).filter(|last| *last >= first_kept);
@@ -147,10 +150,12 @@ impl CommittedAbove {
                 }
                 from = from.map(|from| from.max(end.saturating_add(1))).filter(|_| end < last);
             }
+
             if let Some(from) = from {
                 rest.runs.insert(from, last);
             }
         }
+
         rest
     }
 
@@ -192,6 +197,7 @@ impl CommittedAbove {
             push_number(&mut bytes, last - first);
             passed = last;
         }
+
         bytes
     }
 
@@ -206,15 +212,18 @@ impl CommittedAbove {
         if format != Self::FORMAT {
             return Err(CorruptCommittedAbove::Format { format });
         }
+
         let overflow = CorruptCommittedAbove::Overflow { low_watermark };
         let mut committed = Self::new();
         let mut passed = low_watermark.0;
+
         while !rest.is_empty() {
             let n_before = take_number(&mut rest)?;
             let n_more = take_number(&mut rest)?;
             if n_before == 0 && !committed.is_empty() {
                 return Err(CorruptCommittedAbove::Touching);
             }
+
             let first = passed
                 .checked_add(n_before)
                 .and_then(|last| last.checked_add(1))
@@ -222,6 +231,7 @@ impl CommittedAbove {
             passed = first.checked_add(n_more).ok_or(overflow)?;
             committed.runs.insert(first, passed);
         }
+
         Ok(committed)
     }
 }
@@ -244,6 +254,7 @@ fn take_number(bytes: &mut &[u8]) -> Result<u64, CorruptCommittedAbove> {
             return Ok(number);
         }
     }
+
     Err(CorruptCommittedAbove::Truncated)
 }
 

@@ -99,6 +99,7 @@ impl DdlRun {
             }
             Some(IntentState::Done | IntentState::Skipped) => DdlPhase::Completing { seen: None },
         };
+
         Self { phase, connection: None }
     }
 
@@ -214,9 +215,11 @@ mod tests {
     fn announced_executed_completed() {
         let mut run = DdlRun::new(None);
         assert_eq!(run.step(), DdlStep::Announce);
+
         let announced = open(DdlEffect::TableDef);
         run.answer(DdlAnswer::Announced(announced.clone()));
         assert_eq!(run.step(), DdlStep::Execute { announced: &announced });
+
         run.answer(DdlAnswer::Executed);
         assert_eq!(run.step(), DdlStep::Complete);
     }
@@ -239,10 +242,12 @@ mod tests {
                     next.push(after);
                 }
             }
+
             next.sort_by_key(|run| format!("{run:?}"));
             next.dedup();
             runs = next;
         }
+
         assert!(runs.iter().any(|run| run.step() == DdlStep::Complete));
     }
 
@@ -257,12 +262,14 @@ mod tests {
             let mut run = after_all([DdlAnswer::Announced(open(effect)), DdlAnswer::Unanswered]);
             let sent = intent(effect, IntentState::Sent);
             assert_eq!(run.step(), DdlStep::Look { sent: &sent });
+
             run.answer(DdlAnswer::Running);
             assert_eq!(
                 run.step(),
                 DdlStep::Look { sent: &sent },
                 "a statement that runs is waited for, not repeated"
             );
+
             run.answer(DdlAnswer::Over(observed(now)));
             assert_eq!(run.step(), then, "{effect:?}, {now}");
         }
@@ -278,15 +285,18 @@ mod tests {
             run.answer(DdlAnswer::Executed);
             run.connected(1);
             assert_eq!(run.step(), DdlStep::Complete);
+
             run.connected(2);
             assert_eq!(
                 run.step(),
                 DdlStep::Look { sent: &intent(DdlEffect::TableDef, IntentState::Sent) }
             );
+
             run.answer(DdlAnswer::Over(observed(now)));
             run.connected(2);
             assert_eq!(run.step(), then);
         }
+
         let mut run = DdlRun::new(Some(intent(DdlEffect::TableDef, IntentState::Done)));
         run.connected(1);
         assert_eq!(run.step(), DdlStep::Complete, "the intent says that it is done");
@@ -324,6 +334,7 @@ mod tests {
         ] {
             assert_eq!(DdlRun::new(Some(intent(DdlEffect::TableDef, state))).step(), step);
         }
+
         assert_eq!(DdlRun::new(None).step(), DdlStep::Announce);
     }
 

@@ -62,6 +62,7 @@ impl Fallback {
     ) -> Resumption<'a> {
         let of_ddl = || intents.iter().filter(|intent| intent.transaction == transaction);
         let own = of_ddl().find(|intent| intent.piece == piece && intent.statement == statement);
+
         // A step that writes rows is marked as done before any progress row shows it.
         if own.is_some_and(|intent| intent.state == IntentState::Done)
             && as_row_step(statement).is_none()

@@ -263,6 +263,7 @@ pub(crate) mod tests {
             gtid: None,
             position: BinlogPosition::default(),
         };
+
         classify_sent(&intent, &observed(now))
     }
 
@@ -276,6 +277,7 @@ pub(crate) mod tests {
             evaluate(DdlEffect::TableDef, (Some("a"), None), (None, None)),
             TableEvidence::Done
         );
+
         assert_eq!(
             evaluate(DdlEffect::TableDef, (None, None), (Some("a"), None)),
             TableEvidence::Done
@@ -317,11 +319,13 @@ pub(crate) mod tests {
     #[test]
     fn a_piece_goes_on_with_its_own_intent_and_with_any_that_is_unfinished() {
         use IntentState::{Done, Open, Sent, Skipped};
+
         let nothing = Continuation::of(None, "own", 1);
         assert_eq!(
             nothing,
             Continuation { intent: None, gives_up_later_pieces: true, was_skipped: false }
         );
+
         for (state, statement, goes_on, was_skipped) in [
             (Open, "own", true, false),
             (Sent, "own", true, false),
@@ -335,6 +339,7 @@ pub(crate) mod tests {
             let found = intent(1, 0, state, statement);
             let first = Continuation::of(Some(&found), "own", 1);
             let last = Continuation::of(Some(&found), "own", 0);
+
             assert_eq!(
                 (first.intent.is_some(), first.was_skipped),
                 (goes_on, was_skipped),

@@ -67,11 +67,13 @@ pub enum JobVerdict {
 /// Evaluates a statement by all jobs that carry its uuid.
 pub fn classify_jobs(jobs: &[DdlJob]) -> JobVerdict {
     const CANCELLED: u16 = 8214;
+
     if let Some(active) =
         jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack))
     {
         return JobVerdict::Active(active.clone());
     }
+
     match jobs.iter().find(|job| job.state == JobState::RolledBack) {
         Some(
             DdlJob { error: None, .. }

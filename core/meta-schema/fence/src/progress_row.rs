@@ -198,19 +198,23 @@ impl ProgressRow {
                 wanted: low_watermark,
             });
         }
+
         let mut committed_above = acknowledged;
         committed_above.union(&self.committed_above);
+
         for transaction in transactions {
             if transaction <= self.low_watermark || committed_above.contains(transaction) {
                 return Err(AdvanceError::AlreadyDone { transaction });
             }
             committed_above.insert(transaction);
         }
+
         committed_above.drop_up_to(low_watermark);
         let n_bytes = committed_above.encode(low_watermark).len();
         if n_bytes > CommittedAbove::MAX_BYTES {
             return Err(AdvanceError::TooLarge { n_bytes });
         }
+
         Ok(FenceUpdate {
             stream: self.stream,
             applier: self.applier,
@@ -303,11 +307,13 @@ pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
             best = row;
         }
     }
+
     let mut committed_above = CommittedAbove::new();
     let mut committed_above_gtid: Vec<GtidSet> = Vec::new();
     for row in &rows {
         let mut above = row.committed_above.clone();
         above.drop_up_to(best.low_watermark);
+
         let is_new = |set: &GtidSet| {
             committed_above_gtid.iter().all(|known| known.to_stored() != set.to_stored())
         };
@@ -316,8 +322,10 @@ pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
         {
             committed_above_gtid.push(set.clone());
         }
+
         committed_above.union(&above);
     }
+
     Some(Resume {
         low_watermark: best.low_watermark,
         location: best.low_watermark_location.clone(),

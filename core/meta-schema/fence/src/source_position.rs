@@ -55,6 +55,7 @@ impl SourcePosition {
                 positions.push(position);
             }
         }
+
         positions
     }
 
@@ -85,6 +86,7 @@ mod tests {
         assert_eq!(position.requirement(Some(Flavor::MariaDb)), Requirement::HasGtids(&gtids));
         assert_eq!(position.requirement(Some(Flavor::MySql)), Requirement::IsServer("a"));
         assert_eq!(position.requirement(None), Requirement::IsServer("a"));
+
         let unknown = SourcePosition { server: String::new(), gtids: Vec::new() };
         assert_eq!(unknown.requirement(Some(Flavor::MariaDb)), Requirement::Nothing);
     }

@@ -60,9 +60,11 @@ impl TableProgress {
             source_uuid: resume.source_uuid.clone(),
         });
         progress.committed_above = resume.committed_above.clone();
+
         if let Some(gtids) = &mut progress.gtids {
             resume.committed_above_gtid.iter().for_each(|above| gtids.union(above));
         }
+
         progress
     }
 
@@ -73,12 +75,14 @@ impl TableProgress {
         self.since = self.since.max(other.since);
         self.committed_above.union(&other.committed_above);
         self.committed_above.drop_up_to(SequenceNumber(self.since.0.saturating_sub(1)));
+
         if let (Some(gtids), Some(more)) = (&mut self.gtids, &other.gtids) {
             gtids.union(more);
         }
         if other.start.number > self.start.number {
             self.start = other.start.clone();
         }
+
         self
     }
 
@@ -105,6 +109,7 @@ impl TableProgress {
     /// failed over to a replica that has logged the transactions in another order.
     pub fn agrees(&self, transaction: SequenceNumber, gtid: &Gtid) -> bool {
         let Some(gtids) = &self.gtids else { return true };
+
         // MariaDB's GTIDs show neither the gaps between committed transactions nor their slices.
         if let (GtidSet::MariaDb(set), Gtid::MariaDb(next), Some(last)) =
             (gtids, gtid, self.committed_above.last())
@@ -117,6 +122,7 @@ impl TableProgress {
                 return false;
             }
         }
+
         gtids.contains(gtid) == self.contains(transaction)
     }
 }
@@ -135,6 +141,7 @@ mod tests {
         log[..above.last().copied().unwrap_or_default()]
             .iter()
             .for_each(|gtid| set.add_later(gtid));
+
         let location = Location::new(BinlogPosition::default(), Some(GtidSet::MariaDb(set)));
         let number = SequenceNumber(since as u64 - 1);
         let mut progress =
@@ -142,6 +149,7 @@ mod tests {
         above
             .iter()
             .for_each(|number| progress.committed_above.insert(SequenceNumber(*number as u64)));
+
         progress
     }
 
@@ -158,12 +166,14 @@ mod tests {
                 })
                 .collect()
         };
+
         let logs: Vec<_> = (0..64_u32).filter(|bits| bits.count_ones() == 3).map(mixed).collect();
         for (old, bits) in logs.iter().flat_map(|old| (0..64_u32).map(move |bits| (old, bits))) {
             let since = bits.trailing_ones() as usize + 1;
             let above: Vec<usize> =
                 (since..=6).filter(|number| bits >> (number - 1) & 1 == 1).collect();
             let progress = progress(old, since, &above);
+
             for new in &logs {
                 let numbered = || (1..).map(SequenceNumber).zip(new);
                 let agreed = || {
@@ -171,6 +181,7 @@ mod tests {
                         progress.agrees(*number, &Gtid::MariaDb(**gtid))
                     })
                 };
+
                 for (number, gtid) in agreed() {
                     let is_committed =
                         bits >> old.iter().position(|it| it == gtid).unwrap() & 1 == 1;
@@ -180,6 +191,7 @@ mod tests {
                         "{old:?} {bits:b} {new:?} {gtid}"
                     );
                 }
+
                 assert!(
                     old != new || !above.is_empty() || agreed().count() == 6,
                     "{old:?} {bits:b}"

@@ -314,12 +314,14 @@ impl Takeover {
                     .missing(&rows)
                     .into_iter()
                     .map(|applier| ((StreamId::MAIN, applier), FIRST_ROW_VERSION));
+
                 let raised =
                     rows.iter().map(|row| ((row.stream, row.applier), row.row_version + 1));
                 self.claimed = Some(raised.chain(inserted).collect());
                 self.low_watermark = resume(&rows, StreamId::MAIN)
                     .map(|resume| resume.low_watermark)
                     .unwrap_or_default();
+
                 TakeoverPhase::ReadingEnded
             }
             // C5.
@@ -369,6 +371,7 @@ impl Takeover {
                 let (above, below): (Vec<_>, Vec<_>) =
                     intents.into_iter().partition(|intent| intent.is_continued(self.low_watermark));
                 self.intents = above;
+
                 let left: Vec<Intent> =
                     below.into_iter().filter(|intent| intent.state == IntentState::Sent).collect();
                 if left.is_empty() {
@@ -433,6 +436,7 @@ impl Takeover {
                 n_tries: self.n_lock_tries,
             }));
         }
+
         TakeoverPhase::RollingBack(after)
     }
 
@@ -440,12 +444,14 @@ impl Takeover {
     fn lost(&mut self) -> TakeoverPhase {
         self.dead.extend(self.me.take());
         self.n_lost += 1;
+
         // Another connection has to be registered before it executes DDL, or a successor could not
         // find it.
         self.claimed = None;
         if self.n_lost >= Self::MAX_LOST {
             return TakeoverPhase::Stopped(TakeoverError::Lost { n_tries: self.n_lost });
         }
+
         TakeoverPhase::Connecting
     }
 
@@ -457,6 +463,7 @@ impl Takeover {
                 return Some(TakeoverError::ForeignCluster { owner: foreign.cluster_id.clone() });
             }
         }
+
         seen.filter(|seen| *seen > self.claim.epoch).map(|seen| TakeoverError::Superseded { seen })
     }
 
@@ -472,12 +479,14 @@ impl Takeover {
         if let Some(stop) = self.refusal(&rows) {
             return TakeoverPhase::Stopped(stop);
         }
+
         // Not only our epoch but our claim: another process with the same epoch claims all rows,
         // too, and then only one of the two may write. Otherwise each could use an applier that the
         // other does not use.
         let found = rows.iter().map(|row| ((row.stream, row.applier), row.row_version)).collect();
         let is_ours = rows.iter().all(|row| row.epoch == self.claim.epoch)
             && self.claimed.as_ref() == Some(&found);
+
         match resume(&rows, StreamId::MAIN) {
             Some(resume) if is_ours => TakeoverPhase::Finished(Box::new(TakenOver {
                 epoch: self.claim.epoch,

@@ -100,6 +100,7 @@ pub fn classify_update(
     let Some(row) = row else {
         return FenceVerdict::RowMissing;
     };
+
     if row.cluster_id != attempt.cluster_id {
         FenceVerdict::Broken(Breach::ForeignCluster { owner: row.cluster_id.clone() })
     } else if row.epoch > attempt.epoch {
@@ -132,16 +133,19 @@ pub fn classify_unknown_commit(
     if row.cluster_id != attempt.cluster_id {
         return CommitVerdict::Broken(Breach::ForeignCluster { owner: row.cluster_id.clone() });
     }
+
     if row.epoch > attempt.epoch {
         return CommitVerdict::Fenced { owner: row.epoch };
     }
     if row.epoch < attempt.epoch {
         return CommitVerdict::Broken(Breach::EpochRegressed { found: row.epoch });
     }
+
     let breach = Breach::RowVersion { expected: attempt.row_version, found: row.row_version };
     let Some(moved) = row.row_version.checked_sub(attempt.row_version) else {
         return CommitVerdict::Broken(breach);
     };
+
     match (moved, row.batch_crc) {
         (0, _) => CommitVerdict::NotCommitted { row_version: row.row_version },
         // The transaction itself, and then at most the probes that saw it.

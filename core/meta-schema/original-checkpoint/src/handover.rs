@@ -57,6 +57,7 @@ mod tests {
         let load = Handover::Load { emptied: BTreeSet::new() };
         assert!(checkpoint.fits(Some(&found)) && !checkpoint.fits(None));
         assert!(load.fits(None) && !load.fits(Some(&found)));
+
         for now in [
             GlobalPoint { location: at(150), ..found.clone() },
             GlobalPoint { exit: None, ..found.clone() },

@@ -108,11 +108,13 @@ pub fn must_ask(point: &Location, global: &Location) -> bool {
     let Some((later, earlier)) = point.mariadb_gtids().zip(global.mariadb_gtids()) else {
         return false;
     };
+
     let goes_on = |(a, b): (&mariadb::Gtid, &mariadb::Gtid)| {
         (a.domain, a.server) == (b.domain, b.server) && a.sequence >= b.sequence
     };
     let counts_on = later.iter().count() == earlier.iter().count()
         && later.iter().zip(earlier.iter()).all(goes_on);
+
     point.position > global.position && !counts_on
 }
 

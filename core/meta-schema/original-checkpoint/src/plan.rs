@@ -241,6 +241,7 @@ impl Coded for ImportRefusal {
                 "Let DM replicate, then `stop-task` there. Or start over with `--remove-meta`.",
             ),
         };
+
         Code::new(number, Class::Checkpoint, Scope::Downstream, Level::High, workaround)
     }
 }
@@ -275,6 +276,7 @@ pub fn decide(
     if let Some(global) = stored.global.as_ref().filter(|global| global.writer == LastWriter::Dm) {
         return Ok(Some(ImportPlan::Import(Box::new(import(stored, global, situation)?))));
     }
+
     if situation.has_handover && (stored.global.is_some() || stored.load.is_none()) {
         return Err(ImportRefusal::Gone);
     }
@@ -282,6 +284,7 @@ pub fn decide(
         let replay = Replay { is_accepted: true, ..replay.clone() };
         return Ok(Some(ImportPlan::Accept { replay, keyless: situation.keyless.clone() }));
     }
+
     if situation.filled.is_empty() || situation.discards_load {
         if !situation.filled.is_disjoint(&situation.shared) {
             return Err(ImportRefusal::LoadShared {
@@ -290,6 +293,7 @@ pub fn decide(
         }
         return Ok(Some(ImportPlan::CopyFromScratch { emptied: situation.filled.clone() }));
     }
+
     // A copy over these rows would keep those that the source has deleted since DM's dump.
     let state = if stored.load == Some(LoadProgress::Finished) { "finished" } else { "half done" };
     Err(ImportRefusal::Loaded { state, tables: list(&situation.filled) })
@@ -306,6 +310,7 @@ fn import(
     {
         return Err(ImportRefusal::Recent { age_secs });
     }
+
     let binlog = situation.gtids_before.binlog_of(&global.location);
     let server =
         if binlog == Binlog::Same { situation.server.clone() } else { FORMER_SERVER.to_owned() };
@@ -316,21 +321,26 @@ fn import(
         replay: None,
         notes: Vec::new(),
     };
+
     if situation.has_start_time {
         import.notes.push("Replication begins at `--start-time` instead.".to_owned());
         return Ok(import);
     }
+
     check(stored, &global.location, binlog, situation)?;
     situation.own.iter().for_each(|own| import.global.location.add_earlier(own));
+
     for point in &stored.tables {
         let table_def = table_def(&point.table_info, situation.tables.get(&point.table));
         import.table_defs.extend(table_def.map(|table_def| (point.table.clone(), table_def)));
     }
+
     import.notes.push(format!(
         "Replication continues there with DM's definitions of {} tables; \
          those of other tables are read from the source.",
         import.table_defs.len()
     ));
+
     let (exit, ahead) = later_points(stored, global, binlog, &situation.gtids_before);
     let replay = Replay {
         server: if binlog == Binlog::Same { situation.server.clone() } else { String::new() },
@@ -338,21 +348,25 @@ fn import(
         ahead,
         is_accepted: situation.accepts_replay,
     };
+
     if global.exit.is_none() {
         import
             .notes
             .push("DM was killed or STILL RUNS this task: make sure that it does not.".to_owned());
     }
+
     if replay.is_passed(&import.server, &global.location) {
         import.notes.push("No change is repeated.".to_owned());
         return Ok(import);
     }
+
     // The source's end is not named, because it moves between showing the plan and carrying it out.
     let until =
         exit.map_or("the end of the source's binlog".to_owned(), |exit| format!("[{exit}]"));
     import.notes.push(format!(
         "Changes up to {until} are written in safe mode, as DM may have written them."
     ));
+
     if binlog == Binlog::Other {
         replay.clone().on(&situation.server).ok_or(ImportRefusal::OtherServer)?;
         import.notes.push(
@@ -360,6 +374,7 @@ fn import(
                 .to_owned(),
         );
     }
+
     if !situation.merged.is_empty() {
         let tables = list(&situation.merged);
         if !replay.is_accepted {
@@ -369,7 +384,9 @@ fn import(
             .notes
             .push(format!("As accepted, they may overwrite rows of other shards in {tables}."));
     }
+
     import.notes.extend(keyless_note(&replay, &situation.keyless));
+
     Ok(Import { replay: Some(replay), ..import })
 }
 
@@ -387,10 +404,12 @@ fn check(
     if !stored.ghost_tables.is_empty() {
         return Err(ImportRefusal::OnlineDdl { tables: list(&stored.ghost_tables) });
     }
+
     // DM keeps its locks in its masters, where we cannot read them.
     if !situation.unequal.is_empty() && !situation.accepts_replay {
         return Err(ImportRefusal::ShardLock { tables: list(&situation.unequal) });
     }
+
     // Without `enable-gtid` DM may collect only the GTIDs that it has read. The source would send
     // all others again.
     if let Some(missing) = situation.gtids_before.missing(location) {
@@ -399,6 +418,7 @@ fn check(
             missing: missing.to_string(),
         });
     }
+
     if let Some(own) = &situation.own {
         let of_own = if situation.own_server == situation.server { binlog } else { Binlog::Other };
         let is_reached = match location
@@ -414,6 +434,7 @@ fn check(
             }
             None => Some(has_reached(location, own, of_own)),
         };
+
         let dm = location.to_string();
         let own = own.to_string();
         match is_reached {
@@ -422,6 +443,7 @@ fn check(
             None => return Err(ImportRefusal::Unordered { dm, own }),
         }
     }
+
     let is_in_source = match location.mariadb_gtids() {
         Some(_) => !situation.lacks_gtids,
         None => !location.is_empty() && has_reached(&situation.source_end, location, binlog),
@@ -432,6 +454,7 @@ fn check(
             end: situation.source_end.to_string(),
         });
     }
+
     Ok(())
 }
 
@@ -452,6 +475,7 @@ fn later_points<'a>(
             !seems_reached(at, point) && exit.is_none_or(|exit| seems_reached(exit, point))
         }
     };
+
     let exit = exit
         .filter(|exit| exit.mariadb_gtids().is_none() || exit.gtid == at.gtid || is_later(exit));
     let ahead = stored.tables.iter().filter(|point| is_later(&point.location));
@@ -463,10 +487,12 @@ fn later_points<'a>(
 fn table_def(table_info: &str, now: Option<&Table>) -> Option<Table> {
     let mut table = table_info::parse(table_info)?;
     let Some(now) = now else { return Some(table) };
+
     // Where a DDL names no charset or collation, DM assumes TiDB's default and not the source's.
     let differ = |a: Option<&str>, b: Option<&str>| {
         a.zip(b).is_some_and(|(a, b)| a.replace("mb3", "") != b.replace("mb3", ""))
     };
+
     let is_assumed = table.columns.iter().enumerate().any(|(idx, column)| {
         now.column(&column.name).is_some_and(|(now_idx, _)| {
             differ(table.column_charset(idx), now.column_charset(now_idx))
@@ -476,17 +502,20 @@ fn table_def(table_info: &str, now: Option<&Table>) -> Option<Table> {
     if is_assumed || differ(table.default_charset(), now.default_charset()) {
         return None;
     }
+
     // DM tracks neither storage engines nor all changes of foreign keys. Only the binlog shows
     // since when a key changes rows.
     if now.foreign_keys.iter().any(ForeignKey::changes_rows) {
         return None;
     }
+
     table.engine.clone_from(&now.engine);
     let keys = now
         .foreign_keys
         .iter()
         .filter(|key| key.columns.iter().all(|name| table.column(name).is_some()));
     table.foreign_keys = keys.cloned().collect();
+
     Some(table)
 }
 
@@ -500,16 +529,19 @@ pub fn keys_separate(target: &Table, shards: &[&[(String, String)]]) -> bool {
                 .find(|(column, _)| column.eq_ignore_ascii_case(name))
                 .map(|(_, value)| value.to_lowercase())
         };
+
         let columns = key.parts.iter().filter_map(|part| match &part.on {
             IndexOn::Column(name) if part.prefix.is_none() => Some(name),
             IndexOn::Column(_) | IndexOn::Expression(_) => None,
         });
+
         let extracted: Vec<_> = columns
             .filter(|name| shards.iter().all(|shard| value(shard, name).is_some()))
             .collect();
         let values = shards
             .iter()
             .map(|shard| extracted.iter().map(|name| value(shard, name)).collect::<Vec<_>>());
+
         values.collect::<BTreeSet<_>>().len() == shards.len()
     })
 }
@@ -527,6 +559,7 @@ pub fn unequal_shards(shards: &[(&TableName, &str)]) -> BTreeSet<TableName> {
             unequal.insert(target.clone());
         }
     }
+
     unequal
 }
 

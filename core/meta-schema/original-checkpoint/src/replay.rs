@@ -126,6 +126,7 @@ mod tests {
             ahead: vec![(ahead.clone(), at(200))],
             is_accepted: false,
         };
+
         let of =
             |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));
         assert_eq!(of(&ahead), [Written::Yes, Written::Maybe, Written::Maybe, Written::No]);

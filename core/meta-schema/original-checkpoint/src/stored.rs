@@ -33,6 +33,7 @@ impl StoredCheckpoint {
         else {
             return BTreeSet::new();
         };
+
         let others = global.exit.iter().chain(self.tables.iter().map(|point| &point.location));
         let doubtful = others.filter(|other| must_ask(other, &global.location));
         doubtful.chain([&global.location]).map(|location| &location.position).collect()

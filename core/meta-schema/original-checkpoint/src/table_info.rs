@@ -47,6 +47,7 @@ pub fn parse(text: &str) -> Option<Table> {
     {
         return None;
     }
+
     // Hidden columns hold the expressions of indexes.
     let visible = columns.iter().filter(|column| column["hidden"] != true);
     let indexes = info["index_info"].as_array().into_iter().flatten();
@@ -57,6 +58,7 @@ pub fn parse(text: &str) -> Option<Table> {
         collation: word(&info["collate"]),
         ..Table::default()
     };
+
     // A primary key of one integer may be only a flag of its column.
     if info["pk_is_handle"] == true && table.primary_key().is_none() {
         let column = columns.iter().find(|column| has_flag(column, PRIMARY))?;
@@ -65,6 +67,7 @@ pub fn parse(text: &str) -> Option<Table> {
             prefix: None,
             descending: false,
         }];
+
         table.indexes.insert(
             0,
             Index {
@@ -76,6 +79,7 @@ pub fn parse(text: &str) -> Option<Table> {
             },
         );
     }
+
     // Table definitions are stored as text, so one whose text cannot be read is useless.
     parse_create(&table.to_create_sql(&TableName::new("s", "t")), SqlMode::default())
         .ok()
@@ -84,6 +88,7 @@ pub fn parse(text: &str) -> Option<Table> {
 
 fn parse_column(column: &Value) -> Option<Column> {
     let data_type = field_type::parse(&column["type"])?;
+
     // TiDB also sets these flags for types that have no such attribute.
     let has_sign = !matches!(data_type, DataType::Year | DataType::Bit { .. });
     let now = match data_type {
@@ -95,6 +100,7 @@ fn parse_column(column: &Value) -> Option<Column> {
         }
         _ => None,
     };
+
     let default = column["default"].as_str().filter(|_| column["default_bit"].is_null()).map(
         |text| match &now {
             Some(now) if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => now.clone(),
@@ -102,6 +108,7 @@ fn parse_column(column: &Value) -> Option<Column> {
             _ => definition_literal(text),
         },
     );
+
     let stored = column["generated_stored"] == true;
     Some(Column {
         name: word(&column["name"]["O"])?,
@@ -131,18 +138,21 @@ fn parse_index(index: &Value, columns: &[Value]) -> Option<Index> {
         } else {
             IndexOn::Column(word(&column["name"]["O"])?)
         };
+
         Some(IndexPart {
             on,
             prefix: part["length"].as_u64().and_then(|n| n.try_into().ok()),
             descending: false,
         })
     };
+
     let kind = match (index["is_primary"] == true, index["is_unique"] == true) {
         (true, _) => IndexKind::Primary,
         (false, true) => IndexKind::Unique,
         (false, false) => IndexKind::Key,
     };
     let parts = index["idx_cols"].as_array()?.iter().map(part).collect::<Option<_>>()?;
+
     Some(Index {
         name: word(&index["idx_name"]["O"])?,
         kind,
@@ -179,6 +189,7 @@ pub fn print(name: &str, table: &Table, digest: &str) -> Option<String> {
         "version": 5,
         DIGEST: digest,
     });
+
     Some(info.to_string())
 }
 
@@ -188,10 +199,12 @@ fn print_column(table: &Table, idx: usize, column: &Column) -> Option<Value> {
     } else {
         text_rules(Some("binary"), Some("binary"))
     };
+
     let mut field = field_type::print(column)?;
     field["Charset"] = charset.into();
     field["Collate"] = collation.into();
     field["Flag"] = flags(table, column).into();
+
     let default = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"));
     let expression = default.and_then(|text| text.strip_prefix('(')?.strip_suffix(')'));
     let default = expression.or(default).map(|text| {
@@ -203,6 +216,7 @@ fn print_column(table: &Table, idx: usize, column: &Column) -> Option<Value> {
             _ => text.to_owned(),
         }
     });
+
     Some(json!({
         "id": idx + 1,
         "name": print_name(&column.name),
@@ -226,6 +240,7 @@ fn flags(table: &Table, column: &Column) -> u64 {
             IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name)
         )
     };
+
     let of_index = |index: &Index| match index.kind {
         IndexKind::Primary if index.parts.iter().any(is_it) => PRIMARY,
         IndexKind::Unique if index.parts.iter().all(is_it) => UNIQUE,
@@ -236,6 +251,7 @@ fn flags(table: &Table, column: &Column) -> u64 {
         | IndexKind::Fulltext
         | IndexKind::Spatial => 0,
     };
+
     let own = [
         (NOT_NULL, !column.nullable),
         (
@@ -248,6 +264,7 @@ fn flags(table: &Table, column: &Column) -> u64 {
         (NO_DEFAULT, !column.nullable && column.default.is_none() && !column.auto_increment),
         (ON_UPDATE_NOW, column.on_update.is_some()),
     ];
+
     let own = own.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag));
     own.chain(table.indexes.iter().map(of_index)).fold(0, |all, flag| all | flag)
 }
@@ -258,6 +275,7 @@ fn print_index(table: &Table, idx: usize, index: &Index) -> Option<Value> {
         IndexKind::Key => false,
         IndexKind::Fulltext | IndexKind::Spatial => return None,
     };
+
     let part = |part: &IndexPart| {
         let IndexOn::Column(name) = &part.on else { return None };
         Some(json!({
@@ -266,6 +284,7 @@ fn print_index(table: &Table, idx: usize, index: &Index) -> Option<Value> {
             "length": part.prefix.map_or(-1, i64::from),
         }))
     };
+
     Some(json!({
         "id": idx + 1,
         "idx_name": print_name(&index.name),
@@ -292,6 +311,7 @@ fn text_rules(charset: Option<&str>, collation: Option<&str>) -> (String, String
             None if charset == "binary" => charset.clone(),
             None => format!("{charset}_bin"),
         };
+
     (charset, collation)
 }
 
@@ -313,6 +333,7 @@ mod tests {
              ac JSON, Ad INT AS (b + 1) STORED, PRIMARY KEY (a), UNIQUE KEY u (p(3), b), \
              KEY k (Ad)) CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
         );
+
         let table = parse_create(&sql, SqlMode::default()).unwrap().2;
         assert_eq!(parse(&print("t", &table, "").unwrap()), Some(table));
     }

@@ -48,6 +48,7 @@ pub async fn denied(conn: &mut Conn) -> Result<Denied> {
             }
         }
     }
+
     Ok(denied)
 }
 
@@ -66,6 +67,7 @@ pub fn find_sql(mark: &str, floor: u64) -> String {
         .map(|path| format!("JSON_UNQUOTE(JSON_EXTRACT(CAST(job_meta AS CHAR), '$.{path}'))"))
         .join(", ");
     let pattern = literal(&format!("%{mark}%"));
+
     ["tidb_ddl_job", "tidb_ddl_history"]
         .map(|table| {
             format!(
@@ -85,7 +87,9 @@ pub async fn find(conn: &mut Conn, mark: &str, floor: u64) -> Result<Vec<DdlJob>
 fn job(row: &Row) -> DdlJob {
     const BY_SYSTEM: &str = "2";
     const UNKNOWN_ERROR: u16 = 1105;
+
     let text = |at: usize| row.get_opt::<String, _>(at).and_then(std::result::Result::ok);
+
     // An ALTER with several clauses has a list of counts.
     let counts = [5, 6].map(|at| text(at).unwrap_or_default()).join(",");
     DdlJob {

@@ -16,6 +16,7 @@ pub(crate) const FOREIGN_CLUSTER: Code = Code::new(
     "Another DM cluster runs this task into this target. Stop it there, or start the task \
      with --take-over.",
 );
+
 /// The target's meta tables hold something this version does not understand.
 pub const CORRUPT_META: Code = Code::new(
     60002,
@@ -25,6 +26,7 @@ pub const CORRUPT_META: Code = Code::new(
     "The meta tables in the target were changed by hand or by a newer version. Do not edit them; \
      restore them or start over with --remove-meta.",
 );
+
 /// A newer release has taken over the subtask.
 const NEWER_META: Code = Code::new(
     61421,
@@ -34,6 +36,7 @@ const NEWER_META: Code = Code::new(
     "Upgrade all masters and workers to the release that last ran this task, \
      then start or resume it. Do not edit the meta tables.",
 );
+
 /// Takeover did not succeed.
 const TAKEOVER: Code = Code::new(
     60003,
@@ -43,6 +46,7 @@ const TAKEOVER: Code = Code::new(
     "Look at the target's processlist for connections of an earlier worker; \
      KILL them if they do not end.",
 );
+
 /// A later owner has the subtask.
 pub(crate) const SUPERSEDED: Code =
     Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");

@@ -61,6 +61,7 @@ mod inert {
         future
     }
 }
+
 #[cfg(not(feature = "fail-points"))]
 pub use inert::{pass, sent};
 

@@ -62,9 +62,11 @@ pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<(
     let table = table(config);
     let charset = "DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     session.execute(&format!("{MARK}CREATE DATABASE IF NOT EXISTS {schema} {charset}")).await?;
+
     let columns = "task VARCHAR(255) NOT NULL PRIMARY KEY, token BIGINT UNSIGNED NOT NULL, \
                    n_transactions BIGINT UNSIGNED NOT NULL";
     let options = format!("ENGINE=InnoDB ROW_FORMAT=DYNAMIC {charset}");
+
     session
         .execute(&format!("{MARK}CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}"))
         .await
@@ -105,10 +107,12 @@ impl Writer {
         max_packet_bytes: u64,
     ) -> Result<Self> {
         let mut server = config.from.clone();
+
         // The former source's replicas need the rows, whatever the source file sets for reading.
         server.session.remove("sql_log_bin");
         let connector = Connector::new(&server, Purpose::TargetWrite);
         let conn = Box::pin(open(&connector)).await?;
+
         Ok(Self {
             connector,
             conn,
@@ -154,6 +158,7 @@ impl Writer {
         let mut duplicates = BTreeSet::new();
         let mut queue = Vec::new();
         let mut n_bytes = 0;
+
         for (idx, write) in writes.iter().enumerate() {
             let size = MARK.len() + write.sql.len() + 1;
             for _ in 0..write.n_times {
@@ -166,7 +171,9 @@ impl Writer {
                 n_bytes += size;
             }
         }
+
         self.send(writes, &queue, &mut duplicates).await?;
+
         Ok(duplicates)
     }
 
@@ -217,24 +224,29 @@ impl Writer {
                 bytes.extend_from_slice(&writes[*idx].sql);
                 bytes.push(b';');
             }
+
             bytes.pop();
             if bytes.len() as u64 >= self.max_packet_bytes {
                 return Err(Error::TooLarge { n_bytes: bytes.len(), limit: self.max_packet_bytes });
             }
+
             let results = packet::run(&mut self.conn, bytes, SILENCE_LIMIT).await;
             let Some(error) = results.error else {
                 (queue, n_at_once) = (unsent, n_at_once * 2);
                 continue;
             };
+
             let Some([failed, rest @ ..]) = queue.get(results.affected.len()..) else {
                 return Err(Error::transaction("write rows")(error));
             };
             if !error_number::number(&error).is_some_and(error_number::is_duplicate_key) {
                 return Err(Error::write(&writes[*failed].sql)(error));
             }
+
             duplicates.insert(*failed);
             (queue, n_at_once) = (rest, 1);
         }
+
         Ok(())
     }
 }
@@ -246,6 +258,7 @@ async fn open(connector: &Connector) -> Result<Conn> {
         WAIT_TIMEOUT.as_secs()
     );
     conn.query_drop(sql.as_str()).await.map_err(Error::execute(&sql))?;
+
     Ok(conn)
 }
 

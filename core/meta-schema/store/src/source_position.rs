@@ -74,6 +74,7 @@ pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<C
         return Ok(None);
     }
     let Some(rules) = task_fact::copy_rules(conn, target).await? else { return Ok(None) };
+
     if resume(conn, target).await?.is_none() {
         return Ok(Some(CopyPlan {
             rules,
@@ -81,9 +82,11 @@ pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<C
             chunks: chunk::load(conn, target).await?,
         }));
     }
+
     let detached = table_stream::detached_tables(conn, target).await?;
     let mut chunks = chunk::load_unfinished(conn, target).await?;
     chunks.retain(|chunk| !detached.contains(&chunk.table));
+
     Ok((!chunks.is_empty()).then_some(CopyPlan { rules, is_replicating: true, chunks }))
 }
 
@@ -118,6 +121,7 @@ pub async fn is_all_progress(
         has_replay: replay
             .is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
     };
+
     Ok(source_position::is_all_progress(resume, other))
 }
 

@@ -118,15 +118,18 @@ impl ValidationStore {
                 ("cutover", literal_or_null(location.as_ref().map(encode).as_deref()))
             }
         };
+
         if self.select::<u64>("epoch", VALIDATION, "").await?.is_empty() {
             ensure_meta_tables(&mut self.conn, &self.scope.meta_schema).await?;
         }
+
         let table = self.scope.table(VALIDATION);
         let key = self.scope.key();
         let sql = format!(
             "INSERT INTO {table} (task, source, {column}) VALUES ({key}, {value}) \
              ON DUPLICATE KEY UPDATE {column} = {value}"
         );
+
         self.write(&sql).await.map(drop)
     }
 
@@ -168,8 +171,10 @@ impl ValidationStore {
                 gtids.and_then(|text| GtidSet::parse(flavor, &text).ok()),
             )
         });
+
         let detached =
             self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
+
         Ok((
             location.unwrap_or_default(),
             detached.into_iter().map(|(schema, table)| TableName { schema, table }).collect(),

@@ -34,6 +34,7 @@ impl Login {
         if typed.address.contains(['@', '/', '?']) {
             typed.address.clear();
         }
+
         if (&typed.address, &typed.user) == (&self.address, &self.user) {
             if typed.password.0.is_empty() {
                 typed.password = self.password.clone();
@@ -42,6 +43,7 @@ impl Login {
                 typed.key_pem = self.key_pem.clone();
             }
         }
+
         *self = typed;
     }
 
@@ -56,6 +58,7 @@ impl Login {
             "" => ((*key).to_owned(), value.clone()),
             pem => (format!("{key}-bytes"), json!(pem.as_bytes())),
         };
+
         let security: Value = url.security.iter().map(setting).collect();
         let db = json!({
             "host": url.host,
@@ -63,6 +66,7 @@ impl Login {
             "password": self.password.0,
             "security": security,
         });
+
         let db: Db = serde_json::from_value(db).map_err(|_| invalid("has invalid settings"))?;
         db.resolve("connection", url.port, None, None)
             .map_err(|error| Report::of(&error, Retry::Never))
@@ -78,6 +82,7 @@ impl Login {
             .into_iter()
             .chain(files.map(|key| format!("{key}={key}-{}.pem", server_idx + 1)))
             .collect();
+
         let url = format!(
             "mysql://{}@{}/{}?{}",
             encode(&self.user),
@@ -85,6 +90,7 @@ impl Login {
             encode(database),
             query.join("&")
         );
+
         url.trim_end_matches(['/', '?']).to_owned()
     }
 

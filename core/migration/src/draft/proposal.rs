@@ -54,6 +54,7 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
                     if table == "*" { table } else { name.table.as_str() }
                 )
             };
+
             let first = show(tables[0]);
             let last = show(tables[tables.len() - 1]);
             proposals.push(Proposal {
@@ -67,21 +68,25 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
                 n_tables: tables.iter().map(|(_, n_sources)| n_sources).sum(),
             });
         };
+
         // A rule cannot name such a target.
         if pattern_of(target) != target {
             continue;
         }
+
         if databases.has_several_names
             || databases.tables.iter().any(|(_, n_sources)| *n_sources > 1)
         {
             propose("*", "*", &databases.tables);
         }
+
         for it in series(databases.tables.clone(), |name| name.table.as_str()) {
             if it.has_several_names {
                 propose(&it.pattern, it.merged_name, &it.tables);
             }
         }
     }
+
     proposals
 }
 
@@ -94,6 +99,7 @@ fn series<'a>(tables: Vec<&'a Counted>, part: fn(&TableName) -> &str) -> Vec<Ser
         let stem = if stem.contains(char::is_alphanumeric) { stem } else { name };
         by_stem.entry((stem, stem == name)).or_default().push(table);
     }
+
     let describe = |((stem, _), tables): ((&'a str, bool), Vec<&'a Counted>)| {
         let names: BTreeSet<&'a str> = tables.iter().copied().map(|table| part(&table.0)).collect();
         let first = names.first().copied().unwrap_or(stem);
@@ -105,6 +111,7 @@ fn series<'a>(tables: Vec<&'a Counted>, part: fn(&TableName) -> &str) -> Vec<Ser
                 tables,
             };
         }
+
         // Zero-padded numbers have a fixed width, which keeps names such as `shop_01_backup` out.
         let is_padded =
             first.len() > stem.len() + 1 && names.iter().all(|name| name.len() == first.len());
@@ -114,10 +121,12 @@ fn series<'a>(tables: Vec<&'a Counted>, part: fn(&TableName) -> &str) -> Vec<Ser
         Series { pattern: pattern_of(stem) + &number, merged_name, has_several_names: true, tables }
     };
     let mut all: Vec<Series<'a>> = by_stem.into_iter().map(describe).collect();
+
     // A rule must merge only what its proposal shows.
     let names: BTreeSet<&str> =
         all.iter().flat_map(|it| it.tables.iter().copied()).map(|it| part(&it.0)).collect();
     all.retain(|it| !it.has_several_names || !matches_others(it, &names, part));
+
     all
 }
 

@@ -20,6 +20,7 @@ fn draft(tables: &str) -> Draft {
         let table = catalog.entry(database.into()).or_default().entry(name.into()).or_default();
         table.sources.push(table.sources.len());
     }
+
     let sources = vec![login("db1", "s3cret%41")];
     let target = login("db2:4000", "");
     let draft = Draft { sources, target, catalog: catalog.into(), ..Draft::default() };
@@ -68,9 +69,11 @@ fn every_selection_is_migrated_exactly_or_refused() {
         let migration = draft.migration().unwrap();
         assert!(names.iter().all(|it| migration.sources[0].selects(it) == draft.selects(it)));
     }
+
     let mut twins = draft("a/t a/T");
     twins.picked.remove(&TableName::new("a", "T"));
     assert_eq!(twins.migration().unwrap_err().code, AMBIGUOUS_NAME.number);
+
     twins.picked.clear();
     assert_eq!(twins.migration().unwrap_err().code, NO_TABLES.number);
 }
@@ -82,6 +85,7 @@ fn secrets_reach_the_files_but_not_the_arguments() {
     (source.tls_mode, source.ca_pem) = ("VERIFY_IDENTITY".into(), "CA".into());
     (source.cert_pem, source.key_pem) = ("CERT".into(), Password("s3cret key".into()));
     assert!(!format!("{:?} {draft:?}", draft.request().urls).contains("s3cret"));
+
     let files = draft.files(&draft.migration().unwrap());
     let stored = SourceConfig::parse(&files.sources[0]).unwrap().0.database(None).unwrap();
     assert_eq!(stored, draft.sources[0].config().unwrap());
@@ -94,8 +98,10 @@ fn a_password_is_kept_only_for_its_server() {
     let mut saved = login("db1", "s3cret");
     saved.update(login("db1", ""));
     assert_eq!(saved.password.0, "s3cret");
+
     saved.update(login("other", ""));
     assert_eq!(saved.password.0, "");
+
     saved.update(login("mysql://app:s3cret@db1", ""));
     assert_eq!(saved.address, "");
 }

@@ -54,6 +54,7 @@ impl Set {
                 })
                 .collect()
         };
+
         let (position, earlier) = text.split_once(';').unwrap_or((text, ""));
         let mut set = Self::default();
         for gtid in gtids(position)? {
@@ -61,7 +62,9 @@ impl Set {
                 return Err(fail("a domain occurs twice"));
             }
         }
+
         gtids(earlier)?.iter().for_each(|gtid| set.add_earlier(gtid));
+
         Ok(set)
     }
 
@@ -205,6 +208,7 @@ pub fn parse_gtid(text: &str) -> Option<Gtid> {
         server: fields.next()?.parse().ok()?,
         sequence: fields.next()?.parse().ok()?,
     };
+
     fields.next().is_none().then_some(gtid)
 }
 
@@ -217,6 +221,7 @@ mod tests {
     #[test]
     fn a_reader_knows_what_it_has_read_whatever_the_numbers() {
         const N: u32 = 5;
+
         let firsts = [[1, 1, 1], [1, 50, 900], [900, 50, 1]];
         for (writers, mut next) in
             (0..3_u32.pow(N)).flat_map(|writers| firsts.map(|first| (writers, first)))
@@ -226,6 +231,7 @@ mod tests {
                 next[server as usize] += 1;
                 Gtid { domain: 0, server, sequence: next[server as usize] }
             };
+
             let log: Vec<Gtid> = (0..N).map(gtid_at).collect();
             let mut read = Set::default();
             let mut positions = Vec::new();
@@ -235,6 +241,7 @@ mod tests {
                 assert_eq!(read.to_string(), gtid.to_string());
                 positions.push(read.clone());
             }
+
             for (a, b) in (0..log.len()).flat_map(|a| (0..log.len()).map(move |b| (a, b))) {
                 assert_eq!(positions[a].contains(&log[b]), b <= a, "{log:?} {a} {b}");
                 assert_eq!(positions[a].contains_set(&positions[b]), b <= a, "{log:?} {a} {b}");

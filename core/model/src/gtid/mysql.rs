@@ -60,6 +60,7 @@ impl Set {
                 .ok_or_else(|| fail("a source id is not a UUID"))?;
             let mut sid = Sid { uuid, tag: String::new() };
             let mut n_intervals = 0;
+
             for field in fields {
                 if field.is_empty() {
                     return Err(fail("an interval is empty"));
@@ -68,15 +69,18 @@ impl Set {
                     sid.tag = field.to_ascii_lowercase();
                     continue;
                 }
+
                 let (first, last) =
                     parse_interval(field).ok_or_else(|| fail("an interval is not `n` or `n-m`"))?;
                 set.insert_interval(&sid, first, last);
                 n_intervals += 1;
             }
+
             if n_intervals == 0 {
                 return Err(fail("a source id has no interval"));
             }
         }
+
         Ok(set)
     }
 
@@ -105,6 +109,7 @@ impl Set {
             self.intervals.entry(sid.clone()).or_default().insert(first, last);
             return;
         };
+
         // The next transaction of a binlog usually extends the last interval.
         if let Some(end) =
             map.values_mut().next_back().filter(|end| end.checked_add(1) == Some(first))
@@ -112,8 +117,10 @@ impl Set {
             *end = last;
             return;
         }
+
         let mut first = first;
         let mut last = last;
+
         // merges everything that overlaps or touches
         while let Some((&start, &end)) = map.range(..=last.saturating_add(1)).next_back() {
             if end.saturating_add(1) < first {
@@ -123,6 +130,7 @@ impl Set {
             last = last.max(end);
             map.remove(&start);
         }
+
         map.insert(first, last);
     }
 
@@ -141,18 +149,22 @@ impl Set {
                 if end < from || start > last {
                     continue;
                 }
+
                 if start > from {
                     rest.insert_interval(sid, from, start - 1);
                 }
+
                 from = end.saturating_add(1);
                 if from > last {
                     break;
                 }
             }
+
             if from <= last {
                 rest.insert_interval(sid, from, last);
             }
         }
+
         rest
     }
 
@@ -185,12 +197,15 @@ impl fmt::Display for Set {
                 last_uuid = &sid.uuid;
                 last_tag = "";
             }
+
             if sid.tag != last_tag {
                 write!(f, ":{}", sid.tag)?;
                 last_tag = &sid.tag;
             }
+
             if first == last { write!(f, ":{first}")? } else { write!(f, ":{first}-{last}")? }
         }
+
         Ok(())
     }
 }
@@ -283,6 +298,7 @@ mod tests {
                 set.insert_interval(&sid, first, first + len);
                 model.extend((first..=first + len).map(|n| (which, n)));
             }
+
             (set, model)
         })
     }

@@ -28,6 +28,7 @@ const OURS: [&str; 18] = [
     "dm_validation_table",
     "dm_validation_difference",
 ];
+
 /// DM's tables begin with the task's name.
 const ENDINGS_OF_DM: [&str; 9] = [
     "_syncer_checkpoint",
@@ -66,6 +67,7 @@ mod tests {
         ] {
             assert!(is_progress(table), "{table}");
         }
+
         for table in ["orders", "dm_orders", "_syncer_checkpoint", "checkpoint"] {
             assert!(!is_progress(table), "{table}");
         }

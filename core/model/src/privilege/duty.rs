@@ -120,6 +120,7 @@ impl Duty {
     pub const STREAM: &[Self] = &[Self::ReadBinlog, Self::ReadBinlogPosition];
     /// The source of incremental replication. The validator reads its tables.
     pub const REPLICATE: &[Self] = &[Self::ReadTables, Self::ReadBinlog, Self::ReadBinlogPosition];
+
     /// The target of any task. DM looks for triggers, because they would fire again on every row.
     pub const APPLY: &[Self] = &[
         Self::WriteTables,
@@ -130,9 +131,11 @@ impl Duty {
         Self::AlterMetaTables,
         Self::InspectInnoDb,
     ];
+
     /// Reading the definitions of views and stored programs.
     pub const READ_OBJECTS: &[Self] =
         &[Self::ReadViews, Self::ReadTriggers, Self::ReadEvents, Self::ReadRoutines];
+
     /// Creating views and stored programs, apart from their definers.
     pub const CREATE_OBJECTS: &[Self] = &[
         Self::CallFunctions,
@@ -142,6 +145,7 @@ impl Duty {
         Self::CreateTriggers,
         Self::CreateEvents,
     ];
+
     /// Keeping whatever DEFINER an object has.
     pub const KEEP_ANY_DEFINER: &[Self] =
         &[Self::KeepDefiners, Self::KeepOrphanDefiners, Self::ActOnSystemUsers];
@@ -166,6 +170,7 @@ impl Duty {
         let mut duties =
             [&assessment[..], &[Self::ReadReplicaStatus, Self::LockAccounts, Self::CreateEvents]]
                 .concat();
+
         if platform.provider.is_none() {
             duties.extend([Self::KillSessions, Self::SkipBinlog]);
         } else if !Self::KillSessions
@@ -175,6 +180,7 @@ impl Duty {
         {
             duties.push(Self::KillSessions);
         }
+
         duties
     }
 
@@ -198,6 +204,7 @@ impl Duty {
                 scope,
             }))
         };
+
         let migrated = |privileges| on(Scope::Migrated, privileges);
         let select = |database, table| on(Scope::Table(database, table), &["SELECT"]);
         let session_variables =

@@ -60,6 +60,7 @@ impl Grants {
             Line::Privileges(grant) => Some(grant),
             Line::Roles(_) | Line::DefaultRole | Line::Other => None,
         });
+
         let account = account_literal(user, host);
         let has_merged_roles = platform.product != Product::MariaDb
             && lines.iter().any(|line| matches!(Line::parse(line.as_ref()), Line::Roles(_)));
@@ -132,6 +133,7 @@ impl Grants {
                 }
             })
         };
+
         duty.needs(self.platform).iter().all(is_met)
     }
 
@@ -146,6 +148,7 @@ impl Grants {
             .held
             .iter()
             .any(|line| line.is_revoked && line.level == level && line.includes(privilege));
+
         let holders = [Holder::Account, Holder::Public, Holder::Roles];
         let is_held_by = |holder| {
             let candidates = self.candidates(holder, database);
@@ -154,10 +157,12 @@ impl Grants {
                     .iter()
                     .any(|candidate| candidate.level == *level && candidate.includes(privilege))
             };
+
             candidates.iter().any(|candidate| candidate.includes(privilege))
                 && (self.has_merged_roles
                     || candidates.iter().all(|candidate| has(&candidate.level)))
         };
+
         (self.has_globally(privilege) && !is_revoked) || holders.into_iter().any(is_held_by)
     }
 
@@ -186,6 +191,7 @@ impl Grants {
             let best = matching.iter().map(|(pattern, _)| self.rank(pattern)).max();
             matching.retain(|(pattern, _)| Some(self.rank(pattern)) == best);
         }
+
         matching.into_iter().map(|(_, grant)| grant).collect()
     }
 
@@ -209,6 +215,7 @@ impl Grants {
             Product::MySql | Product::MariaDb => matches_pattern(pattern, database),
         };
         let of_holder = self.granted().filter(|grant| Holder::of(grant) == holder);
+
         Vec::from_iter(of_holder.filter_map(|grant| match &grant.level {
             Level::Database(pattern) if covers(pattern) => Some((pattern.as_str(), grant)),
             Level::Database(_) | Level::Global | Level::Object { .. } => None,
@@ -229,11 +236,13 @@ impl Grants {
                 wildcards.push((offset, character));
                 continue;
             }
+
             n_literals += 1;
             if character == '\\' {
                 characters.next();
             }
         }
+
         let n_underscores = wildcards.iter().filter(|(_, wildcard)| *wildcard == '_').count();
         let has_fixed_length = n_underscores == wildcards.len();
         let Platform { product, version, .. } = self.platform;

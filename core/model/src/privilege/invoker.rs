@@ -41,6 +41,7 @@ impl Callable {
                 callable.levels.push(grant.level);
             }
         }
+
         callable
     }
 

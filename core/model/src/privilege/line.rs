@@ -84,6 +84,7 @@ impl Line {
             }
             _ => None,
         };
+
         parsed.unwrap_or(Self::Other)
     }
 
@@ -100,7 +101,9 @@ impl Line {
                 granted.split(|token| token.is(",")).map(quoted_account).collect(),
             ));
         };
+
         let has_host = grantee.get(1).is_some_and(|token| token.is("@"));
+
         // Only words after the last quote count, because an unescaped account name can contain any
         // words.
         let options = grantee.rsplit(|token| matches!(token, Token::Quoted(_))).next()?;
@@ -154,11 +157,14 @@ fn tokens(sql: &str) -> Vec<Token<'_>> {
             } else {
                 rest.find(ends_word).unwrap_or(rest.len())
             };
+
             (Token::Bare(&rest[..end]), &rest[end..])
         };
+
         tokens.push(token);
         rest = after.trim_start();
     }
+
     tokens
 }
 
@@ -202,6 +208,7 @@ fn privileges_of(tokens: &[Token<'_>]) -> Vec<Privilege> {
         token.is(",") && !is_in_columns
     });
     let mut privileges = Vec::new();
+
     for item in items {
         match split_at_word(item, "(") {
             None => privileges.push(Privilege { name: keywords(item), column: None }),
@@ -215,6 +222,7 @@ fn privileges_of(tokens: &[Token<'_>]) -> Vec<Privilege> {
             }
         }
     }
+
     privileges
 }
 
@@ -259,6 +267,7 @@ mod tests {
         let Line::Privileges(grant) = Line::parse(sql) else {
             return format!("{:?}\n", Line::parse(sql));
         };
+
         let privileges =
             Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(" + ");
         let sign = if grant.is_revoked { "not " } else { "" };
@@ -288,6 +297,7 @@ mod tests {
             "GRANT SELECT ON `app",
             "",
         ];
+
         expect![[r#"
             ALL PRIVILEGES on *.*, grantable
             SET_ANY_DEFINER + SYSTEM_USER on *.*

@@ -139,6 +139,7 @@ impl Grants {
                 }
             }
         }
+
         missing
     }
 
@@ -154,6 +155,7 @@ impl Grants {
                 );
             }
         }
+
         widened
     }
 
@@ -164,6 +166,7 @@ impl Grants {
         for name in &missing.bystanders {
             wanted.entry(Objects::Database(name.clone())).or_default();
         }
+
         let mut after = self.clone();
         let mut statements = Vec::new();
         for (objects, mut privileges) in wanted {
@@ -177,12 +180,14 @@ impl Grants {
                         objects.to_string()
                     }
                 };
+
                 let option = if grant.has_grant_option { " WITH GRANT OPTION" } else { "" };
                 statements
                     .push(format!("GRANT {privileges} ON {on} TO {}{option};", self.account()));
                 after.held.push(grant);
             }
         }
+
         statements
     }
 
@@ -212,6 +217,7 @@ impl Grants {
             Scope::Database(name) => vec![Objects::Database(name.to_owned())],
             Scope::Table(schema, name) => vec![Objects::Table(schema, name)],
         };
+
         objects
             .retain(|objects| !(self.has_literal_names && matches!(objects, Objects::Pattern(_))));
         objects
@@ -247,6 +253,7 @@ impl Grants {
                 lacking,
             )]
         };
+
         let mut grants = match objects {
             Objects::All => {
                 let may_fail = |privilege: &&str| {
@@ -268,6 +275,7 @@ impl Grants {
             Objects::Table(schema, name) => on_object("", schema, name),
             Objects::Procedure(schema, name) => on_object("PROCEDURE", schema, name),
         };
+
         grants.retain(|grant| !grant.privileges.is_empty());
         grants
     }
@@ -282,6 +290,7 @@ impl Grants {
         after: &Self,
     ) -> Grant {
         let level = Level::Database(after.effective_pattern(pattern, database).to_owned());
+
         // GRANT adds to an existing grant on the same pattern, so that one is not hidden.
         let mut hidden = [
             self.candidates(Holder::Account, database),
@@ -289,10 +298,12 @@ impl Grants {
         ]
         .concat();
         hidden.retain(|grant| grant.level != level);
+
         let kept = hidden
             .iter()
             .flat_map(|grant| &grant.privileges)
             .map(|privilege| privilege.name.as_str());
+
         let kept: Vec<&str> = kept.filter(|name| *name != "USAGE").collect();
         let is_lost = |name: &&str| {
             self.has_on_database(name, database) && !after.has_on_database(name, database)
@@ -300,6 +311,7 @@ impl Grants {
         if lacking.is_empty() && !kept.iter().any(is_lost) {
             return grant(level, &[]);
         }
+
         let has_grant_option = hidden.iter().any(|grant| grant.has_grant_option);
         Grant { has_grant_option, ..grant(level, &[lacking, &kept].concat()) }
     }

@@ -86,6 +86,7 @@ fn products_differ_in_which_pattern_is_more_specific() {
         );
         grants.allow_on_database(Duty::ReadTables, database)
     };
+
     for (database, in_mysql, in_mariadb) in [
         ("app", "app%", "ap_"),
         ("app", "a%", "%app"),
@@ -99,10 +100,12 @@ fn products_differ_in_which_pattern_is_more_specific() {
         assert!(reads(MARIADB_11_8, database, in_mariadb, in_mysql));
         assert!(!reads(MARIADB_11_8, database, in_mysql, in_mariadb));
     }
+
     assert!(
         reads(MYSQL_8_4, "my_app", r"my\_%", "my_%")
             && reads(MARIADB_11_8, "my_app", r"my\_%", "my_%")
     );
+
     // MySQL's choice between these two changes with FLUSH PRIVILEGES.
     assert!(!reads(MYSQL_8_4, "app", "ap_", "ap%") && !reads(MYSQL_8_4, "app", "ap%", "ap_"));
 }
@@ -149,6 +152,7 @@ fn mariadb_is_asked_for_the_grant_option_and_never_for_execute() {
     let lacking = |platform, line: &str| {
         Grants::parse(platform, "dm@%", &[line]).missing(&duties, &databases).names()
     };
+
     assert_eq!(lacking(MYSQL_8_4, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["EXECUTE"]);
     assert_eq!(lacking(MARIADB_11_8, "GRANT SELECT ON `app`.* TO `dm`@`%`"), ["GRANT OPTION"]);
     assert!(
@@ -291,6 +295,7 @@ fn what_keeps_a_definer() {
             lacks(&["SUPER ON *.*"])
         )
     };
+
     expect![[r#"
             MySQL (5, 7, 20): ["SUPER"], with SUPER []
             MySQL (8, 0, 33): ["SET_USER_ID", "SYSTEM_USER"], with SUPER ["SYSTEM_USER"]
@@ -309,6 +314,7 @@ fn a_managed_service_is_not_asked_for_super_and_may_refuse_one_statement() {
             .statements_for(&Duty::to_block_accounts(platform), &Databases::all());
         format!("-- {provider}\n{}\n", statements.join("\n"))
     };
+
     let services = [
         (MYSQL_8_4, Provider::AmazonRds),
         (MYSQL_8_4, Provider::CloudSql),

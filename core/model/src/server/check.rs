@@ -155,6 +155,7 @@ impl Violation {
                 )
             }))
         };
+
         match self {
             Self::UntestedVersion { .. } | Self::TiDbSource | Self::NoServerId => advise(None),
             Self::BinlogOff => advise(provider.map(Provider::enable_binlog)),
@@ -197,6 +198,7 @@ impl Coded for Violation {
                 "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.",
             ),
         };
+
         Code::new(number, Class::TaskCheck, Scope::Upstream, level, workaround)
     }
 }
@@ -334,6 +336,7 @@ mod tests {
                 .to_string()
                 .ends_with(" run: SET GLOBAL binlog_row_image = 'FULL';")
         );
+
         let Fix { advice, statement } = violation.fix(Some(Provider::AmazonRds));
         assert!(
             advice.contains("binlog_row_image to FULL in a custom DB parameter group"),

@@ -92,10 +92,12 @@ impl Concurrency {
             *window = Window::default();
             return;
         }
+
         window.n_batches += 1;
         window.n_at_limit += usize::from(n_running >= self.limit);
         window.n_rows_in_flight += n_rows * n_running;
         window.latency_ms += now.0 - sent_at.0;
+
         if window.n_batches >= self.limit && now.0 - start.0 >= WINDOW_MS {
             let window = std::mem::take(window);
             self.evaluate(&window);
@@ -128,6 +130,7 @@ impl Concurrency {
     fn begin_trial(&mut self, window: &Window, rate: f64) {
         let n_min = *self.range.start();
         let n_max = *self.range.end();
+
         // A limit that is rarely reached is not the bottleneck.
         let may_rise = self.limit < n_max && window.n_at_limit * 2 >= window.n_batches;
         let (direction, limit, min_ratio) =
@@ -136,6 +139,7 @@ impl Concurrency {
             } else {
                 (Direction::Down, n_min.max(self.limit / 2), MIN_RATIO_DOWN)
             };
+
         if limit != self.limit {
             self.direction = direction;
             self.phase = Phase::Trial { former_limit: self.limit, rate_to_beat: rate * min_ratio };
@@ -175,10 +179,12 @@ mod tests {
                 (0..n_running as u16)
                     .for_each(|applier| self.concurrency.on_sent(self.now, applier));
                 self.now.0 += ((95 + round * 7 % 11) * n_running.max(capacity) / capacity) as i64;
+
                 for applier in 0..n_running as u16 {
                     self.concurrency.on_committed(self.now, applier, 800, n_running);
                 }
             }
+
             n_rounds.into_iter().find(|(_, n_rounds)| *n_rounds >= 800).map(|(limit, _)| limit)
         }
     }

@@ -117,6 +117,7 @@ impl ServerFacts {
         let is_on = |name: &str| {
             variables.get(name).is_some_and(|v| v.eq_ignore_ascii_case("ON") || v == "1")
         };
+
         let is_tidb = Product::of(&version, &text("version_comment")) == Product::TiDb;
         let port = text("port").parse().unwrap_or(0);
         let hostname = text("hostname");
@@ -126,10 +127,12 @@ impl ServerFacts {
             // one.
             .find(|uuid| !uuid.is_empty() && uuid != "unknown" && !is_tidb)
             .unwrap_or_else(|| format!("{hostname}:{port}"));
+
         let flavor = if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) };
         let provider = Provider::detect(variables);
         let has_change_buffer =
             flavor == Flavor::MySql && !is_tidb && provider != Some(Provider::Aurora);
+
         Self {
             flavor,
             version_number: version_number(&version),
@@ -279,6 +282,7 @@ mod tests {
         let variables =
             BTreeMap::from(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
         assert_eq!(ServerIdentity::of(&variables), identity);
+
         for (name, _) in own {
             let mut other = variables.clone();
             other.insert(name.to_owned(), "2".to_owned());
@@ -292,8 +296,10 @@ mod tests {
         assert_eq!(facts_of("10.3.1-MariaDB", &position).server_uuid, "h:4000");
         assert_eq!(facts_of("10.11.19-MariaDB", &[("server_uid", "abc")]).server_uuid, "abc");
         assert_eq!(facts_of("9.7.4", &[("server_uuid", "u-u")]).server_uuid, "u-u");
+
         let without_mac = [position[0], position[1], ("server_uid", "unknown")];
         assert_eq!(facts_of("10.11.19-MariaDB", &without_mac).server_uuid, "h:4000");
+
         let tidb = facts_of(
             "8.0.11-TiDB-v8.5.0",
             &[position[0], position[1], ("server_uuid", "same-on-all")],

@@ -33,6 +33,7 @@ impl Provider {
             (Self::Azure, contains("version", "-azure") || variables.contains_key("aad_auth_only")),
             (Self::Aliyun, variables.contains_key("rds_release_date")),
         ];
+
         signs.into_iter().find_map(|(provider, is_found)| is_found.then_some(provider))
     }
 
@@ -91,6 +92,7 @@ impl Provider {
                 "connect to the primary server, whose binlog is always on."
             }
         };
+
         format!("On {self}, {step}")
     }
 
@@ -113,6 +115,7 @@ impl Provider {
                 "connect to a primary instance with a binlog, which has GTIDs"
             }
         };
+
         format!("On {self}, {step}. Or set `enable-gtid: false` in the source file.")
     }
 }

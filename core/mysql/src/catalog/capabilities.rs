@@ -49,12 +49,14 @@ pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
         ("thai", "tis620"),
         ("turkish", "latin5"),
     ];
+
     let mut found = Capabilities::new(facts.product());
     for (language, charsets) in DEFAULTS {
         let with_collation =
             |name| (standard_name(name), standard_name(&format!("{name}_{language}_ci")));
         found.charsets.extend(charsets.split(' ').map(with_collation));
     }
+
     found.charsets.insert("binary".to_owned(), "binary".to_owned());
     found.collations = found.charsets.values().cloned().collect();
     found
@@ -62,6 +64,7 @@ pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
 
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
+
     // Errors about the table or about privileges come after the parser has accepted the clause.
     let probes = Feature::PROBES.map(|(_, clause)| {
         vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]
@@ -72,22 +75,26 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
             found.features.insert(feature);
         }
     }
+
     // In MySQL this function has a wider range than the type.
     if facts.product() == Product::MariaDb
         && conn.query_first(AFTER_2038).await.map_err(Error::query(DOING))? == Some(true)
     {
         found.features.insert(Feature::LateTimestamp);
     }
+
     if facts.is_tidb {
         let checks: Option<(String, String)> =
             conn.query_first(TIDB_CHECKS).await.map_err(Error::query(DOING))?;
         if checks.is_none_or(|(_, value)| value != "ON") {
             found.features.remove(&Feature::Check);
         }
+
         found
             .features
             .extend(is_recent_tidb(&facts.version).then_some(Feature::DropWithOtherClauses));
     }
+
     Ok(found)
 }
 

@@ -12,6 +12,7 @@ use crate::{Error, Result, ServerFacts};
 /// A query fails.
 pub async fn read(conn: &mut Conn, facts: &ServerFacts) -> Result<Grants> {
     const DOING: &str = "read the user's grants";
+
     let current_user: Option<String> =
         conn.query_first("SELECT CURRENT_USER()").await.map_err(Error::query(DOING))?;
     let lines: Vec<String> = conn.query("SHOW GRANTS").await.map_err(Error::query(DOING))?;
@@ -20,6 +21,7 @@ pub async fn read(conn: &mut Conn, facts: &ServerFacts) -> Result<Grants> {
         .await
         .map_err(Error::query(DOING))?;
     let grants = Grants::parse(facts.platform(), &current_user.unwrap_or_default(), &lines);
+
     Ok(if partial_revokes.is_some_and(|(_, value)| value == "ON") {
         grants.with_partial_revokes()
     } else {

@@ -16,6 +16,7 @@ pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec
     let sql = if has_new_words { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
     let row: Option<Row> =
         conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
+
     Ok(["Binlog_Do_DB", "Binlog_Ignore_DB"].map(|column| {
         let list: String =
             row.as_ref().and_then(|row| row.get_opt(column)?.ok()).unwrap_or_default();
@@ -27,6 +28,7 @@ pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec
 /// none.
 pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
     const DOING: &str = "count the connections";
+
     let limit: Option<u64> =
         conn.query_first("SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
     let used: Option<(String, u64)> = conn
@@ -66,9 +68,11 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
     {
         return Ok(true);
     }
+
     if !is_event_start(conn, &at.file, at.offset).await? {
         return Ok(false);
     }
+
     let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT 100", literal(&at.file), at.offset);
     let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the binlog"))?;
     for (idx, event) in events.iter().enumerate() {
@@ -84,6 +88,7 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
             _ => {}
         }
     }
+
     Ok(true)
 }
 
@@ -96,6 +101,7 @@ pub async fn gtids_before(
     position: &BinlogPosition,
 ) -> Result<GtidSet> {
     const DOING: &str = "read the GTIDs before a position";
+
     let file = literal(&position.file);
     let offset = position.offset;
     let texts: Vec<String> = match flavor {
@@ -115,11 +121,13 @@ pub async fn gtids_before(
             events.iter().filter_map(|event| gtids_of(event, offset)).collect()
         }
     };
+
     let mut all = GtidSet::empty(flavor);
     for set in texts.iter().filter_map(|text| GtidSet::parse(flavor, &text.replace('\n', "")).ok())
     {
         all.union(&set);
     }
+
     Ok(all)
 }
 
@@ -130,9 +138,11 @@ pub async fn earlier_gtids(
     position: &BinlogPosition,
 ) -> Result<Vec<mariadb::Gtid>> {
     const PAGE: usize = 10_000;
+
     let file = literal(&position.file);
     let mut from = BinlogPosition::FIRST_OFFSET;
     let mut set = mariadb::Set::default();
+
     loop {
         let sql = format!("SHOW BINLOG EVENTS IN {file} FROM {from} LIMIT {PAGE}");
         let events: Vec<Row> =
@@ -142,6 +152,7 @@ pub async fn earlier_gtids(
             let text = |column| {
                 event.get_opt::<String, _>(column).and_then(|text| text.ok()).unwrap_or_default()
             };
+
             // `[0-1-5,0-2-9]`, or `BEGIN GTID 0-1-6 cid=7`
             if from < position.offset && matches!(text("Event_type").as_str(), "Gtid_list" | "Gtid")
             {
@@ -151,6 +162,7 @@ pub async fn earlier_gtids(
                     .for_each(|gtid| set.insert(&gtid));
             }
         }
+
         if events.len() < PAGE || from >= position.offset {
             return Ok(set.known().collect());
         }

@@ -101,6 +101,7 @@ pub(super) async fn list(
     let mut sql = format!(
         "SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables"
     );
+
     match schema {
         Some(schema) => {
             sql.push_str(" WHERE table_schema = ");
@@ -112,9 +113,11 @@ pub(super) async fn list(
              'performance_schema', 'sys')",
         ),
     }
+
     sql.push_str(" ORDER BY table_schema, table_name");
     let rows: Vec<(String, String, String, Option<String>, u64, u64)> =
         conn.query(sql).await.map_err(Error::query("list tables"))?;
+
     Ok(rows
         .into_iter()
         .filter(|(schema, ..)| !is_system(schema))
@@ -172,6 +175,7 @@ async fn first_rows(
             Err(error) => Err(Error::execute(&request[0])(error)),
         }
     });
+
     rows.collect()
 }
 
@@ -189,6 +193,7 @@ pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
     );
     let kind: Option<Option<String>> =
         conn.query_first(sql).await.map_err(Error::query("read a table's type"))?;
+
     Ok(kind.flatten().is_some_and(|kind| kind == "VIEW"))
 }
 
@@ -234,17 +239,20 @@ pub async fn table_ids(
         )
     } else {
         let Some(name) = innodb_name(target) else { return Ok(None) };
+
         let list = if facts.flavor == Flavor::MariaDb || !facts.is_at_least(8, 0) {
             "innodb_sys_tables"
         } else {
             "innodb_tables"
         };
+
         format!(
             "SELECT name, CAST(table_id AS CHAR) FROM information_schema.{list} \
              WHERE SUBSTRING_INDEX(LOWER(name), '#p#', 1) = LOWER({}) ORDER BY name",
             quoting::literal(&name)
         )
     };
+
     match conn.query::<(String, String), _>(&sql).await {
         Ok(ids) if ids.is_empty() => Ok(None),
         Ok(ids) => Ok(Some(hash(&format!("{ids:?}")))),
@@ -277,6 +285,7 @@ pub fn innodb_name(table: &TableName) -> Option<String> {
         }
         internal.push_str(separator);
     }
+
     Some(internal)
 }
 
@@ -286,6 +295,7 @@ pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Optio
     let Some((position, row)) = show_binlog_status(conn, facts).await? else {
         return Ok(None);
     };
+
     let gtid = match facts.flavor {
         Flavor::MySql if facts.has_gtid() => {
             let text: String = row
@@ -297,6 +307,7 @@ pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Optio
         Flavor::MySql => None,
         Flavor::MariaDb => Some(gtid_variable(conn, Flavor::MariaDb, "gtid_binlog_pos").await?),
     };
+
     Ok(Some(Location::new(position, gtid)))
 }
 
@@ -313,11 +324,13 @@ async fn show_binlog_status(
     facts: &ServerFacts,
 ) -> Result<Option<(BinlogPosition, Row)>> {
     const DOING: &str = "read the binlog's end";
+
     let (first, second) = if facts.flavor == Flavor::MySql && facts.is_at_least(8, 2) {
         ("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
     } else {
         ("SHOW MASTER STATUS", "SHOW BINARY LOG STATUS")
     };
+
     let row: Option<Row> = match conn.query_first(first).await {
         Ok(row) => row,
         Err(error) if crate::error_number::number(&error) == Some(1064) => {
@@ -328,6 +341,7 @@ async fn show_binlog_status(
     let Some(row) = row else {
         return Ok(None);
     };
+
     let file: String = row.get_opt(0).and_then(std::result::Result::ok).unwrap_or_default();
     let offset: u64 = row.get_opt(1).and_then(std::result::Result::ok).unwrap_or_default();
     Ok(Some((BinlogPosition { file, offset }, row)))
@@ -371,6 +385,7 @@ pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
     if flavor == Flavor::MySql {
         return gtid_executed(conn, flavor).await;
     }
+
     let state: Option<String> = conn
         .query_first("SELECT CONCAT(@@GLOBAL.gtid_binlog_state, ',', @@GLOBAL.gtid_slave_pos)")
         .await
@@ -381,6 +396,7 @@ pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
         .split(',')
         .filter_map(mariadb::parse_gtid)
         .for_each(|last| set.insert(&last));
+
     Ok(GtidSet::MariaDb(set))
 }
 
@@ -433,6 +449,7 @@ fn without_counter(create: &str) -> String {
             create = format!("{head}{}", rest.strip_prefix(after).unwrap_or(rest));
         }
     }
+
     create
 }
 

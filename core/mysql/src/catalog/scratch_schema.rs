@@ -49,6 +49,7 @@ impl CreateAnswer {
                 _ => {}
             }
         }
+
         Self::Created { ignored }
     }
 }
@@ -64,9 +65,11 @@ impl Scratch {
     pub async fn create(target: &Connector) -> Result<Self> {
         let mut conn = target.for_purpose(Purpose::TargetWrite).connect().await?;
         conn.query_drop("SET SESSION foreign_key_checks = 0").await.map_err(Error::query(DOING))?;
+
         // Replicas of the target need not repeat the trials. Without the privilege for this, they
         // do.
         answer(conn.query_drop("SET SESSION sql_log_bin = 0")).await?.ok();
+
         let now: u64 = conn
             .query_first("SELECT UNIX_TIMESTAMP()")
             .await
@@ -78,8 +81,10 @@ impl Scratch {
                 .await?
                 .ok();
         }
+
         let schema = format!("{PREFIX}{now}_{}", uuid::Uuid::new_v4().simple());
         conn.query_drop(format!("CREATE DATABASE {schema}")).await.map_err(Error::query(DOING))?;
+
         Ok(Self { conn, schema })
     }
 
@@ -98,6 +103,7 @@ impl Scratch {
             [SingleStatement::new(sql).request(), vec![format!("DROP TABLE {}", self.table())]]
                 .concat()
         };
+
         let requests: Vec<Vec<String>> = statements.iter().map(request).collect();
         let replies =
             pipeline::run(&mut self.conn, &requests).await.map_err(Error::query(DOING))?;
@@ -110,6 +116,7 @@ impl Scratch {
                 Ok(CreateAnswer::Refused { number: error.code, message: error.message })
             }
         });
+
         answers.collect()
     }
 

@@ -81,6 +81,7 @@ impl SelectedSchemas {
                 rows.into_iter().map(|(schema, table, name)| (TableName::new(schema, table), name)),
             );
         }
+
         Ok(triggers)
     }
 

@@ -32,21 +32,26 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     if !db.has_several_addresses() {
         return Ok(db.clone());
     }
+
     let known =
         choices().get(&db.address()).and_then(|(_, address)| db.server_at(address.as_ref()?));
     if let Some(server) = known {
         return Ok(server);
     }
+
     let mut poller = RolePoller::new(db);
     let asked_at = Instant::now();
     poller.poll().await;
+
     if matches!(poller.choose(None), Err(AddressError::NoPrimary { .. })) {
         poller.wait_for_slow_servers().await;
     }
+
     let server = poller
         .choose(None)
         .map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()))?;
     remember(db, asked_at, Some(server.address()));
+
     Ok(server)
 }
 
@@ -68,6 +73,7 @@ pub async fn locate_target(db: &DbConfig) -> Result<DbConfig> {
             if matches!(error.downcast_ref(), Some(AddressError::SeveralPrimaries { .. })) => {}
         located => return located,
     }
+
     Err(AddressError::NotTidb { addresses: db.address() }.into())
 }
 
@@ -78,10 +84,12 @@ pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
     if !db.has_several_addresses() {
         return std::future::pending().await;
     }
+
     let mut poller = RolePoller::new(db);
     loop {
         let asked_at = Instant::now();
         poller.poll().await;
+
         let chosen = match poller.choose(in_use) {
             Err(AddressError::NoPrimary { .. }) => in_use.map(str::to_owned),
             chosen => chosen.ok().map(|server| server.address()),
@@ -90,6 +98,7 @@ pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
         if chosen.as_deref() != in_use {
             return;
         }
+
         sleep_until(asked_at + PERIOD).await;
     }
 }

@@ -73,6 +73,7 @@ impl Coded for Refusal {
                  or `accept-invoker-functions: true` beside its `user` in the source or task file.",
             ),
         };
+
         Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
     }
 }
@@ -88,16 +89,19 @@ pub(super) async fn check(conn: &mut Conn, config: &DbConfig) -> Result<()> {
         }
     };
     passed.get_or_try_init(|| run).await?;
+
     Ok(())
 }
 
 fn current_check(account: Account) -> Passed {
     static CHECKS: Mutex<BTreeMap<Account, Passed>> = Mutex::new(BTreeMap::new());
+
     let mut checks = CHECKS.lock();
     let passed = checks.entry(account).or_default();
     if passed.get().is_some_and(|time| time.elapsed() > VALIDITY) {
         *passed = Passed::default();
     }
+
     Arc::clone(passed)
 }
 
@@ -112,11 +116,14 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
             levels => callable.add_levels(levels?),
         }
     }
+
     if callable.is_empty() {
         return Ok(None);
     }
+
     let mut functions = invoker_functions(conn, &callable).await?;
     functions.retain(|function| callable.includes(function));
+
     let Some(first) = functions.first().cloned() else { return Ok(None) };
     let account = rows::<String>(conn, "SELECT CURRENT_USER()").await?.concat();
     let authors = match authors(conn, &account).await {
@@ -125,10 +132,12 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
         }
         authors => authors?,
     };
+
     let alterable = functions.into_iter().find_map(|function| {
         let author = authors.iter().find(|author| author.can_alter(&function))?;
         Some((function, author.account.clone()))
     });
+
     Ok(alterable.map(|(function, author)| Refusal::Alterable { server, account, function, author }))
 }
 
@@ -143,12 +152,14 @@ async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
     const ON_ROUTINES: &str = "SELECT db, routine_name, routine_type FROM mysql.procs_priv \
                                WHERE FIND_IN_SET('Execute', proc_priv) \
                                AND LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1";
+
     let mut levels = Vec::from_iter(
         rows::<String>(conn, ON_DATABASES).await?.into_iter().map(line::Level::Database),
     );
     for (database, routine, kind) in rows::<(String, String, String)>(conn, ON_ROUTINES).await? {
         levels.push(line::Level::Object { kind, name: TableName::new(database, routine) });
     }
+
     Ok(levels)
 }
 
@@ -157,13 +168,16 @@ async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
 async fn invoker_functions(conn: &mut Conn, callable: &Callable) -> Result<Vec<TableName>> {
     const STORED: &str =
         "SELECT db, name FROM mysql.proc WHERE security_type = 'INVOKER' AND type <> 'PROCEDURE'";
+
     // This one needs no further privilege, but the server parses every function for it.
     const LISTED: &str = "SELECT routine_schema, routine_name FROM information_schema.routines \
                           WHERE security_type = 'INVOKER' AND routine_type <> 'PROCEDURE'";
+
     let (names, unlisted) = match rows::<(String, String)>(conn, STORED).await {
         Err(error) if is_denied(&error) => (rows(conn, LISTED).await?, callable.unlisted()),
         names => (names?, Vec::new()),
     };
+
     Ok(names
         .into_iter()
         .map(|(database, name)| TableName::new(database, name))
@@ -185,10 +199,12 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
                                 WHERE create_routine_priv = 'Y' OR alter_routine_priv = 'Y'";
     const ON_ROUTINES: &str = "SELECT user, host, db, routine_name, routine_type \
                                FROM mysql.procs_priv WHERE FIND_IN_SET('Alter Routine', proc_priv)";
+
     let name =
         |user: String, host: String| if host.is_empty() { user } else { format!("{user}@{host}") };
     let mut trusted = BTreeSet::from([own_account.to_owned()]);
     let mut authors = Vec::new();
+
     for (user, host, update, create_user, create, alter) in
         rows::<(String, String, String, String, String, String)>(conn, GLOBAL).await?
     {
@@ -198,16 +214,20 @@ async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
             authors.push(Author { account: name(user, host), level: line::Level::Global });
         }
     }
+
     for (user, host, pattern) in rows::<(String, String, String)>(conn, ON_DATABASES).await? {
         authors.push(Author { account: name(user, host), level: line::Level::Database(pattern) });
     }
+
     for (user, host, database, routine, kind) in
         rows::<(String, String, String, String, String)>(conn, ON_ROUTINES).await?
     {
         let level = line::Level::Object { kind, name: TableName::new(database, routine) };
         authors.push(Author { account: name(user, host), level });
     }
+
     authors.retain(|author| !trusted.contains(&author.account));
+
     Ok(authors)
 }
 

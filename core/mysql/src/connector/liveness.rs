@@ -53,9 +53,11 @@ impl Heartbeat {
         let mut pulse = HEARTBEATS.subscribe(key, |publisher| keep_beating(connector, publisher));
         let _is_running =
             pulse.values.wait_for(|pulse| !matches!(pulse, Pulse::Connecting)).await.is_ok();
+
         if let Pulse::Refused(report) = &*pulse.values.borrow() {
             return Err(Report::clone(report));
         }
+
         Ok(Self(pulse))
     }
 
@@ -76,6 +78,7 @@ async fn keep_beating(connector: Connector, pulse: Publisher<Pulse>) {
         }
         connected => connected.ok(),
     };
+
     pulse.values.send_replace(Pulse::Beating);
     let connector = connector.with_connect_timeout(2 * SILENCE_LIMIT);
     loop {
@@ -87,6 +90,7 @@ async fn keep_beating(connector: Connector, pulse: Publisher<Pulse>) {
             Ok(_) => {}
         }
     }
+
     pulse.values.send_replace(Pulse::Silent);
 }
 
@@ -96,6 +100,7 @@ async fn beat(connector: &Connector, open: &mut Option<Conn>) -> Result<()> {
     {
         return Ok(());
     }
+
     *open = None;
     *open = Some(connector.connect().await?);
     Ok(())
@@ -121,6 +126,7 @@ pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::
     sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
     loop {
         let gone = timeout(SILENCE_LIMIT, Box::pin(is_gone(connector, session))).await;
+
         // If it is gone, its last answer may still be on the way.
         sleep(INTERVAL).await;
         match gone {
@@ -143,10 +149,12 @@ async fn is_gone(connector: &Connector, session: &ServerFacts) -> Result<bool> {
     if facts(&mut conn).await?.server_uuid != session.server_uuid {
         return Ok(false);
     }
+
     let sql = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}",
         session.connection_id
     );
+
     Ok(typed::first(&mut conn, &sql).await.map_err(Error::query("read the processlist"))?
         == Some(0_u64))
 }

@@ -40,6 +40,7 @@ pub(crate) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError
     let login = DbConfig { password: read(origin).await?, ..config.clone() };
     let mut denied = DENIED.lock();
     denied.retain(|(_, until)| Instant::now() < *until);
+
     if denied.iter().any(|(earlier, _)| *earlier == login) {
         Err(denial(&login, origin))
     } else {
@@ -54,12 +55,14 @@ pub(crate) fn login_failed(login: &DbConfig, source: mysql_async::Error) -> Erro
     if matches!(source, mysql_async::Error::Driver(DriverError::CleartextPluginDisabled)) {
         return PasswordError::Cleartext { host, port }.into();
     }
+
     if let Some(origin @ ExternalPassword::File(_)) = &login.external_password
         && error_number::number(&source) == Some(error_number::ACCESS_DENIED)
     {
         DENIED.lock().push((login.clone(), Instant::now() + DENIAL_PAUSE));
         return denial(login, origin).into();
     }
+
     Error::Connect { host, port, source }
 }
 
@@ -72,12 +75,14 @@ fn denial(login: &DbConfig, origin: &ExternalPassword) -> PasswordError {
 
 async fn read(origin: &ExternalPassword) -> Result<Password, PasswordError> {
     let allowed = ALLOWED.lock().clone();
+
     // The prefix `DM_*` must not expose the cluster's own tokens.
     if !allowed.contains(origin)
         || [ADMIN_TOKEN_ENV, CLUSTER_TOKEN_ENV].contains(&origin.setting().1)
     {
         return Err(PasswordError::NotAllowed { origin: origin.clone() });
     }
+
     let text = match origin.clone() {
         // `VarError` would print the value.
         ExternalPassword::Env(name) => {
@@ -89,6 +94,7 @@ async fn read(origin: &ExternalPassword) -> Result<Password, PasswordError> {
             reading.await.unwrap_or_else(|error| Err(error.into()))
         }
     };
+
     text.and_then(|text| parse(&text))
         .map_err(|source| PasswordError::Unreadable { origin: origin.clone(), source })
 }

@@ -74,11 +74,13 @@ pub(crate) fn statements(
     };
     let mut sets: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
+
     // `max_join_size` protects against large queries by mistake, but we have to read whole tables.
     // MariaDB also applies it to the SHOW VARIABLES with which a binlog stream identifies its
     // server. `dm_workload::LogReader` recognizes DM's sessions in a query log by the first two
     // assignments.
     set("sql_big_selects", "1".to_owned());
+
     // A global limit would silently truncate tables and catalog queries.
     set("sql_select_limit", u64::MAX.to_string());
     if purpose == Purpose::Replication {
@@ -86,6 +88,7 @@ pub(crate) fn statements(
         // buffers.
         set("net_write_timeout", "3600".to_owned());
     }
+
     if writes {
         set("foreign_key_checks", "0".to_owned());
         set("unique_checks", "1".to_owned());
@@ -94,6 +97,7 @@ pub(crate) fn statements(
             set("check_constraint_checks", "0".to_owned());
         }
     }
+
     for (name, value) in user {
         // The server may not know a named zone, and our value is used anyway.
         if OURS.contains(&name.as_str()) {
@@ -102,14 +106,17 @@ pub(crate) fn statements(
         if writes && name == "foreign_key_checks" && foreign_keys == ForeignKeyChecks::Unchecked {
             continue;
         }
+
         if is_identifier(name) {
             set(name, user_value(value));
         } else {
             tracing::warn!(name, "session variable left out: not an identifier");
         }
     }
+
     if purpose != Purpose::Replication {
         set("time_zone", "'+00:00'".to_owned());
+
         let sql_mode = match purpose {
             Purpose::Applier => WRITING_SQL_MODE,
             Purpose::TargetWrite => MAKING_SQL_MODE,
@@ -121,6 +128,7 @@ pub(crate) fn statements(
         set("sql_mode", quoting::literal(sql_mode));
         set("autocommit", "1".to_owned());
     }
+
     if purpose == Purpose::Applier {
         set("wait_timeout", APPLIER_WAIT_TIMEOUT.to_string());
         set("innodb_lock_wait_timeout", "1".to_owned());
@@ -128,21 +136,25 @@ pub(crate) fn statements(
             set("idle_write_transaction_timeout", APPLIER_IDLE_TRANSACTION_TIMEOUT.to_string());
         }
     }
+
     // The timeouts first: they must end a client that freezes between two statements of this setup.
     let mut statements = Vec::new();
     if purpose == Purpose::Applier {
         statements.push(format!("SET SESSION wait_timeout = {APPLIER_WAIT_TIMEOUT}"));
     }
     statements.push("SET NAMES utf8mb4".to_owned());
+
     if !sets.is_empty() {
         let all: Vec<String> =
             sets.iter().map(|(name, value)| format!("SESSION {name} = {value}")).collect();
         statements.push(format!("SET {}", all.join(", ")));
     }
+
     if writes {
         statements
             .push("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE".to_owned());
     }
+
     statements
 }
 
@@ -152,6 +164,7 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
     if product != Product::TiDb || !matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
         return Vec::new();
     }
+
     let idle = format!("tidb_idle_transaction_timeout = {APPLIER_IDLE_TRANSACTION_TIMEOUT}");
     let settings = [
         // TiDB may repeat an optimistic transaction by itself, and would not check the fence's
@@ -166,6 +179,7 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
         // A MODIFY of the source may remove AUTO_INCREMENT.
         "tidb_allow_remove_auto_inc = 1",
     ];
+
     let idle = (purpose == Purpose::Applier).then_some(idle.as_str());
     settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
@@ -180,11 +194,13 @@ pub(crate) fn invisible_key_statements(
     // Row events have the key's column, so table definitions must have it, too.
     const SHOW: (&str, &str) = ("show_gipk_in_create_table_and_information_schema", "ON");
     const GENERATE: (&str, &str) = ("sql_generate_invisible_primary_key", "OFF");
+
     let settings: &[_] = match purpose {
         Purpose::Applier | Purpose::TargetWrite => &[SHOW, GENERATE],
         Purpose::Check | Purpose::SourceRead => &[SHOW],
         Purpose::Replication => &[],
     };
+
     let ours =
         settings.iter().filter(|(name, _)| product == Product::MySql && !user.contains_key(*name));
     ours.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect()
@@ -246,6 +262,7 @@ mod tests {
             "10.11.19-MariaDB",
             &[("foreign_key_checks", "1"), ("time_zone", "SYSTEM")],
         );
+
         let at = |needle: &str| sql.find(needle).unwrap_or_else(|| panic!("{needle} in {sql}"));
         assert!(at("foreign_key_checks = 0") < at("foreign_key_checks = 1"));
         assert!(!sql.contains("SYSTEM"), "a zone the server may not know is not even tried: {sql}");
@@ -261,9 +278,11 @@ mod tests {
         let checks = |value: &str| {
             foreign_key_checks(&BTreeMap::from([("foreign_key_checks".into(), value.into())]))
         };
+
         for on in ["1", "on", "ON", "true", "True", "default", "+1", ""] {
             assert!(checks(on).is_some(), "{on}");
         }
+
         for off in ["0", "off", "OFF", "false", "False", "00"] {
             assert_eq!(checks(off), None, "{off}");
         }
@@ -279,6 +298,7 @@ mod tests {
         );
         assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
+
         let replication = all(Purpose::Replication, "9.7.4", &[]);
         assert!(replication.ends_with("SESSION net_write_timeout = 3600"), "{replication}");
     }

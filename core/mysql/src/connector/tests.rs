@@ -19,6 +19,7 @@ fn packet(number: u8, bytes: &[u8]) -> Vec<u8> {
 fn greeting() -> Vec<u8> {
     let capabilities: u32 = 0xdfff_f7ff;
     let [a, b, c, d] = capabilities.to_le_bytes();
+
     [
         b"\x0a8.0.36\0\x01\0\0\0abcdefgh\0".as_slice(),
         &[a, b, 45, 2, 0, c, d, 21],
@@ -46,6 +47,7 @@ async fn server(greeting: Vec<u8>, answers: Vec<Vec<u8>>) -> DbConfig {
             }
         }
     });
+
     DbConfig {
         host: "127.0.0.1".to_owned(),
         port,
@@ -72,6 +74,7 @@ async fn no_answer_to_a_login_leads_to_a_panic() {
         "mysql_old_password",
         "",
     ];
+
     let answers = [
         vec![],
         vec![1],
@@ -82,6 +85,7 @@ async fn no_answer_to_a_login_leads_to_a_panic() {
         junk_key.clone(),
         b"\x01\x02\x03".to_vec(),
     ];
+
     for method in methods {
         for nonce in [b"".as_slice(), b"short", &[7; 21], &[7; 32]] {
             for answer in &answers {
@@ -90,6 +94,7 @@ async fn no_answer_to_a_login_leads_to_a_panic() {
                 let config = server(greeting(), script).await;
                 let connector = Connector::new(&config, Purpose::Check)
                     .with_connect_timeout(Duration::from_millis(300));
+
                 // A panic in here fails the test.
                 assert!(connector.connect().await.is_err(), "{method}");
                 assert!(connector.replica(Duration::from_millis(300)).await.is_err(), "{method}");
@@ -125,11 +130,13 @@ async fn an_unknown_method_is_named() {
 async fn a_nonce_that_ends_with_zero_is_signed_whole() {
     let mut nonce = [7; 32];
     nonce[31] = 0;
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = DbConfig {
         port: listener.local_addr().unwrap().port(),
         ..server(greeting(), vec![]).await
     };
+
     let serve = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut answer = Vec::new();
@@ -138,8 +145,10 @@ async fn a_nonce_that_ends_with_zero_is_signed_whole() {
             answer = vec![0; (stream.read_u32_le().await.unwrap() & 0xff_ffff) as usize];
             stream.read_exact(&mut answer).await.unwrap();
         }
+
         answer
     };
+
     let connector = Connector::new(&config, Purpose::Check);
     let (signature, _closed) = tokio::join!(serve, connector.connect());
     assert_eq!(
@@ -155,6 +164,7 @@ async fn a_version_that_is_null_is_an_error() {
         port: listener.local_addr().unwrap().port(),
         ..server(greeting(), vec![]).await
     };
+
     tokio::spawn(async move {
         let column = b"\x03def\0\0\0\x01v\0\x0c\x2d\0\0\0\0\0\xfd\0\0\0\0\0";
         let nulls: [&[u8]; 5] = [&[2], column, column, &[0xfb, 0xfb], &[0xfe, 0, 0, 2, 0, 0, 0]];
@@ -168,6 +178,7 @@ async fn a_version_that_is_null_is_an_error() {
             }
         }
     });
+
     let error = Connector::new(&config, Purpose::Check).connect().await.unwrap_err();
     assert!(format!("{error:?}").contains("unexpected NULL"), "{error:?}");
 }

@@ -39,6 +39,7 @@ impl PasswordError {
         let code = |number, workaround| {
             Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
         };
+
         match self {
             Self::NotAllowed { .. } => code(
                 61360,

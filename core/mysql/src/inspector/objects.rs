@@ -45,6 +45,7 @@ impl Inspector {
                     .map(|condition| format!("{sql} WHERE {condition}")),
             );
         }
+
         self.collect_objects(entries, queries).await
     }
 
@@ -64,6 +65,7 @@ impl Inspector {
                 }),
             );
         }
+
         Ok(objects)
     }
 }

@@ -35,6 +35,7 @@ impl Scanner {
         for sql in statements {
             conn.execute(&sql).await.map_err(Error::execute(&sql))?;
         }
+
         Ok(Self { packets: conn.into_packets() })
     }
 
@@ -52,6 +53,7 @@ impl Scanner {
             };
             self.query("SHOW WARNINGS", check).await.map_err(Error::transaction(DOING))?;
         }
+
         if is_too_large { Err(too_large()) } else { Ok(()) }
     }
 
@@ -64,28 +66,34 @@ impl Scanner {
         let malformed = || mysql_async::Error::from(DriverError::PacketOutOfOrder);
         self.packets.begin_command();
         self.packets.write(&[&[QUERY], sql.as_bytes()].concat()).await?;
+
         let head = self.packets.read().await?;
         let Some((n_columns @ 1.., [])) = split_length(&head) else { return Err(malformed()) };
+
         // The column definitions and their EOF packet.
         for _ in 0..=n_columns {
             self.packets.read().await?;
         }
+
         loop {
             let first = self.packets.read().await?;
             if let [END, low, high, _, _] = first[..] {
                 return Ok(u16::from_le_bytes([low, high]));
             }
+
             let mut values = Vec::new();
             let mut n_packets = 0;
             let mut n_bytes = 0;
             split_row(&first, n_columns, &mut values).ok_or_else(malformed)?;
             take(&values);
+
             for packet in self.packets.buffered() {
                 // An EOF or error packet is left to the next read.
                 let Some(()) = split_row(packet, n_columns, &mut values) else { break };
                 take(&values);
                 (n_packets, n_bytes) = (n_packets + 1, n_bytes + packet.len());
             }
+
             self.packets.consume(n_packets, n_bytes);
             tokio::task::yield_now().await;
         }
@@ -110,6 +118,7 @@ fn split_row<'a>(
         values.push(value);
         packet = rest;
     }
+
     packet.is_empty().then_some(())
 }
 

@@ -35,11 +35,13 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
         Ok(result) => result,
         Err(error) => return Results { affected, error: Some(error) },
     };
+
     loop {
         affected.push(result.affected_rows());
         if result.is_empty() {
             return Results { affected, error: result.drop_result().await.err() };
         }
+
         // Reading the end of one result also reads the beginning of the next, so an error here
         // belongs to the next statement.
         loop {
@@ -49,6 +51,7 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
                 Err(error) => return Results { affected, error: Some(error) },
             }
         }
+
         if result.columns().is_none() {
             // The end, or an error of the next statement, which the library returns at the next
             // call.
@@ -96,6 +99,7 @@ impl Iterator for Packets<'_> {
             n_bytes += 1 + statement.len();
             n_statements += 1;
         }
+
         let mut packet = Vec::with_capacity(n_bytes);
         for (at, statement) in rest.iter().take(n_statements).enumerate() {
             if at > 0 {
@@ -103,6 +107,7 @@ impl Iterator for Packets<'_> {
             }
             packet.extend_from_slice(statement);
         }
+
         self.next += n_statements;
         Some((packet, n_statements))
     }

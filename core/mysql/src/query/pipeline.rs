@@ -51,6 +51,7 @@ pub async fn run(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Reply>
             sent => sent?,
         }
     }
+
     Ok(replies)
 }
 
@@ -77,14 +78,18 @@ async fn send(
         for idx in 0..request.len() {
             *statement_idx = idx;
             let has_result = results.columns().is_some();
+
             while let Some(row) = results.next().await? {
                 rows.push(row);
             }
+
             if !has_result {
                 return Err(DriverError::PacketOutOfOrder.into());
             }
         }
+
         replies.push(Ok(rows));
     }
+
     Ok(())
 }

@@ -47,12 +47,14 @@ fn literals(row: Row) -> Vec<Option<Vec<u8>>> {
 /// The text protocol has only bytes and NULL.
 fn literal(column: &Column, value: &Value) -> Option<Vec<u8>> {
     use ColumnType::{MYSQL_TYPE_DATE, MYSQL_TYPE_DATETIME, MYSQL_TYPE_TIME, MYSQL_TYPE_TIMESTAMP};
+
     let Value::Bytes(bytes) = value else { return None };
     let kind = column.column_type();
     let is_time = matches!(
         kind,
         MYSQL_TYPE_DATE | MYSQL_TYPE_DATETIME | MYSQL_TYPE_TIME | MYSQL_TYPE_TIMESTAMP
     );
+
     Some(match str::from_utf8(bytes) {
         Ok(_) if kind.is_numeric_type() || kind == ColumnType::MYSQL_TYPE_YEAR => bytes.clone(),
         Ok(value) if is_time || column.character_set() != BINARY => {

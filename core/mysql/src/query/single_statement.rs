@@ -35,7 +35,9 @@ impl SingleStatement {
         if let Some(rebuilt) = alter_database(sql) {
             return Self { preparation: Vec::new(), execution: format!("{mark}{rebuilt}") };
         }
+
         let set = format!("SET @dm_sql = _utf8mb4 {}", binary(format!("{mark}{sql}").as_bytes()));
+
         // TiDB's process list shows the EXECUTE, not the prepared text.
         let execution = format!("{mark}EXECUTE dm_sql");
         Self { preparation: vec![set, "PREPARE dm_sql FROM @dm_sql".to_owned()], execution }
@@ -58,8 +60,10 @@ impl SingleStatement {
                     warnings.extend(new);
                 }
             }
+
             Ok(warnings)
         };
+
         let executed: mysql_async::Result<Vec<Warning>> = executed.await;
         let released = release(conn).await;
         executed.and_then(|warnings| released.map(|()| warnings))
@@ -70,6 +74,7 @@ impl SingleStatement {
     /// the next one.
     pub fn request(&self) -> Vec<String> {
         const WARNINGS: &str = "SHOW WARNINGS";
+
         let release = (!self.preparation.is_empty()).then_some(RELEASE);
         self.preparation()
             .chain([WARNINGS, self.execution(), WARNINGS])
@@ -110,6 +115,7 @@ fn alter_database(sql: &str) -> Option<String> {
     let statement =
         dm_ddl::parse(sql, &context).ok().filter(|it| it.kind == StatementKind::AlterDatabase)?;
     let name = quote_identifier(statement.database()?);
+
     let sql = statement.text();
     let tokens = lex(sql, &context).ok()?.tokens;
     let options: Vec<&str> =
@@ -129,6 +135,7 @@ mod tests {
             sent("alter schema `a;``` /* ; */ CHARSET=latin1"),
             "ALTER DATABASE `a;``` CHARSET = latin1"
         );
+
         for sql in [
             r"ALTER DATABASE a COMMENT '\'; DO 1; -- '",
             "ALTER DATABASE a CHARSET latin1; DO 1",

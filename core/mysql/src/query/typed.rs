@@ -15,6 +15,7 @@ pub async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result
             format!("unexpected NULL or column in the result of `{sql}`").into(),
         )
     };
+
     rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
 }
 

@@ -37,6 +37,7 @@ impl Prefix {
                 let idle =
                     Vec::from_iter(start.iter().filter(|it| view.last_in(it.domain).is_none()));
                 idle.into_iter().for_each(|gtid| view.follow(gtid));
+
                 if view == start {
                     Progress::Past
                 } else {
@@ -44,6 +45,7 @@ impl Prefix {
                 }
             }
         };
+
         Self { view, position: start.position.clone(), progress }
     }
 

@@ -13,6 +13,7 @@ const UNSUITABLE: Code = Code::new(
     "Fix the replica, or change or remove `read-replica` in the source file and run \
      `dmctl operate-source update`.",
 );
+
 const NOT_READY: Code = Code::new(
     61851,
     Class::Functional,

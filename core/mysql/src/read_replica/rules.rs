@@ -19,11 +19,13 @@ pub(crate) fn of_settings(
             .get_key_value(name)
             .or_else(|| variables.get_key_value(&name.replace("replica_", "slave_")))
     };
+
     let mut needs = vec![
         ("log_replica_updates", "ON", "it does not log what it replicates"),
         ("replica_skip_errors", "OFF", "it skips changes that fail"),
         ("replicate_events_marked_for_skip", "REPLICATE", "it filters changes"),
     ];
+
     // MariaDB always keeps the order within a domain.
     if flavor == Flavor::MySql
         && find("replica_parallel_workers").is_some_and(|(_, n)| n != "0" && n != "1")
@@ -34,6 +36,7 @@ pub(crate) fn of_settings(
             "it may commit in another order than the primary",
         ));
     }
+
     needs.into_iter().find_map(|(name, wanted, effect)| {
         let (name, _) = find(name)
             .filter(|(_, value)| !value.is_empty() && !value.eq_ignore_ascii_case(wanted))?;
@@ -121,6 +124,7 @@ mod tests {
         };
         assert!(problem(&[("log_slave_updates", "OFF")]).ends_with("log_slave_updates=ON"));
         assert!(problem(&[("replica_skip_errors", "1062")]).ends_with("replica_skip_errors=OFF"));
+
         let unordered = ("slave_preserve_commit_order", "OFF");
         assert!(
             problem(&[unordered, ("slave_parallel_workers", "4")])

@@ -54,6 +54,7 @@ impl BinlogSettings {
         let variables = BTreeMap::from_iter(rows);
         let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
         let [do_db, ignore_db] = probe::binlog_schemas(conn, facts).await?;
+
         Ok(Self {
             disabled_replica_updates: ["log_replica_updates", "log_slave_updates"]
                 .into_iter()
@@ -92,6 +93,7 @@ impl BinlogSettings {
                 name == database || (self.ignores_case && name.eq_ignore_ascii_case(database))
             })
         };
+
         let is_logged =
             if self.do_db.is_empty() { !has(&self.ignore_db) } else { has(&self.do_db) };
         (!is_logged).then(|| BinlogGap::Database { database: database.to_owned(), setting })

@@ -32,6 +32,7 @@ pub async fn long_statements(conn: &mut Conn) -> Result<Vec<String>> {
         now.retain(|key, _| remaining.contains_key(key));
         remaining = now;
     }
+
     Ok(remaining.into_values().flatten().collect())
 }
 
@@ -49,6 +50,7 @@ pub async fn long_transactions(conn: &mut Conn) -> Result<Option<Vec<String>>> {
         0 => "a prepared XA transaction (see XA RECOVER)".to_owned(),
         id => format!("connection {id} (transaction open for {seconds} s)"),
     };
+
     match typed::rows(conn, sql).await {
         Ok(rows) => Ok(Some(rows.into_iter().map(describe).collect())),
         Err(error)
@@ -74,12 +76,14 @@ async fn running(
                 Some(format!("a session that uses {table} (grant PROCESS to see which)")),
             )
         };
+
         return Ok(typed::rows(conn, "SHOW OPEN TABLES WHERE In_use > 0")
             .await?
             .into_iter()
             .map(describe)
             .collect());
     }
+
     // Applications wait in GET_LOCK() for days, with no table open.
     let sql = "SELECT id, CRC32(info), CONCAT_WS('@', user, host), COALESCE(time, 0) \
                FROM information_schema.processlist WHERE info IS NOT NULL \
@@ -90,5 +94,6 @@ async fn running(
             format!("connection {id} of {account} (statement running for {seconds} s)");
         (format!("{id}:{crc}"), (seconds > 0).then_some(description))
     };
+
     Ok(typed::rows(conn, sql).await?.into_iter().map(describe).collect())
 }

@@ -45,6 +45,7 @@ pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
         tidb_comments: false,
         ..ParseContext::default()
     };
+
     let name = effect.object();
     let may = |duty| grants.allow_on_table(duty, name);
     let hidden = |duties: &[Duty]| {
@@ -52,17 +53,20 @@ pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
             grant: grants.statements_for(duties, &Databases::named([&name.schema])).join(" "),
         })
     };
+
     let found = match effect {
         Effect::Call(_) => {
             if !may(Duty::ReadRoutines) {
                 return hidden(&[Duty::ReadRoutines]);
             }
+
             let list = format!(
                 "SELECT routine_type, routine_name FROM information_schema.routines \
                  WHERE routine_schema = {} AND routine_name = {}",
                 literal(&name.schema),
                 literal(&name.table)
             );
+
             of_programs(conn, &list, &name.schema, context).await?
         }
         Effect::Write(_, operation) if schema::is_view(conn, name).await? => {
@@ -75,6 +79,7 @@ pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
         Effect::Write(..) if !may(Duty::ReadTriggers) => return hidden(&[Duty::ReadTriggers]),
         Effect::Write(_, operation) => of_table(conn, name, *operation, context).await?,
     };
+
     Ok(found.map_or(Consequences::Unreadable, Consequences::Known))
 }
 
@@ -91,6 +96,7 @@ async fn of_table(
         Operation::Update => "UPDATE",
         Operation::Delete => "DELETE",
     };
+
     let triggers = format!(
         "SELECT 'TRIGGER', trigger_name FROM information_schema.triggers WHERE event_object_schema \
          = {schema} AND event_object_table = {name} AND event_manipulation LIKE '%{event}%'"
@@ -98,13 +104,16 @@ async fn of_table(
     let Some(mut found) = of_programs(conn, &triggers, &table.schema, context).await? else {
         return Ok(None);
     };
+
     if operation == Operation::Insert {
         return Ok(Some(found));
     }
+
     let children = format!(
         "SELECT DISTINCT table_schema, table_name FROM information_schema.key_column_usage \
          WHERE referenced_table_schema = {schema} AND referenced_table_name = {name}"
     );
+
     for row in rows(conn, &children).await? {
         let Some((schema, child)) = text(&row, 0).zip(text(&row, 1)) else { return Ok(None) };
         let child = TableName::new(schema, child);
@@ -112,6 +121,7 @@ async fn of_table(
         let Ok((_, _, definition)) = parse_create(&sql, SqlMode::default()) else {
             return Ok(None);
         };
+
         let mut cascades = definition.foreign_keys.iter().filter(|key| key.changes_rows());
         if cascades.any(|key| key.parent(&child).table.to_lowercase() == table.table.to_lowercase())
         {
@@ -119,6 +129,7 @@ async fn of_table(
             found.extend([operation, Operation::Update].map(|it| Effect::Write(child.clone(), it)));
         }
     }
+
     Ok(Some(found))
 }
 
@@ -134,6 +145,7 @@ async fn of_programs(
         let kind = text(&row, 0)
             .filter(|kind| ["TRIGGER", "FUNCTION", "PROCEDURE"].contains(&kind.as_str()));
         let Some((kind, name)) = kind.zip(text(&row, 1)) else { return Ok(None) };
+
         let shown =
             rows(conn, &format!("SHOW CREATE {kind} {}", TableName::new(schema, name))).await?;
         let of_body = |row: &Row| {
@@ -143,6 +155,7 @@ async fn of_programs(
         let Some(effects) = shown.first().and_then(of_body) else { return Ok(None) };
         found.extend(effects);
     }
+
     Ok(Some(found))
 }
 

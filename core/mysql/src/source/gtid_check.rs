@@ -24,6 +24,7 @@ pub const MISSING: Code = Code::new(
      point the source to a server that has them, or, if they are lost for good, make source and \
      target equal and start over with `start-task --start-time` or `--remove-meta`.",
 );
+
 /// Refuses a source that lacks transactions of `known`.
 ///
 /// The first of `known` is the position from which the source is read. The others may be ahead of
@@ -34,11 +35,13 @@ pub const MISSING: Code = Code::new(
 pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> Result<(), Report> {
     let mut of_mysql = mysql::Set::default();
     let of_mariadb = wanted_of_mariadb(known);
+
     for set in known {
         if let GtidSet::MySql(set) = set {
             of_mysql.union(set);
         }
     }
+
     let verdict = match found.flavor {
         Flavor::MySql if !of_mysql.is_empty() => {
             let executed = variable(conn, "gtid_executed").await?;
@@ -52,6 +55,7 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
         }
         Flavor::MySql | Flavor::MariaDb => GtidComparison::Has,
     };
+
     match verdict {
         GtidComparison::Has => Ok(()),
         GtidComparison::Behind(missing) => {
@@ -71,6 +75,7 @@ pub async fn stream_refusal(
     const LIMIT: Duration = Duration::from_secs(3);
     const CANNOT_SEND: u16 = 1236;
     const GTID_EVENT: u8 = 162;
+
     let mut replica = source.for_purpose(Purpose::Replication).replica(2 * LIMIT).await?;
     let read = async {
         replica.prepare_mariadb(Some(position)).await?;
@@ -81,6 +86,7 @@ pub async fn stream_refusal(
         while events.next().await?.is_some_and(|event| event.get(4) != Some(&GTID_EVENT)) {}
         Ok(())
     };
+
     match tokio::time::timeout(LIMIT, read).await {
         Ok(Err(mysql_async::Error::Server(error))) if error.code == CANNOT_SEND => {
             Ok(Some(error.message))
@@ -110,6 +116,7 @@ fn check_mysql_gtids(
     if missing.is_empty() {
         return GtidComparison::Has;
     }
+
     let is_own = missing.iter().any(|(sid, _, _)| sid.uuid.eq_ignore_ascii_case(server_uuid));
     if is_own {
         GtidComparison::Other(missing.to_string())
@@ -143,11 +150,13 @@ fn check_mariadb_gtids<'a>(
         {
             continue;
         }
+
         // The domain has a later transaction of another server and lacks ours: it continued without
         // ours.
         let went_on = in_domain().any(|gtid| gtid.sequence >= wanted.sequence);
         if went_on { other.push(*wanted) } else { behind.push(*wanted) }
     }
+
     match (behind.is_empty(), other.is_empty()) {
         (true, true) => GtidComparison::Has,
         (false, true) => GtidComparison::Behind(list(&behind)),
@@ -235,6 +244,7 @@ mod tests {
             check_mysql_gtids(&known, &set(&format!("{A}:1-12,{B}:1")), B),
             GtidComparison::Has
         );
+
         assert_eq!(
             check_mysql_gtids(&known, &set(&format!("{A}:1-7")), B),
             GtidComparison::Behind(format!("{A}:8-10"))

@@ -42,6 +42,7 @@ impl LoadProbe {
         if n_running == 0 {
             return Ok(0);
         }
+
         // Neither count is complete. Without PROCESS, the process list has only the threads of this
         // user, and some clients read the binlog without registering as a replica.
         let n_dump_threads =
@@ -69,6 +70,7 @@ impl LoadProbe {
         if let Some((_, count)) = self.listed.filter(|(at, _)| at.elapsed() < PROCESS_LIST_PERIOD) {
             return Ok(count);
         }
+
         let sql =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
         let count = self
@@ -78,6 +80,7 @@ impl LoadProbe {
             .and_then(|row| row.get_opt::<u64, _>(0)?.ok());
         let count = count.unwrap_or(0);
         self.listed = Some((Instant::now(), count));
+
         Ok(count)
     }
 

@@ -73,6 +73,7 @@ impl Replica {
         let packets = handshake::connect(&login, silence)
             .await
             .map_err(|it| password::login_failed(&login, it))?;
+
         let mut replica = Self { packets, mariadb: None };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;
         let product = Product::of(&version.unwrap_or_default(), "");
@@ -80,6 +81,7 @@ impl Replica {
         for sql in connector.session_setup(product) {
             replica.execute(&sql).await.map_err(Error::execute(&sql))?;
         }
+
         Ok(replica)
     }
 
@@ -98,14 +100,17 @@ impl Replica {
         if self.packets.read().await?.as_slice() != [1] {
             return Err(DriverError::PacketOutOfOrder.into());
         }
+
         let _column = self.packets.read().await?;
         let _end_of_columns = self.packets.read().await?;
         let mut answer = None;
+
         loop {
             let row = self.packets.read().await?;
             if is_end(&row) {
                 return Ok(answer);
             }
+
             answer = match row.split_first() {
                 Some((&length, text)) if length < NULL => text
                     .get(..usize::from(length))
@@ -125,21 +130,25 @@ impl Replica {
         if self.packets.read().await?.as_slice() != [2] {
             return Err(DriverError::PacketOutOfOrder.into());
         }
+
         let _name_column = self.packets.read().await?;
         let _value_column = self.packets.read().await?;
         let _end_of_columns = self.packets.read().await?;
         let mut variables = BTreeMap::new();
+
         loop {
             let row = self.packets.read().await?;
             if is_end(&row) {
                 return Ok(variables);
             }
+
             let mut fields = mysql_common::io::ParseBuf(&row);
             let mut text = || {
                 fields
                     .checked_eat_lenenc_str()
                     .map(|text| String::from_utf8_lossy(text).into_owned())
             };
+
             if let (Some(name), Some(value)) = (text(), text()) {
                 variables.insert(name.to_ascii_lowercase(), value);
             }
@@ -160,6 +169,7 @@ impl Replica {
             self.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0")
                 .await?;
         }
+
         Ok(())
     }
 
@@ -168,11 +178,13 @@ impl Replica {
         // the server shall send checksums as they are in its files
         self.execute("SET @master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'")
             .await?;
+
         let mut register = Vec::new();
         ComRegisterSlave::new(server_id).serialize(&mut register);
         self.packets.begin_command();
         self.packets.write(&register).await?;
         self.packets.read().await?;
+
         // The request has 32 bits for the offset, but a large transaction can make a file longer
         // than that.
         let skip = match begin {
@@ -181,6 +193,7 @@ impl Replica {
             }
             DumpStart::Position { .. } | DumpStart::Annotated { .. } | DumpStart::Gtids(_) => None,
         };
+
         let request = BinlogRequest::new(server_id);
         let mut command = Vec::new();
         match begin {
@@ -206,14 +219,17 @@ impl Replica {
                     .serialize(&mut command);
             }
         }
+
         self.packets.begin_command();
         self.packets.write(&command).await?;
+
         let offset = match begin {
             DumpStart::Position { offset, .. } => *offset,
             DumpStart::Annotated { offset, .. } => u64::from(*offset),
             DumpStart::Gtids(_) => FIRST_OFFSET,
         };
         let quiet = self.mariadb.map(|source| QuietSource::new(&source, offset));
+
         Ok(Events { packets: self.packets, skip, quiet })
     }
 
@@ -246,6 +262,7 @@ impl Events {
             if let Some(quiet) = &self.quiet {
                 quiet.wait(&mut self.packets).await?;
             }
+
             let mut packet = self.packets.read().await?;
             if is_end(&packet) {
                 return Ok(None);
@@ -253,8 +270,10 @@ impl Events {
             if packet.first() != Some(&OK) {
                 return Err(DriverError::PacketOutOfOrder.into());
             }
+
             packet.drain(..1);
             self.observe(&packet);
+
             match &mut self.skip {
                 None => return Ok(Some(packet)),
                 Some(skip) => {
@@ -276,9 +295,11 @@ impl Events {
         if self.skip.is_some() {
             return None;
         }
+
         let event = self.packets.buffered().next()?.strip_prefix(&[OK])?.to_vec();
         self.packets.consume(1, 1 + event.len());
         self.observe(&event);
+
         Some(event)
     }
 

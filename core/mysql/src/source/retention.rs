@@ -15,6 +15,7 @@ const VARIABLES: [&str; 5] = [
     "max_binlog_total_size",
     "binlog_space_limit",
 ];
+
 const RDS_HOURS: &str = "binlog retention hours";
 
 /// The retention settings by name. On Amazon RDS they include `binlog retention hours`, which is
@@ -24,15 +25,18 @@ const RDS_HOURS: &str = "binlog retention hours";
 /// A query fails.
 pub async fn settings(conn: &mut Conn) -> Result<BTreeMap<String, String>> {
     const DOING: &str = "read the binlog retention";
+
     let names: Vec<String> =
         VARIABLES.into_iter().chain(Provider::VARIABLES).map(literal).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ({})", names.join(", "));
+
     let variables =
         typed::rows::<(String, String)>(conn, &sql).await.map_err(Error::query(DOING))?;
     let mut settings = BTreeMap::from_iter(variables);
     let sql = format!(
         "SELECT COALESCE(value, '') FROM mysql.rds_configuration WHERE name = '{RDS_HOURS}'"
     );
+
     if Provider::detect(&settings).is_some_and(Provider::is_amazon) {
         let hours = match typed::first::<String>(conn, &sql).await {
             Ok(hours) => hours.unwrap_or_default(),
@@ -41,6 +45,7 @@ pub async fn settings(conn: &mut Conn) -> Result<BTreeMap<String, String>> {
         };
         settings.insert(RDS_HOURS.to_owned(), hours);
     }
+
     Ok(settings)
 }
 
@@ -68,6 +73,7 @@ pub async fn purged_gtids(
     if flavor == Flavor::MySql {
         return schema::gtid_purged(conn, flavor).await.map(Some);
     }
+
     let sql = format!(
         "SELECT BINLOG_GTID_POS({}, {})",
         literal(oldest_file),
@@ -76,5 +82,6 @@ pub async fn purged_gtids(
     let text = typed::first::<Option<String>>(conn, &sql)
         .await
         .map_err(Error::query("read the purged GTIDs"))?;
+
     Ok(text.flatten().and_then(|text| GtidSet::parse(flavor, &text).ok()))
 }

@@ -59,6 +59,7 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
         .map_err(Error::query(DOING))?
         .unwrap_or((0, 1024));
     let mut samples: Vec<Sample> = Vec::new();
+
     for some in timestamps.chunks((max_packet / BYTES_PER_TIMESTAMP).clamp(10, timestamps.len())) {
         // MariaDB 11.8 has no text for timestamp 0, and CONCAT_WS leaves NULL out.
         let list: Vec<String> =
@@ -72,10 +73,12 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
                 .filter_map(|(timestamp, text)| sample(*timestamp, text)),
         );
     }
+
     let names = names(&samples);
     if !names.is_empty() {
         return Ok(names);
     }
+
     let current = samples
         .iter()
         .rev()
@@ -85,12 +88,14 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
         offset = offset_text(current),
         "the source's time zone is unknown: its current offset is used for all timestamps"
     );
+
     Ok(vec![offset_text(current)])
 }
 
 /// How many seconds the session's time zone is east of UTC when its clocks show this time.
 pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i32> {
     const DOING: &str = "ask the source for the offset of its time zone";
+
     // Not all servers convert times outside of the range of TIMESTAMP.
     let local = local
         .clamp(date(1970, 1, 3).at(0, 0, 0, 0), date(2038, 1, 17).at(0, 0, 0, 0))
@@ -99,6 +104,7 @@ pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i3
         "SELECT TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', '{local}') - UNIX_TIMESTAMP('{local}')"
     );
     let offset: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+
     offset
         .flatten()
         .ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
@@ -110,17 +116,21 @@ pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i3
 /// A query fails.
 pub async fn default_offset(conn: &mut Conn) -> Result<jiff::tz::Offset> {
     const DOING: &str = "ask the server for the offset of its time zone";
+
     conn.query_drop("SET SESSION time_zone = @@global.time_zone")
         .await
         .map_err(Error::query(DOING))?;
+
     let sql = "SELECT TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
     let seconds: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+
     // TiDB rounds one of the two times and truncates the other, so its answer can be wrong by a
     // second.
     let rounded = seconds
         .flatten()
         .map(|seconds| seconds.saturating_add(30).div_euclid(60).saturating_mul(60));
     let offset = rounded.and_then(|seconds| jiff::tz::Offset::from_seconds(seconds).ok());
+
     offset.ok_or_else(|| {
         Error::query(DOING)(mysql_async::Error::Other("the answer is no offset".into()))
     })
@@ -148,6 +158,7 @@ fn names(samples: &[Sample]) -> Vec<String> {
     if samples.iter().all(|(_, offset)| offset == first) {
         return vec![offset_text(*first)];
     }
+
     let zones = TimeZoneDatabase::bundled();
     let is_like = |name: &str| {
         zones.get(name).is_ok_and(|zone| {
@@ -157,6 +168,7 @@ fn names(samples: &[Sample]) -> Vec<String> {
     let mut names: Vec<String> =
         zones.available().map(|name| name.to_string()).filter(|name| is_like(name)).collect();
     names.sort_by_key(|name| !REGIONS.iter().any(|region| name.starts_with(region)));
+
     names
 }
 
@@ -178,6 +190,7 @@ mod tests {
                 Timestamp::from_second(timestamp).unwrap().to_zoned(zone.clone()).datetime();
             sample(timestamp, &local.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap()
         };
+
         (0..END).step_by(WEEK as usize).map(answer).collect()
     }
 
@@ -186,11 +199,13 @@ mod tests {
         assert_eq!(names(&samples("UTC")), ["+00:00"]);
         assert_eq!(names(&samples("Asia/Tokyo")), ["+09:00"]);
         assert_eq!(names(&samples("America/Phoenix")), ["-07:00"]);
+
         for zone in ["Europe/Berlin", "Asia/Shanghai", "America/New_York", "America/St_Johns"] {
             let names = names(&samples(zone));
             assert!(names.iter().any(|name| name == zone), "{zone}: {names:?}");
             assert!(REGIONS.iter().any(|region| names[0].starts_with(region)), "{names:?}");
         }
+
         assert!(
             !names(&samples("Asia/Shanghai")).contains(&"+08:00".to_owned()),
             "it had summer times"

@@ -88,15 +88,18 @@ pub(crate) async fn connect_with(
     SockRef::from(&stream)
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
         .map_err(io_error)?;
+
     let mut packets = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
     let greeting = packets.read().await?;
     let greeting: HandshakePacket<'_> = ParseBuf(&greeting).parse(()).map_err(io_error)?;
     let mut nonce = greeting.scramble_1_ref().to_vec();
     nonce.extend_from_slice(greeting.scramble_2_ref().unwrap_or_default());
+
     let plugin = match greeting.auth_plugin() {
         Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
         _ => AuthPlugin::MysqlNativePassword,
     };
+
     let mut wanted = more
         | CapabilityFlags::CLIENT_PROTOCOL_41
         | CapabilityFlags::CLIENT_SECURE_CONNECTION
@@ -106,20 +109,25 @@ pub(crate) async fn connect_with(
     if config.tls.is_some() {
         wanted |= CapabilityFlags::CLIENT_SSL;
     }
+
     let capabilities = greeting.capabilities() & wanted;
     let max_packet = MAX_PACKET_BYTES as u32;
     if let Some(given) = &config.tls {
         if !capabilities.contains(CapabilityFlags::CLIENT_SSL) {
             return Err(DriverError::NoClientSslFlagFromServer.into());
         }
+
         packets.write(&bytes_of(&SslRequest::new(capabilities, max_packet, COLLATION))).await?;
         let Some((stream, go_on)) = packets.replace_stream() else {
             return Err(DriverError::PacketOutOfOrder.into());
         };
+
         packets = go_on(secure(stream, &config.host, given).await?);
     }
+
     let password = config.password.0.as_str();
     nonce.resize(NONCE_BYTES, 0);
+
     let proof = plugin.gen_data(Some(password), &nonce);
     let response = HandshakeResponse::new(
         proof.as_deref(),
@@ -131,9 +139,11 @@ pub(crate) async fn connect_with(
         None,
         max_packet,
     );
+
     packets.write(&bytes_of(&response)).await?;
     let method = log_in(&mut packets, plugin, nonce, config).await?;
     packets.allow_large();
+
     // The greeting that `proxy` sends to the library, so that it uses the capabilities negotiated
     // here. The proxy accepts any response, so the nonce and the method are placeholders.
     let agreed = HandshakePacket::new(
@@ -147,12 +157,14 @@ pub(crate) async fn connect_with(
         greeting.status_flags(),
         Some(&b"mysql_native_password"[..]),
     );
+
     let suits_library = matches!(
         method,
         AuthPlugin::MysqlNativePassword
             | AuthPlugin::CachingSha2Password
             | AuthPlugin::MysqlClearPassword
     );
+
     Ok(Login { packets, greeting: bytes_of(&agreed), suits_library })
 }
 
@@ -166,6 +178,7 @@ async fn log_in(
     let password = config.password.0.as_str();
     let is_secure = config.tls.is_some();
     let mut is_key_asked_for = false;
+
     for _ in 0..MAX_ROUNDS {
         let packet = packets.read().await?;
         match packet.as_slice() {
@@ -177,11 +190,13 @@ async fn log_in(
                 let (name, data) = switch.split_at(end);
                 plugin = method(name)?;
                 nonce = data.get(1..).unwrap_or_default().to_vec();
+
                 // MariaDB's methods have 32 random bytes, of which the last may be 0. The others
                 // have 20 and a final 0.
                 if !matches!(plugin, AuthPlugin::Ed25519 | AuthPlugin::MariadbParsec { .. }) {
                     nonce.resize(NONCE_BYTES, 0);
                 }
+
                 match &plugin {
                     AuthPlugin::MysqlClearPassword if config.allows_cleartext() => {
                         packets.write(&[password.as_bytes(), &[0]].concat()).await?;
@@ -218,6 +233,7 @@ async fn log_in(
                         "the server's handshake has no authentication salt",
                     ))
                 };
+
                 plugin.read_add_data(salt).ok_or_else(invalid)?;
                 packets
                     .write(&plugin.gen_data(Some(password), &nonce).ok_or_else(invalid)?)
@@ -238,6 +254,7 @@ async fn log_in(
             _ => return Err(DriverError::PacketOutOfOrder.into()),
         }
     }
+
     Err(DriverError::PacketOutOfOrder.into())
 }
 
@@ -269,6 +286,7 @@ async fn secure(
     let client = tls::client_config(given).map_err(|error| invalid(error.into()))?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(error.into()))?;
     let stream = TlsConnector::from(client).connect(name, stream).await.map_err(io_error)?;
+
     Ok(Box::new(stream))
 }
 

@@ -86,15 +86,18 @@ impl PacketStream {
         loop {
             let mut head = [0; 4];
             within(self.silence, self.stream.read_exact(&mut head)).await?;
+
             let [low, middle, high, number] = head;
             if number != self.sequence {
                 return Err(DriverError::PacketOutOfOrder.into());
             }
+
             self.sequence = number.wrapping_add(1);
             let n_bytes = usize::from(low) | usize::from(middle) << 8 | usize::from(high) << 16;
             if packet.len() + n_bytes > self.max_bytes {
                 return Err(DriverError::PacketTooLarge.into());
             }
+
             packet.reserve_exact(n_bytes);
             let mut left = n_bytes;
             while left > 0 {
@@ -105,10 +108,12 @@ impl PacketStream {
                 }
                 left -= n;
             }
+
             if n_bytes < FULL_PART {
                 break;
             }
         }
+
         match refusal(&packet) {
             Some(error) => Err(error),
             None => Ok(packet),
@@ -120,6 +125,7 @@ impl PacketStream {
     pub(crate) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
         let mut bytes = self.stream.buffer();
         let mut sequence = self.sequence;
+
         std::iter::from_fn(move || {
             let (&[low, middle, high, _], rest) =
                 bytes.split_first_chunk::<4>().filter(|(head, _)| head[3] == sequence)?;
@@ -147,10 +153,12 @@ impl PacketStream {
             bytes.extend_from_slice(part);
             self.sequence = self.sequence.wrapping_add(1);
             rest = after;
+
             if part.len() < FULL_PART {
                 break;
             }
         }
+
         within(self.silence, self.stream.write_all(&bytes)).await?;
         within(self.silence, self.stream.flush()).await
     }

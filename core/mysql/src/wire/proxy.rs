@@ -40,18 +40,23 @@ pub(crate) async fn connect(
         if stream.peer_cred().map_err(io_error)?.pid() != i32::try_from(std::process::id()).ok() {
             return Err(io_error(io::Error::other("another process has connected to our socket")));
         }
+
         let mut library = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
+
         // The library insists on a handshake. Act as the server and accept any response: the real
         // login is done.
         library.write(&greeting).await?;
         library.read().await?;
         library.write(&LOGIN_ACCEPTED).await?;
+
         // The library sees an error of this task as a closed connection.
         let mut library = library.into_stream();
         let mut server = server.into_stream();
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut library, &mut server).await });
+
         Ok(())
     };
+
     let opts = opts.socket(Some(name)).ssl_opts(None).pass(None::<String>);
     Ok(tokio::try_join!(Conn::new(opts), serve)?.0)
 }

@@ -27,6 +27,7 @@ pub(super) fn encrypt(password: &str, nonce: &[u8], pem: &[u8]) -> mysql_async::
     if mixed.len() <= password.len() || key.num_octets() < mixed.len() + PADDING_BYTES {
         return Err(invalid("the server's public key is too short for the password"));
     }
+
     Ok(key.encrypt_block(&mixed, Pkcs1OaepPadding::new(GetRandom)))
 }
 
@@ -47,10 +48,12 @@ fn element(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
     if length < 0x80 {
         return rest.split_at_checked(usize::from(length));
     }
+
     let (length, rest) = rest.split_at_checked(usize::from(length & 0x7F))?;
     if length.len() > 4 {
         return None;
     }
+
     let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
     rest.split_at_checked(length)
 }

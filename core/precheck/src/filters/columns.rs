@@ -25,22 +25,26 @@ pub(super) fn check(
         seen.source.as_ref().ok()?.tables.iter().filter(|it| is_migrated(&it.name)).collect();
     let mut errors: Vec<Error> =
         tables.iter().filter_map(|it| rules.create_sql(&it.name, &it.create_sql).err()).collect();
+
     // The master may have read only part of a dump. The worker checks all of it.
     if !subtask.mode.reads_dump() {
         errors
             .extend(rules.check_list(&Vec::from_iter(tables.iter().map(|it| &it.name)), &[]).err());
     }
     errors.extend(uncovered_shards(&rules, &tables));
+
     let refusal = |error: &Error| {
         Finding::fail(error.to_string())
             .with_code(FindingCode::Error(error.code().number))
             .with_instruction(error.code().workaround)
     };
+
     let mut findings: Vec<Finding> = errors.iter().map(refusal).collect();
     if let Ok(target) = &seen.target {
         let former = former.map(|it| rules_of(it).unwrap_or_default());
         findings.extend(in_target(&rules, former.as_ref(), &tables, target));
     }
+
     findings.extend(absent_columns(subtask, &rules, &tables));
     let desc = "check whether the columns in `ignore-columns` exist and can be left out";
     Some(Check::new("ignored columns", desc, findings, "", format!("source {}", subtask.id.source)))
@@ -75,6 +79,7 @@ fn uncovered_shards(rules: &IgnoredColumns, tables: &[&SourceTable]) -> Vec<Erro
                 .extend(rules.check_covers(&from.name, &to.name, to.table_def.as_ref().ok()).err());
         }
     }
+
     errors
 }
 
@@ -93,6 +98,7 @@ fn in_target(
         else {
             continue;
         };
+
         let projection = rules.of(&table.name);
         for column in projection.ignored_in(there).map(str::to_owned) {
             let was_migrated =
@@ -102,6 +108,7 @@ fn in_target(
             } else {
                 (CheckState::Warn, "To remove it,")
             };
+
             let text = format!(
                 "{name} in the target has the ignored column `{column}`; \
                  DM does not erase its values"
@@ -115,6 +122,7 @@ fn in_target(
                     .with_instruction(instruction),
             );
         }
+
         for key in
             table.table_def.iter().flat_map(|source| projection.colliding_keys(source, there))
         {
@@ -132,6 +140,7 @@ fn in_target(
             );
         }
     }
+
     findings.into_values().collect()
 }
 
@@ -158,9 +167,11 @@ fn absent_columns(
         };
         tables.iter().any(|table| has_it(table) && rules.of(&table.name).ignores(name))
     };
+
     let optional = subtask.ignore_columns.iter().flat_map(|rule| &rule.optional_columns);
     let absent: Vec<String> =
         optional.filter(|name| !exists(name)).map(|name| quote_identifier(name)).collect();
+
     (!absent.is_empty()).then(|| {
         Finding::warn(format!(
             "no matching table has these `optional-columns`: {}",

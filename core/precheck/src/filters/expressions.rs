@@ -15,6 +15,7 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
     let filters =
         subtask.rules().ok().map(|rules| rules.expression_filters).filter(|all| !all.is_empty())?;
     let mut findings = Vec::new();
+
     for filter in &filters {
         let about = format!("expression filter `{}` on {}", filter.name, filter.table);
         let table = source
@@ -28,6 +29,7 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
             );
             continue;
         };
+
         for expression in filter.old.iter().chain(&filter.new) {
             findings.extend(match expression.compile(table_def) {
                 Ok(predicate) => predicate.ignores_case.then(|| {
@@ -47,6 +49,7 @@ pub(super) fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<
             });
         }
     }
+
     let desc = "check whether expression filters fit their tables";
     Some(Check::new(
         "expression filters",

@@ -30,6 +30,7 @@ async fn check(db: &DbConfig) -> Findings {
                 findings.extend(
                     problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))),
                 );
+
                 for (other, it) in seen.iter().filter(|(_, it)| it.identity() != facts.identity()) {
                     // GTIDs, or else binlog positions, of the two servers would be confused.
                     let shared = if it.server_id == facts.server_id {
@@ -44,10 +45,12 @@ async fn check(db: &DbConfig) -> Findings {
                             .with_code(FindingCode::SharedServerId),
                     );
                 }
+
                 seen.push((address, facts));
             }
         }
     }
+
     Ok(findings)
 }
 
@@ -64,6 +67,7 @@ async fn inspect(server: &DbConfig) -> dm_mysql::Result<(ServerFacts, Option<Str
             .await?
             .map(|it| it.to_string()),
     };
+
     let _closed = conn.disconnect().await;
     Ok((facts, problem))
 }

@@ -37,6 +37,7 @@ pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Fi
             None => fail(format!("cannot check the read replica: {}", Chain(&error))),
         });
     }
+
     Ok(findings)
 }
 
@@ -52,6 +53,7 @@ async fn check(
     let mut replica = Inspector::connect(config).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
+
     let names =
         [format!("{}:{}", from.host, from.port), format!("{}:{}", facts.hostname, facts.port)];
     if facts.flavor == Flavor::MariaDb
@@ -69,6 +71,7 @@ async fn check(
             other.primary, names[0]
         )));
     }
+
     // The location of a view is looked up in the binlog, also by a task that does not replicate.
     if !subtask.mode.has_sync() {
         let missing = source.grants.missing(Duty::STREAM, &Databases::all()).names();
@@ -78,6 +81,7 @@ async fn check(
                 .map(|it| Finding::fail(format!("lack of privileges: {it}, for `read-replica`"))),
         );
     }
+
     pair.catch_up(CATCH_UP_LIMIT, || ()).await?;
     pair.check_tables(&Vec::from_iter(source.tables.iter().map(|it| it.name.clone()))).await
 }

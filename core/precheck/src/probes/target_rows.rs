@@ -25,12 +25,15 @@ pub(super) async fn find(
     let mut certain = BTreeSet::new();
     let mut possible = BTreeSet::new();
     let mut findings = Vec::new();
+
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         if source.has_all_tables && target.tables.is_empty() {
             continue;
         }
+
         let meta = gather::meta_tables(subtask).await?;
+
         // The second checkpoint is the original DM's.
         if checkpoints == Checkpoints::Kept
             && (source_position::has_run(&meta).await?
@@ -42,6 +45,7 @@ pub(super) async fn find(
             findings.extend((!subtask.mode.has_source()).then(|| earlier_load(subtask)));
             continue;
         }
+
         certain.extend(target.tables.keys().cloned());
         if !source.has_all_tables {
             let tables =
@@ -49,6 +53,7 @@ pub(super) async fn find(
             possible.extend(possible_targets(subtask, tables.map(|entry| entry.name)));
         }
     }
+
     let possible = &possible - &certain;
     for (tables, text) in [
         (certain, "target tables already have rows"),
@@ -65,7 +70,9 @@ pub(super) async fn find(
             )
         }));
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(findings)
 }
 
@@ -94,6 +101,7 @@ fn possible_targets(
                 .route_table(name, subtask.id.source.as_str())
                 .is_ok_and(|target| target.table == *name)
     };
+
     let is_routed_to = |name: &TableName| {
         let mut routes = subtask
             .routes
@@ -103,6 +111,7 @@ fn possible_targets(
             route.target_table.is_empty() || route.target_table.eq_ignore_ascii_case(&name.table)
         })
     };
+
     tables
         .filter(|name| {
             name.schema != subtask.meta_schema && (keeps_name(name) || is_routed_to(name))

@@ -11,6 +11,7 @@ use crate::{gather::GatheredTarget, verdict::Finding};
 const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list selects. \
                                 Check the spelling of its patterns. If it is right, grant \
                                 SELECT on the databases to migrate.";
+
 /// Each finding repeats its statements, so more databases get one on `*.*`.
 const MAX_GRANTED_SCHEMAS: usize = 20;
 
@@ -21,6 +22,7 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
     let failure = failure(grants, &[Duty::ReadTables], &databases);
     let failure = failure
         .map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
+
     let warning = |duty, without: &str| {
         let missing = Some(grants.widen(&grants.missing(&[duty], &databases)))
             .filter(|missing| !missing.is_empty())?;
@@ -28,27 +30,32 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
             format!("lack of privileges: {}; without it, {without}", missing.names().join(", "));
         Some(Finding::warn(text).with_instruction(fix("source", grants, &missing)))
     };
+
     let mut findings = Vec::from_iter(failure);
     findings.extend(warning(
         Duty::InspectInnoDb,
         "the copy cannot see InnoDB's history list or detect a truncated table",
     ));
+
     let avoid = |provider| {
         format!("If {provider} denies that privilege, run no DDL on the source during the copy.")
     };
     let blocked =
         warning(Duty::ReleaseTables, "DDL on a source table is blocked until the full copy ends");
     findings.extend(blocked.map(|finding| finding.on_provider(provider, avoid)));
+
     if product == Product::MySql && !schemas.is_empty() {
         let without = "the copy cannot open a read view while the source commits without a pause, \
                        unless the task has `--consistency flush`";
         findings.extend(warning(Duty::LockTables, without));
+
         if provider.is_none() {
             let without = "the copy locks the tables of a source that commits without a pause, \
                            and transactions of the application can fail with a deadlock";
             findings.extend(warning(Duty::LockServer, without));
         }
     }
+
     findings
 }
 
@@ -80,6 +87,7 @@ pub(super) fn of_target(
         let statements = grants.statements_for(&[duty], &Databases::default());
         if statements.is_empty() { text } else { format!("{text}: {}", statements.join(" ")) }
     };
+
     for table in &denied.jobs {
         findings.push(Finding::fail(unreadable(
             table,
@@ -87,6 +95,7 @@ pub(super) fn of_target(
             "no DDL can be replicated",
         )));
     }
+
     for table in &denied.blockers {
         let effect = "query-status cannot name a transaction that blocks a DDL";
         findings.push(Finding::warn(unreadable(table, Duty::ListDdlBlockers, effect)));
@@ -109,11 +118,13 @@ pub(super) fn of_target(
     let mut duties =
         vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::InspectInnoDb];
     duties.extend(has_foreign_keys.then_some(Duty::CreateForeignKeys));
+
     let missing = printable(grants, &duties, &databases(schemas));
     let fix = fix("target", grants, &missing);
     let others = missing.names().into_iter().filter(|privilege| !own.names().contains(privilege));
     findings
         .extend(others.map(|privilege| Finding::warn(lack_of(privilege)).with_instruction(&fix)));
+
     findings
 }
 
@@ -165,6 +176,7 @@ mod tests {
                 .map(|finding| finding.severity)
                 .collect()
         };
+
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD, LOCK TABLES ON *.*"), []);
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, LOCK TABLES ON *.*"), [Warn]);
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD ON *.*"), [Warn]);

@@ -21,10 +21,12 @@ pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check
                 groups.entry((check.name, finding.code)).or_default().push((check_idx, idx));
             }
         }
+
         let mut ranked =
             Vec::from_iter(groups.values().flat_map(|group| group.iter().copied().enumerate()));
         ranked.sort_unstable();
         let Some(&first_omitted) = ranked.get(limit) else { continue };
+
         for group in groups.values() {
             let n_shown =
                 group.iter().copied().enumerate().take_while(|it| *it < first_omitted).count();
@@ -36,12 +38,15 @@ pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check
             omitted.extend_from_slice(rest);
         }
     }
+
     omitted.sort_unstable();
     for (check_idx, idx) in omitted.into_iter().rev() {
         checks[check_idx].findings.remove(idx);
     }
+
     for check in checks.iter_mut().filter(|_| limits.warnings == 0) {
         check.findings.retain(|it| it.severity == CheckState::Fail);
     }
+
     checks
 }

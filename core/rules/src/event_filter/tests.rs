@@ -128,6 +128,7 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
         let filter = filter(&[rule("shop", "*", events, &[], action)]);
         assert_eq!(filter.evaluate_together("shop", "t", &both, None), want, "{action} {events:?}");
     }
+
     let mixed = filter(&[
         rule("shop", "", &["drop index"], &[], "Ignore"),
         rule("shop", "*", &["modify constraint"], &[], "Error"),

@@ -45,6 +45,7 @@ fn tokens(pattern: &str) -> Option<Vec<Token>> {
     if pattern.starts_with('~') {
         return None;
     }
+
     let mut tokens = Vec::new();
     let mut rest = pattern.chars();
     while let Some(c) = rest.next() {
@@ -58,6 +59,7 @@ fn tokens(pattern: &str) -> Option<Vec<Token>> {
             (c, _) => Token::Character(c),
         });
     }
+
     Some(tokens)
 }
 

@@ -34,6 +34,7 @@ impl Regexes {
         if let Some(regex) = self.compiled.get(&key) {
             return Ok(regex.clone());
         }
+
         self.count(text)?;
         let built = RegexBuilder::new(text).case_insensitive(ignores_case).build();
         let regex =
@@ -50,6 +51,7 @@ impl Regexes {
         if self.counted.contains(text) {
             return Ok(());
         }
+
         // Always measured case-insensitively, so that `case-sensitive` of a source cannot
         // invalidate an accepted task.
         let size_bytes = match meta::Builder::new()
@@ -63,8 +65,10 @@ impl Regexes {
         if self.size_bytes.saturating_add(size_bytes) > LIMIT_MIB << 20 {
             return Err(PatternError::TooLarge { pattern: text.to_owned() });
         }
+
         self.size_bytes += size_bytes;
         self.counted.insert(text.to_owned());
+
         Ok(())
     }
 }

@@ -79,6 +79,7 @@ fn case_counts_only_when_asked() {
     assert!(!pattern.matches("shop_B1"));
     assert!(!pattern.matches("Shop_b1"));
     assert!(matches("Shop_[A-C]*", "sHOP_b1"));
+
     let regex =
         Pattern::compile("~^Shop", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
     assert!(!regex.matches("shop"));
@@ -87,6 +88,7 @@ fn case_counts_only_when_asked() {
 /// Decides by definition: tries every way a pattern could spell the name.
 fn naive(pattern: &[char], name: &[char]) -> bool {
     let Some((first, rest)) = pattern.split_first() else { return name.is_empty() };
+
     match first {
         '*' => (0..=name.len()).any(|n| naive(rest, &name[n..])),
         '?' => !name.is_empty() && naive(rest, &name[1..]),
@@ -96,6 +98,7 @@ fn naive(pattern: &[char], name: &[char]) -> bool {
                 ['!', set @ ..] if !set.is_empty() => (true, set),
                 set => (false, set),
             };
+
             let mut members = Vec::new();
             let mut i = 0;
             while i < set.len() {
@@ -107,6 +110,7 @@ fn naive(pattern: &[char], name: &[char]) -> bool {
                     i += 1;
                 }
             }
+
             !name.is_empty()
                 && members.contains(&name[0]) != negated
                 && naive(&rest[end + 1..], &name[1..])

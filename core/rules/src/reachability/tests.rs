@@ -16,6 +16,7 @@ fn router(rules: &[&str]) -> Router {
             Rule { schema_pattern, table_pattern, target_schema, target_table, ..Rule::default() }
         })
         .collect();
+
     Router::compile(&rules, CaseSensitivity::Insensitive).unwrap()
 }
 
@@ -29,6 +30,7 @@ fn allowed(dbs: &[&str], tables: &[(&str, &str)]) -> BlockAllowList {
         do_tables: tables.iter().map(pair).collect(),
         ..block_allow::Rule::default()
     };
+
     BlockAllowList::compile(&rule, CaseSensitivity::Insensitive).unwrap()
 }
 
@@ -70,6 +72,7 @@ fn a_way_is_found_where_there_is_one() {
         (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.old", Reachability::Route),
         (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.items", Reachability::Route),
     ];
+
     for (rules, dbs, tables, target, way) in cases {
         let (schema, table) = target.split_once('.').unwrap();
         let found = router(rules).way_to(&TableName::new(schema, table), &allowed(dbs, tables));
@@ -90,13 +93,16 @@ fn no_table_comes_by_a_way_that_there_is_not() {
         "~^b.* -> x",
         "a.~t -> x.v",
     ];
+
     const DBS: &[&[&str]] = &[&[], &["a"], &["b*"], &["a", "x"], &["~b$"]];
     const TABLES: &[&[(&str, &str)]] =
         &[&[], &[("a", "t")], &[("*", "u")], &[("a", "u"), ("b", "t")]];
+
     let names: Vec<TableName> = ["a", "b", "x"]
         .iter()
         .flat_map(|s| ["t", "u", "v"].map(|t| TableName::new(*s, t)))
         .collect();
+
     for (n, first) in RULES.iter().enumerate() {
         for second in &RULES[n..] {
             let rules = if first == second { vec![*first] } else { vec![*first, *second] };
@@ -114,6 +120,7 @@ fn no_table_comes_by_a_way_that_there_is_not() {
                         );
                     }
                 }
+
                 for name in names.iter().filter(|name| allowed.allows_table(name)) {
                     let Ok(to) = router.route_table(name, "") else { continue };
                     let way = router.way_to(&to.table, &allowed);
@@ -154,6 +161,7 @@ fn a_foreign_key_parent_keeps_its_name_unless_a_route_involves_it() {
     let keeps_name = |schema: &str, table: &str| {
         router.parent_keeps_name(&TableName::new(schema, table), &allowed)
     };
+
     assert!(keeps_name("shop", "users"), "replicated without a route");
     assert!(keeps_name("other", "users"), "not replicated");
     assert!(!keeps_name("shop", "new"), "the target of a route");

@@ -56,6 +56,7 @@ fn two_matches_on_one_level_are_an_error() {
         rule("a", "", "x", ""),
         rule("?", "", "y", ""),
     ]);
+
     let error = router.route_table(&TableName::new("ab", "t1"), "s").unwrap_err();
     assert_eq!(error.code().number, 40080);
     assert_eq!(
@@ -74,6 +75,7 @@ fn values_are_extracted_in_the_order_table_schema_source() {
         Some(ExtractSchema { schema_regexp: "shop_(.*)".into(), target_column: "c_schema".into() });
     extracting.extract_table =
         Some(ExtractTable { table_regexp: "nothing_(.*)".into(), target_column: "c_table".into() });
+
     let target = router(&[extracting])
         .route_table(&TableName::new("shop_07", "orders_1"), "mysql-01")
         .unwrap();
@@ -89,6 +91,7 @@ fn incomplete_rules_and_bad_patterns_do_not_compile() {
     let mut bad_extract = rule("a", "b", "c", "");
     bad_extract.extract_table =
         Some(ExtractTable { table_regexp: "(".into(), target_column: "c".into() });
+
     for rule in [
         rule("", "b", "c", ""),
         rule("a", "b", "", ""),
@@ -124,10 +127,12 @@ proptest! {
                 .unwrap()
                 .matches(name)
         };
+
         let by_schema: Vec<&Rule> =
             rules.iter().filter(|rule| hit(&rule.schema_pattern, &schema)).collect();
         let (tables, schemas): (Vec<&Rule>, Vec<&Rule>) =
             by_schema.into_iter().partition(|rule| !rule.table_pattern.is_empty());
+
         let tables: Vec<&Rule> =
             tables.into_iter().filter(|rule| hit(&rule.table_pattern, &table)).collect();
         let counted = if tables.is_empty() { schemas } else { tables };

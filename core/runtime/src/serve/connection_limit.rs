@@ -89,8 +89,10 @@ impl Connections {
         } else if inner.present.len() >= self.bounds.all {
             inner.push_out(|_| true)?;
         }
+
         let number = inner.next;
         inner.next += 1;
+
         let leave = CancellationToken::new();
         inner.present.insert(
             number,
@@ -103,6 +105,7 @@ impl Connections {
                 leave: leave.clone(),
             },
         );
+
         drop(inner);
         Some(ConnectionSlot { connections: self.clone(), number, leave })
     }

@@ -57,15 +57,18 @@ impl<K: PartialEq, V> Answers<K, V> {
                 .await;
             found.ok().and_then(|found| found.as_ref().map(|(_, answer)| Arc::clone(answer)))
         };
+
         let _turn = tokio::select! {
             biased;
             Some(answer) = of_others => return Ok(answer),
             turn = timeout(PATIENCE, slot.turn.lock()) => turn,
         };
+
         let began_at = Instant::now();
         let answer = Arc::new(query.await?);
         slot.newest.send_replace(Some((began_at, Arc::clone(&answer))));
         self.forget_older_than(max_age, &slot);
+
         Ok(answer)
     }
 
@@ -74,6 +77,7 @@ impl<K: PartialEq, V> Answers<K, V> {
         if let Some((_, slot)) = slots.iter().find(|(known, _)| *known == key) {
             return Arc::clone(slot);
         }
+
         let slot =
             Arc::new(Slot { newest: watch::Sender::new(None), turn: tokio::sync::Mutex::new(()) });
         slots.push((key, Arc::clone(&slot)));
@@ -130,6 +134,7 @@ mod tests {
         {
             assert_eq!(answers.get(key, max_age, query(Ok(own))).await, Ok(Arc::new(expected)));
         }
+
         assert!(answers.slots.lock().is_empty());
     }
 }

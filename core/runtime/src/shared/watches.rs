@@ -65,15 +65,18 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
         all.retain(|(_, running)| {
             running.upgrade().is_some_and(|running| running.values.has_changed().is_ok())
         });
+
         if let Some(running) =
             all.iter().find(|(known, _)| *known == key).and_then(|(_, running)| running.upgrade())
         {
             running.joined.notify_one();
             return Subscription { values: running.values.clone(), _running: running };
         }
+
         let (sender, values) = watch::channel(V::default());
         let joined = Arc::new(Notify::new());
         let task = task(Publisher { values: sender, joined: Arc::clone(&joined) });
+
         // The span of the first subscriber would name a task that may be gone.
         let task = runtime().spawn(
             Box::pin(task).instrument(error_span!(parent: None, "task", component = self.name)),
@@ -83,6 +86,7 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
             joined,
             _task: AbortOnDropHandle::new(task),
         });
+
         all.push((key, Arc::downgrade(&running)));
         Subscription { values, _running: running }
     }
@@ -113,12 +117,14 @@ mod tests {
     #[tokio::test]
     async fn a_task_outlives_the_runtime_of_its_first_subscriber_but_not_its_last_subscriber() {
         static WATCHES: Watches<u8, u8> = Watches::new("test");
+
         let first = isolated::run("first", async { WATCHES.subscribe(1, count_subscribers) })
             .await
             .unwrap();
         let mut second = WATCHES.subscribe(1, count_subscribers);
         drop(first);
         assert!(second.values.wait_for(|count| *count == 2).await.is_ok());
+
         let mut values = second.values.clone();
         drop(second);
         assert!(values.wait_for(|_| false).await.is_err());

@@ -54,14 +54,17 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
                 }
             }
         }
+
         event.record(&mut fields);
         if *event.metadata().level() <= Level::INFO {
             super::recent::record(&fields.clone().into_text(event.metadata()));
         }
+
         let line = match self.format {
             Format::Text => fields.into_text(event.metadata()),
             Format::Json => fields.into_json(event.metadata()),
         };
+
         // A full disk must not stop the process.
         let _written = self.writer.make_writer().write_all(line.as_bytes());
     }
@@ -94,6 +97,7 @@ impl Fields {
             meta.line().unwrap_or(0),
             self.message
         );
+
         for (name, value) in self.values {
             let text = unquoted(value);
             let needs_quotes = text.is_empty()
@@ -105,6 +109,7 @@ impl Fields {
                 format!(" [{name}={text}]")
             };
         }
+
         line + "\n"
     }
 
@@ -120,6 +125,7 @@ impl Fields {
             .chain(self.values)
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
+
         format!("{}\n", Value::Object(object))
     }
 }

@@ -33,6 +33,7 @@ impl Lines {
         let line = format!("{:.MAX_LINE_CHARS$}\n", line.trim_end());
         self.n_bytes += line.len();
         self.lines.push_back(line.into());
+
         while self.n_bytes > MAX_BYTES
             && let Some(oldest) = self.lines.pop_front()
         {

@@ -37,19 +37,23 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
                 tbs.read_optional(|version| {
                     version.read_tagged(yasna::Tag::context(0), |v| v.read_der())
                 })?;
+
                 // serial number, signature, issuer, validity
                 for _ in 0..4 {
                     tbs.next().read_der()?;
                 }
+
                 let subject = tbs.next().read_der()?;
                 rest(tbs)?;
                 Ok(subject)
             })?;
+
             rest(certificate)?;
             Ok(subject)
         })
     })
     .ok()?;
+
     // Name ::= SEQUENCE OF SET OF SEQUENCE { type, value }
     let mut found = None;
     yasna::parse_der(&subject, |reader| {
@@ -67,6 +71,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
         })
     })
     .ok()?;
+
     found
 }
 
@@ -100,11 +105,13 @@ impl ClientCertVerifier for NamedClients {
         {
             return Ok(verified);
         }
+
         warn!(
             name = name.unwrap_or_default(),
             allowed = self.allowed.join(","),
             "refused a client by its common name"
         );
+
         Err(Error::InvalidCertificate(rustls::CertificateError::ApplicationVerificationFailure))
     }
 

@@ -73,6 +73,7 @@ impl PemFiles {
         for authority in certificates(&self.ca)? {
             roots.add(authority).map_err(refused(&self.ca))?;
         }
+
         let roots = Arc::new(roots);
         let chain = certificates(&self.cert)?;
         Ok(Loaded {
@@ -101,6 +102,7 @@ impl PemFiles {
             .with_single_cert(chain, private_key(&self.key)?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+
         Ok(config)
     }
 
@@ -122,6 +124,7 @@ impl PemFiles {
             .with_client_auth_cert(chain, private_key(&self.key)?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
+
         Ok(config)
     }
 }

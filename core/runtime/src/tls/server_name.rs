@@ -48,9 +48,11 @@ impl ServerCertVerifier for NamedServers {
             now,
             self.algorithms.all,
         )?;
+
         if !has_wildcard_for(end_entity, host) {
             verify_server_name(&parsed, host)?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 
@@ -83,6 +85,7 @@ fn has_wildcard_for(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> 
     else {
         return false;
     };
+
     let wildcard = format!("*.{domain}");
     dns_names(certificate)
         .is_ok_and(|names| names.iter().any(|it| it.eq_ignore_ascii_case(wildcard.as_bytes())))
@@ -96,6 +99,7 @@ fn dns_names(certificate: &CertificateDer<'_>) -> yasna::ASN1Result<Vec<Vec<u8>>
             rest(certificate).map(|()| fields)
         })
     })?;
+
     let mut names = Vec::new();
     for extensions in fields.iter().filter(|field| field.tag() == Tag::context(3)) {
         // Extension ::= SEQUENCE { extnID, critical DEFAULT FALSE, extnValue }
@@ -104,17 +108,20 @@ fn dns_names(certificate: &CertificateDer<'_>) -> yasna::ASN1Result<Vec<Vec<u8>>
                 extension.read_sequence(|parts| {
                     let kind = parts.next().read_oid()?;
                     parts.read_optional(|critical| critical.read_bool())?;
+
                     let value = parts.next().read_bytes()?;
                     if kind.components().as_slice() == ALTERNATIVE_NAMES {
                         names = yasna::parse_der(&value, |it| {
                             it.collect_sequence_of(|name| name.read_tagged_der())
                         })?;
                     }
+
                     Ok(())
                 })
             })
         })?;
     }
+
     Ok(names
         .iter()
         .filter(|name| name.tag() == Tag::context(2))

@@ -59,19 +59,23 @@ async fn server(tls: Tls) -> (SocketAddr, Shutdown) {
         Some(tls),
         shutdown.clone(),
     ));
+
     (addr, shutdown)
 }
 
 /// The status page over TLS, or why not.
 async fn status(addr: SocketAddr, tls: &Tls) -> io::Result<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     // gRPC's protocol is not asked for here
     let mut config = (*tls.configs().1).clone();
     config.alpn_protocols.clear();
+
     let name = ServerName::try_from("127.0.0.1").unwrap();
     let stream = TcpStream::connect(addr).await?;
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     stream.write_all(b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await?;
+
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     Ok(answer)
@@ -110,6 +114,7 @@ async fn a_wildcard_stands_for_one_label_also_before_a_single_one() {
     };
     assert!(accepts(&tls, "pod-0.PEER").await);
     assert!(!accepts(&stranger, "pod-0.peer").await);
+
     for host in ["peer", "a.b.peer", "pod-0.other", "pod-0.peer.com", "127.0.0.2"] {
         assert!(!accepts(&tls, host).await, "{host}");
     }
@@ -171,9 +176,11 @@ fn what_cannot_be_used_is_named() {
     let mut missing = files(folder.path(), &[]);
     missing.cert = folder.path().join("nowhere.pem").display().to_string();
     assert!(Tls::load(missing).unwrap_err().to_string().contains("nowhere.pem"));
+
     let mut swapped = files(folder.path(), &[]);
     swapped.key = swapped.cert.clone();
     assert!(Tls::load(swapped).unwrap_err().to_string().contains("holds no private key"));
+
     let (other, _, _) = identity("us");
     let mut mixed = files(folder.path(), &[]);
     mixed.key = other.path().join("key.pem").display().to_string();
@@ -189,6 +196,7 @@ async fn a_pinned_client_accepts_only_its_certificate() {
         fs::write(&path, signed.cert.pem() + &signed.signing_key.serialize_pem()).unwrap();
         path
     });
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let tls = Tls::pinned_server(&own).unwrap();
@@ -198,6 +206,7 @@ async fn a_pinned_client_accepts_only_its_certificate() {
         Some(tls),
         Shutdown::new(),
     ));
+
     for (path, is_accepted) in [(own, true), (other, false)] {
         let fingerprint = Fingerprint::of_file(&path).unwrap().to_string().parse().unwrap();
         let limits = ChannelLimits { connect: HANDSHAKE_LIMIT, keepalive: HANDSHAKE_LIMIT };
@@ -205,5 +214,6 @@ async fn a_pinned_client_accepts_only_its_certificate() {
             Dialer::new(limits, Some(Tls::pinned_client(fingerprint))).connect(&addr).await;
         assert_eq!(connected.is_ok(), is_accepted, "{connected:?}");
     }
+
     "sha256:abcd".parse::<Fingerprint>().unwrap_err();
 }

@@ -60,10 +60,12 @@ impl Text {
                 None => text.refuse(sql, "the lock cannot read it"),
             }
         }
+
         if text.has_steps {
             text.add_opaque(&statements.join("; "));
             text.may_change_values = true;
         }
+
         text
     }
 
@@ -82,6 +84,7 @@ impl Text {
         ) {
             words.drain(1..3);
         }
+
         words.join(" ")
     }
 
@@ -95,6 +98,7 @@ impl Text {
             self.add_opaque(piece.text());
             self.may_change_values = true;
         }
+
         match &piece.statement().body {
             Body::AlterTable(alter) => {
                 if alter.ignore {
@@ -235,6 +239,7 @@ impl Text {
         {
             self.add_opaque(&sql);
         }
+
         self.columns.insert(ElementKey::column(&def.column.name), sql);
     }
 

@@ -34,6 +34,7 @@ impl<'a> Draft<'a> {
                 tables.len() - 1
             });
         }
+
         let joined =
             if tables.len() > 1 { join(&tables.iter().collect::<Vec<_>>()).ok() } else { None };
         let table_def = joined.or_else(|| tables.first().cloned()).unwrap_or_default();
@@ -43,6 +44,7 @@ impl<'a> Draft<'a> {
             Writers::new(),
         );
         let differences: Vec<_> = tables.iter().map(|table| draft.differences(table)).collect();
+
         for (shard, (id, _)) in shards {
             for (element, definition) in &differences[positions[id]] {
                 let fits = element.join(&draft.current(element), definition).is_some();
@@ -54,6 +56,7 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+
         draft.record.history.enrolled.extend(shards.keys().copied().cloned());
         draft.record
     }
@@ -65,6 +68,7 @@ impl<'a> Draft<'a> {
         for (shard, (_, table)) in std::mem::take(&mut self.writers) {
             if self.record.history.enrolled.insert(shard.clone()) {
                 self.record.history.ddl_log.enter([shard], table);
+
                 let missing = self
                     .record
                     .table_def
@@ -76,6 +80,7 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+
         self.record
     }
 
@@ -90,6 +95,7 @@ impl<'a> Draft<'a> {
     ) -> Result<Self, CohortObstacle> {
         let (_, table) = cohort.first().after;
         let mut differences = self.differences(table);
+
         // If other shards have a column that the record lacks, it was added without the lock. The
         // target stays as the operator left it.
         differences.retain(|(element, definition)| {
@@ -97,10 +103,12 @@ impl<'a> Draft<'a> {
                 || !self.current(element).is_absent()
                 || self.writers.values().all(|(_, other)| element.of(other).is_absent())
         });
+
         let lateness = self.record.history.ddl_log.lateness(table);
         if let Some(why) = self.mismatch(table, &differences, lateness, authority) {
             return Err(self.reject_joiner(cohort, &differences, lateness, &why));
         }
+
         let mut next = self.clone();
         for (element, definition) in &differences {
             next.open(element);
@@ -110,10 +118,12 @@ impl<'a> Draft<'a> {
             next.check_filler(element, &needed, authority)?;
             element.set(&mut next.record.table_def, needed, table);
         }
+
         for rollout in &mut next.record.history.rollouts {
             for waiter in cohort.waiters() {
                 let shard = &waiter.ticket.shard;
                 let (_, table) = waiter.after;
+
                 // A shard that is copied again may have left values in a column that it no longer
                 // has. `announce_actual` records that too.
                 if waiter.has_written {
@@ -123,16 +133,19 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+
         next.admit(cohort);
         next.record
             .history
             .ddl_log
             .enter(cohort.waiters().map(|waiter| &waiter.ticket.shard), table);
+
         next.generate(
             self.record.table_def.clone(),
             DdlKind::Expand,
             Some(&cohort.first().ticket.shard),
         );
+
         Ok(next)
     }
 
@@ -152,6 +165,7 @@ impl<'a> Draft<'a> {
             (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table)))
                 .then_some((element, own))
         });
+
         differences.collect()
     }
 
@@ -175,13 +189,16 @@ impl<'a> Draft<'a> {
                 element.of(merged)
             ));
         }
+
         if authority >= DdlAuthority::Operator {
             return None;
         }
+
         let mut added = differences
             .iter()
             .filter_map(|(_, own)| own.as_column())
             .filter(|it| merged.column(&it.name).is_none());
+
         // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN,
         // unless the log shows that there was none.
         if lateness != Lateness::CanRepeat
@@ -194,6 +211,7 @@ impl<'a> Draft<'a> {
                 "it has {added} and lacks {lacked}, which may be one column under two names"
             ));
         }
+
         if lateness == Lateness::CannotRepeat
             && authority == DdlAuthority::Lock
             && !self.is_in_use(table)
@@ -202,10 +220,12 @@ impl<'a> Draft<'a> {
                 "the target has run a DDL since then that would have to change its rows".to_owned(),
             );
         }
+
         // ADD COLUMN cannot be generated if the definition omits details, such as the digits of
         // FLOAT(7,2), or if the other shards' rows would get no constant value (`filler`).
         let unknown =
             added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
+
         Some(format!(
             "the target can get {} only from the DDL of another shard",
             ElementKey::column(&unknown.name)
@@ -243,6 +263,7 @@ impl<'a> Draft<'a> {
             );
             return CohortObstacle { reason, cause: WaitCause::TooOld };
         }
+
         CohortObstacle {
             reason: format!("{shards} waits until the target takes its rows: {why}."),
             cause: WaitCause::TooNew,

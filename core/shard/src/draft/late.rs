@@ -28,6 +28,7 @@ impl<'a> Draft<'a> {
         let has_skipped =
             |shard: &Shard| ddl.as_ref().is_some_and(|ddl| log.has_skipped(shard, ddl));
         let all = self.writers.keys().chain(&self.undefined).copied();
+
         all.filter(|shard| arrived.binary_search(shard).is_err() && !has_skipped(shard))
             .cloned()
             .collect()
@@ -55,6 +56,7 @@ impl<'a> Draft<'a> {
                 .iter()
                 .map(move |waiter| log.repeated_by(&waiter.ticket.shard, ddl.as_ref()?))
         });
+
         cohort.classes.iter().any(|class| !class.ddl.cut.is_empty())
             && BTreeSet::from_iter(repeated).len() > 1
     }

@@ -20,8 +20,10 @@ impl<'a> Draft<'a> {
         if cohort.classes.iter().any(|class| class.ddl.repartitioning.as_ref() != Some(clauses)) {
             return None;
         }
+
         let change = Fingerprint::of_parts(clauses.iter().cloned());
         let mut next = self.clone();
+
         // A statement such as `COALESCE PARTITION 1` may come several times, so a shard passes only
         // its oldest entry.
         let pending = &mut next.record.history.repartitionings;
@@ -31,6 +33,7 @@ impl<'a> Draft<'a> {
                     .iter_mut()
                     .any(|entry| entry.change == change && entry.awaited.remove(shard))
             });
+
         next.admit(cohort);
         if cohort.is_repetition() {
             next.log_ddl(cohort);
@@ -38,6 +41,7 @@ impl<'a> Draft<'a> {
             let awaited = self.awaited_at_switch(cohort).into_iter().chain(followers).collect();
             next.record.history.repartitionings.push(Repartitioning { change, awaited });
             next.log_ddl(cohort);
+
             let first = cohort.first();
             next.run = Some(TargetStatements {
                 kind: DdlKind::Expand,
@@ -47,6 +51,7 @@ impl<'a> Draft<'a> {
                 sql_mode: first.sql_mode,
             });
         }
+
         Some(next)
     }
 
@@ -59,6 +64,7 @@ impl<'a> Draft<'a> {
         if behind.is_empty() || !cohort.ddl().removes_rows {
             return Ok(());
         }
+
         let shards = some_of(&Vec::from_iter(behind.into_iter().cloned()));
         Err(CohortObstacle::for_operator(&format!(
             "{shards} has not run every change of the target's partitions, \

@@ -27,11 +27,14 @@ impl<'a> Draft<'a> {
         if cohort.is_joining() {
             return self.join(cohort, authority);
         }
+
         self.check_arrival(cohort, authority)?;
+
         // Record the new definitions. A *class* is the part of the cohort with identical SQL and
         // table definitions.
         let mut next = self.clone();
         let mut changed = Vec::new();
+
         // For each element: whether its change concerns the target. Decided once, by the first
         // class that changes it.
         let mut is_known = BTreeMap::new();
@@ -45,8 +48,10 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+
         next.admit(cohort);
         next.log_ddl(cohort);
+
         // Give each changed element of the target (`record.table_def`) the definition that all
         // shards need.
         let from = next.record.table_def.clone();
@@ -55,6 +60,7 @@ impl<'a> Draft<'a> {
             next.check_filler(&change.element, &needed, authority)?;
             change.element.set(&mut next.record.table_def, needed, after);
         }
+
         // Keep an index that a foreign key needs: its replacement is only added with the last
         // shard.
         for &(ElementChange { element, .. }, after) in &changed {
@@ -64,6 +70,7 @@ impl<'a> Draft<'a> {
                 element.set(merged, old, after);
             }
         }
+
         next.drop_replaced_keys();
         for class in &cohort.classes {
             class
@@ -72,8 +79,10 @@ impl<'a> Draft<'a> {
                 .iter()
                 .try_for_each(|change| self.check_added(&next, class, change, authority))?;
         }
+
         next.follow_options(cohort);
         next.record.history.sql_mode = Some(cohort.first().sql_mode);
+
         let elements: BTreeSet<&ElementKey> =
             changed.iter().map(|(change, _)| &change.element).collect();
         if authority < DdlAuthority::ByHand {
@@ -82,6 +91,7 @@ impl<'a> Draft<'a> {
         if cohort.ddl().is_switch() {
             changed.iter().for_each(|(change, _)| next.complete_switch(change));
         }
+
         Ok(next)
     }
 
@@ -96,6 +106,7 @@ impl<'a> Draft<'a> {
             !self.current(&change.element).is_absent()
                 && self.check_added(self, class, change, DdlAuthority::Lock).is_err()
         });
+
         differing.map(|(_, change)| change.element.clone()).collect()
     }
 
@@ -114,6 +125,7 @@ impl<'a> Draft<'a> {
                     .rollout(element)
                     .is_some_and(|rollout| rollout.is_filled(shard))
         };
+
         !cohort.is_joining()
             && !cohort.ddl().is_switch()
             && cohort.ddl().changes.iter().all(is_kept)
@@ -133,9 +145,11 @@ impl<'a> Draft<'a> {
         else {
             return Ok(());
         };
+
         if column::filler(old) == column::filler(new) {
             return Ok(());
         }
+
         // `filled` are the shards that lack the column. If an operator overrides the check, their
         // rows no longer match the default, so they are marked `stale`.
         let filled = shards_of(&rollout.parties(&self.writers), |it| it.is_filled);
@@ -143,10 +157,12 @@ impl<'a> Draft<'a> {
             self.open(element).stale.extend(filled);
             return Ok(());
         }
+
         let reason = format!(
             "The change waits until {} has added {element}, because it changes the default.",
             some_of(&filled)
         );
+
         Err(CohortObstacle { reason, cause: WaitCause::Shards(filled) })
     }
 
@@ -161,9 +177,11 @@ impl<'a> Draft<'a> {
         {
             return Err(CohortObstacle::for_operator(danger));
         }
+
         if !cohort.ddl().is_switch() || authority == DdlAuthority::ByHand {
             return Ok(());
         }
+
         let n_arrived = cohort.waiters().count();
         let n_shards = n_arrived + self.awaited_at_switch(cohort).len();
         if n_arrived < n_shards {
@@ -174,8 +192,10 @@ impl<'a> Draft<'a> {
                 "The DDL waits until all shards have come to the same change ({what}); \
                  {n_arrived} of {n_shards} have."
             );
+
             return Err(CohortObstacle { reason, cause: WaitCause::Switch });
         }
+
         if authority == DdlAuthority::Lock { self.check_partitions(cohort) } else { Ok(()) }
     }
 
@@ -192,12 +212,14 @@ impl<'a> Draft<'a> {
         if !is_unknown || self.record.history.rollout(element).is_some() {
             return true;
         }
+
         if (current.is_absent() && after.as_column().is_some())
             || self.writers.values().all(|(_, table)| element.of(table).is_same(before))
         {
             element.set(&mut self.record.table_def, before.clone(), class.waiters[0].after.1);
             return true;
         }
+
         // Dropping what the target does not have needs no change.
         !after.is_absent() || !current.is_absent()
     }
@@ -206,11 +228,13 @@ impl<'a> Draft<'a> {
     /// becomes `stale`: its old values remain in the target.
     fn announce(&mut self, cohort: &Cohort<'_>, class: &ShardClass<'_>, change: &ElementChange) {
         let rollout = self.open(&change.element);
+
         // Allow the target to lose its old definition if the DDL drops, narrows or renames the
         // element.
         rollout.may_contract |=
             change.contracts() || class.ddl.origin(&change.element) != change.element;
         rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
+
         // `ALTER c SET DEFAULT` states no type (`text` is `None`). If a filtered MODIFY has
         // narrowed `c` in the shard, keep the wider type, so that the filtered change does not
         // reach the target this way.
@@ -220,6 +244,7 @@ impl<'a> Draft<'a> {
             if change.before.as_column().is_some() && change.after.is_absent() {
                 rollout.stale.insert(waiter.ticket.shard.clone());
             }
+
             let shard = &waiter.ticket.shard;
             let kept = keeps_type
                 .then(|| change.element.join(&change.after, rollout.announced(shard)))
@@ -241,6 +266,7 @@ impl<'a> Draft<'a> {
         let current = self.current(element);
         let Some(rollout) = self.record.history.rollout(element) else { return Ok(current) };
         let mut parties = rollout.parties(&self.writers);
+
         // Shards with an unknown definition are assumed to need what the target has.
         if !self.undefined.is_empty() {
             let shards = self.undefined.clone();
@@ -251,26 +277,31 @@ impl<'a> Draft<'a> {
                 shards,
             });
         }
+
         let of_cohort =
             || cohort.classes.iter().map(|class| (class, element.of(class.waiters[0].after.1)));
+
         // Shards that an operator has left in conflict with the target do not stop those that fit
         // it.
         let needed = rollout.needed(&current, &parties);
         let needed = needed.or_else(|| {
             of_cohort().all(|(_, it)| element.covers(&current, &it)).then(|| current.clone())
         });
+
         // If the source truncated values, the target must become as narrow as the shard, to
         // truncate them too.
         let is_cut = |needed: &Definition| {
             of_cohort()
                 .all(|(it, own)| !it.ddl.cut.contains(element) || element.covers(&own, needed))
         };
+
         let has_join = needed.is_some();
         if let Some(needed) = needed.filter(is_cut)
             && !(authority == DdlAuthority::ByHand && cohort.ddl().is_switch())
         {
             return Ok(needed);
         }
+
         let differs = |it: &Definition| {
             if has_join { !it.is_same(after) } else { element.join(after, it).is_none() }
         };
@@ -279,6 +310,7 @@ impl<'a> Draft<'a> {
             .first()
             .and_then(|shard| self.writers.get(shard))
             .map_or(current, |it| element.of(it.1));
+
         let shard = &cohort.first().ticket.shard;
         let them = some_of(&others);
         let why = if has_join {
@@ -286,6 +318,7 @@ impl<'a> Draft<'a> {
         } else {
             "no table takes the rows of both"
         };
+
         stop(
             authority,
             others,
@@ -294,9 +327,11 @@ impl<'a> Draft<'a> {
                  and {why}."
             ),
         )?;
+
         // An operator has overridden the conflict: drop the rollout, and use the cohort's
         // definition.
         self.close(element);
+
         Ok(after.clone())
     }
 
@@ -315,10 +350,12 @@ impl<'a> Draft<'a> {
         else {
             return Ok(());
         };
+
         let current = self.current(element);
         let rollout = self.record.history.rollout(element);
         let is_new = current.is_absent();
         let is_filled = |shard: &Shard| is_new || rollout.is_some_and(|it| it.is_filled(shard));
+
         // After a shard's `DROP c` and `ADD c`, the target still has its old values if other shards
         // kept `c`.
         let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
@@ -329,12 +366,14 @@ impl<'a> Draft<'a> {
         if stale.is_none() && (is_same || authority == DdlAuthority::OwnersDefault) {
             return Ok(());
         }
+
         let holders =
             self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
         let possible = self.undefined.iter().filter(|_| !is_new);
         let holders: Vec<Shard> =
             holders.map(|(shard, _)| shard).chain(possible).copied().cloned().collect();
         let them = some_of(&holders);
+
         let [own, filler] =
             [own, filler].map(|it| it.map_or("values that vary".to_owned(), |it| shortened(&it)));
         let shard = stale.unwrap_or(&class.waiters[0].ticket.shard);
@@ -348,6 +387,7 @@ impl<'a> Draft<'a> {
                  and {them} has filled it with {filler}."
             ),
         };
+
         // An operator who forces a non-constant default has accepted that the values differ.
         stop(
             authority,
@@ -365,6 +405,7 @@ impl<'a> Draft<'a> {
         if before.comment != after.comment {
             merged.comment.clone_from(&after.comment);
         }
+
         if (&before.charset, &before.collation) != (&after.charset, &after.collation) {
             // Make inherited charsets explicit first, so that existing columns keep theirs.
             merged.columns = (0..merged.columns.len()).map(|at| merged.written_out(at)).collect();
@@ -379,6 +420,7 @@ impl<'a> Draft<'a> {
         if !element.covers(after, before) {
             self.record.history.retired.push((element.clone(), before.clone()));
         }
+
         // End the rollout even if the target's column is wider than the shards', so that a rename
         // does not narrow it.
         let rollout = self.record.history.rollout(element);

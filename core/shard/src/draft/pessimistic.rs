@@ -26,6 +26,7 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let Some(shard) = self.on_their_way(cohort, waiting).next() else { return Ok(()) };
+
         let reason =
             format!("The DDL waits until all other shards have come to it, and {shard} has not.");
         Err(CohortObstacle { reason, cause: WaitCause::Turn })
@@ -37,6 +38,7 @@ impl<'a> Draft<'a> {
         if cohort.ddl().is_switch() || cohort.ddl().changes.is_empty() {
             return;
         }
+
         let summary = cohort.summary();
         for shard in cohort.shards() {
             match self.release_for(&summary, &shard) {

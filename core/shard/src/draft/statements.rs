@@ -32,25 +32,30 @@ impl<'a> Draft<'a> {
         let to = &self.record.table_def;
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
+
         // A sole shard's DDL runs even if it changes no column or index, like
         // `ALTER TABLE t FORCE`.
         let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
+
         // The target already fits. Then a statement runs only to give it the shard's new column
         // order.
         let is_optional = generated.0.is_empty() && !ddl.is_switch() && !is_maintenance;
         if is_optional && (!ddl.reorders || has_order_of(&from, first.after.1)) {
             return Ok(());
         }
+
         let follow =
             |statements: &[String], sql_mode| follow(self.target, &from, statements, sql_mode);
         let is_right = |reached: &Table| {
             if ddl.is_switch() { takes_rows(reached, to, changed) } else { alter.ends_at(reached) }
         };
+
         let own = |waiter: &Waiter<'_>| (self.in_merged_names(waiter, &from), waiter.sql_mode);
         let mut tried = BTreeSet::new();
         let classes = cohort.classes.iter().filter(|class| !class.ddl.has_run_in_part);
         let mut waiters =
             classes.map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
+
         let original =
             waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
         if is_optional
@@ -58,6 +63,7 @@ impl<'a> Draft<'a> {
         {
             return Ok(());
         }
+
         // In order of preference: a shard's statements that verifiably fit, a generated ALTER, and
         // a shard's statements unverified.
         let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
@@ -79,6 +85,7 @@ impl<'a> Draft<'a> {
                 "no shard's statement leads to a table that takes the rows of all shards",
             ));
         };
+
         // Of `ADD a INT, DROP b`, only the ADD may be running now. Report that as an expansion.
         let kind = match ddl.kind() {
             DdlKind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => {
@@ -86,9 +93,11 @@ impl<'a> Draft<'a> {
             }
             kind => kind,
         };
+
         if let Some(reached) = reached {
             self.record.table_def = reached;
         }
+
         self.run = Some(TargetStatements {
             kind,
             owner: Some(&owner.ticket.shard),
@@ -96,6 +105,7 @@ impl<'a> Draft<'a> {
             statements,
             sql_mode,
         });
+
         Ok(())
     }
 

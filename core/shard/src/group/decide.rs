@@ -31,9 +31,11 @@ impl Group {
             self.assume_record(task);
             self.record = self.draft(task).map(Draft::enrol);
             let decision = self.next(task);
+
             if self.are_orders_due(task) {
                 self.orders.contract.clear();
             }
+
             match decision {
                 GroupDecision::Execute(running) => self.running = Some(*running),
                 GroupDecision::Wait(verdicts, view) => {
@@ -42,6 +44,7 @@ impl Group {
                 }
             }
         }
+
         // An execution without statements can safely move from a gone source to another. One with
         // statements may have run in part, so it waits for an operator.
         let is_orphan = |it: &RunningExecution| {
@@ -50,6 +53,7 @@ impl Group {
         if task.silent.is_empty() && self.running.as_ref().is_some_and(is_orphan) {
             self.running = self.next_attempt(task).or(self.running.take());
         }
+
         self.view = self.view_of_delay(task);
         let shards = self.waiters(task).iter().map(|it| it.ticket.shard.clone()).collect();
         self.verdicts = Vec::from_iter(
@@ -79,8 +83,10 @@ impl Group {
         let source =
             owner.or(preferred).map(|it| &it.source).or_else(|| self.any_source(task))?.clone();
         record.version += 1;
+
         let history = &mut record.history;
         history.kind = run.as_ref().map(|it| it.kind);
+
         // A ticket identifies a shard's wait at one DDL. Its permission to pass is kept only while
         // it still waits there.
         history.passed.retain(|it| {
@@ -93,12 +99,14 @@ impl Group {
             .for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
         history.enrolled.retain(|it| self.entry(it).is_some());
         history.ddl_log.trim(|shard| self.entry(shard).is_some());
+
         // Gone sources miss this change. They stay `left_behind` until they return and their shards
         // stop for a new copy.
         history.left_behind.retain(|source| {
             self.present(task).any(|it| it.shard.source == *source && it.has_joined())
         });
         history.left_behind.extend(task.gone.iter().cloned());
+
         let (from, statements, sql_mode) = run.map_or_else(
             || (record.table_def.clone(), Vec::new(), 0),
             |it| (it.from, it.statements, it.sql_mode),
@@ -107,6 +115,7 @@ impl Group {
         let member = owner.map(|it| it.table.clone());
         let execution =
             Execution { target, member, attempt: 0, from, statements, sql_mode, record };
+
         Some(RunningExecution { source, execution, refusal: None })
     }
 
@@ -114,6 +123,7 @@ impl Group {
     pub(super) fn next_attempt(&self, task: &TaskSettings) -> Option<RunningExecution> {
         let RunningExecution { mut source, mut execution, .. } = self.running.clone()?;
         execution.attempt = execution.attempt.saturating_add(1);
+
         if task.gone.contains(&source) {
             source = self.any_source(task)?.clone();
             execution.member = None;
@@ -121,6 +131,7 @@ impl Group {
             execution.record.version += 1;
             execution.record.history.left_behind.extend(task.gone.iter().cloned());
         }
+
         Some(RunningExecution { source, execution, refusal: None })
     }
 
@@ -144,8 +155,10 @@ impl Group {
         if self.record.is_some() {
             return;
         }
+
         let first = self.waiters(task).into_iter().min_by_key(|it| it.since);
         let mut shards = self.writers(task);
+
         // No replicating shard has a known definition, so use those of stopped and gone shards.
         if shards.is_empty() {
             shards = self
@@ -153,6 +166,7 @@ impl Group {
                 .filter_map(|it| Some((&it.shard, task.table_def(it.table_def.as_ref()?)?)))
                 .collect();
         }
+
         self.record = match first {
             None if is_alone || shards.is_empty() => None,
             // Only new shards exist. The oldest defines the table, and passes at once if it is
@@ -175,7 +189,9 @@ impl Group {
         let Some(mut draft) = self.draft(task) else {
             return GroupDecision::Wait(Vec::new(), None);
         };
+
         let cohorts = draft.cohorts(self.waiters(task));
+
         // A shard that repeats an old DDL is still on its way to the one at which the others wait.
         let at_new_ddl = cohorts.iter().filter(|cohort| !cohort.is_repetition());
         let waiting: BTreeSet<&Shard> =
@@ -184,19 +200,23 @@ impl Group {
             if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
         let mut passed = Vec::new();
         let mut blocked = Vec::new();
+
         // A pending contraction runs by itself and before the next DDL, which may add the same
         // column again.
         let mut is_contract_due = true;
         if !forced.is_empty() {
             draft.contract(&forced);
         }
+
         for cohort in &cohorts {
             if draft.run.is_none() && !cohort.is_joining() && std::mem::take(&mut is_contract_due) {
                 draft.contract(&BTreeSet::new());
             }
+
             if draft.run.is_some() || passed.len() == MAX_COHORTS_PER_EXECUTION {
                 break;
             }
+
             match self.try_cohort(task, &draft, cohort, &waiting) {
                 Ok(next) => {
                     draft = next;
@@ -205,12 +225,14 @@ impl Group {
                 Err(obstacle) => blocked.push((cohort, obstacle)),
             }
         }
+
         if draft.run.is_some() || !passed.is_empty() {
             let running = self.start(task, draft, passed.first().copied());
             return running.map_or(GroupDecision::Wait(Vec::new(), None), |it| {
                 GroupDecision::Execute(Box::new(it))
             });
         }
+
         let view = self.view_of_wait(task, draft, &blocked, &waiting);
         let verdicts = blocked.into_iter().map(|(cohort, CohortObstacle { reason, cause })| {
             (
@@ -222,6 +244,7 @@ impl Group {
                 },
             )
         });
+
         GroupDecision::Wait(verdicts.collect(), view.map(Box::new))
     }
 
@@ -239,6 +262,7 @@ impl Group {
         {
             return Ok(next);
         }
+
         // A DDL that an operator has forced, or that can harm no other shard, is exempt from some
         // checks.
         let authority = if self.are_orders_due(task)
@@ -250,11 +274,13 @@ impl Group {
         } else {
             DdlAuthority::Lock
         };
+
         // Pessimistic mode waits for the other shards. `release` below records the pass, so
         // latecomers need not wait.
         if task.mode == Mode::Pessimistic && authority == DdlAuthority::Lock {
             draft.check_turn(cohort, waiting)?;
         }
+
         let mut next = draft.pass(cohort, authority)?;
         match task.mode {
             Mode::Pessimistic => next.release(cohort),
@@ -267,6 +293,7 @@ impl Group {
             }
             Mode::Optimistic | Mode::StrictOptimistic => {}
         }
+
         Ok(next)
     }
 }

@@ -29,6 +29,7 @@ impl Group {
         entries
             .filter(|it| stopping.contains(&it.shard))
             .for_each(|it| it.state = MemberActivity::NeedsCopy);
+
         let mut drops = Vec::new();
         let mut note = |statements: Vec<String>, sql_mode, is_deferred| {
             for statement in statements {
@@ -38,6 +39,7 @@ impl Group {
                 }
             }
         };
+
         // Each execution lets a member pass, or is the contraction that precedes one.
         for _ in 0..2 * (self.n_members() + 1) {
             group.decide(task);
@@ -45,12 +47,14 @@ impl Group {
             note(execution.statements, execution.sql_mode, false);
             group.record = Some(execution.record);
         }
+
         if let Some(mut draft) = group.draft(task).filter(|_| task.silent.is_empty()) {
             draft.contract(&BTreeSet::new());
             if let Some(run) = draft.run {
                 note(run.statements, run.sql_mode, true);
             }
         }
+
         drops
     }
 }

@@ -30,24 +30,29 @@ impl Group {
             self.record.as_ref().map(|it| &it.table_def).or(waiters.first().map(|it| it.after.1));
         let cohorts =
             merged.map(|merged| Cohort::all(&self.target, merged, waiters)).unwrap_or_default();
+
         let mut columns = self.rollout_columns(&writers);
         for column in cohorts.iter().map(|cohort| cohort_column(cohort, &writers)) {
             columns.retain(|known| known.since.is_some() || known.statements != column.statements);
             columns.push(column);
         }
+
         if columns.is_empty() {
             let arrived = view.arrived.iter().map(|shard| (shard, DdlProgress::Passed)).collect();
             columns.push(GridColumn { statements: view.statements.clone(), since: None, arrived });
         }
+
         let present: BTreeSet<&Shard> = self.present(task).map(|entry| &entry.shard).collect();
         let cell = |shard: &Shard, column: &GridColumn<'_>| match column.arrived.get(shard) {
             Some(progress) => *progress,
             None if present.contains(shard) => DdlProgress::Awaited(column.since),
             None => DdlProgress::Excluded,
         };
+
         let row = |shard: &Shard| {
             (shard.clone(), columns.iter().map(|column| cell(shard, column)).collect())
         };
+
         Some(Grid {
             target: self.target.clone(),
             ddls: columns.iter().map(|column| column.statements.clone()).collect(),
@@ -66,6 +71,7 @@ impl Group {
         for rollout in self.record.iter().flat_map(|record| &record.history.rollouts) {
             let Some((statements, newest)) = &rollout.shown else { continue };
             let arrived = passed(writers, |table| rollout.element.of(table).is_same(newest));
+
             // A DDL that changes several columns has a rollout for each.
             if (1..writers.len()).contains(&arrived.len())
                 && columns.iter().all(|it| it.statements != *statements)
@@ -73,6 +79,7 @@ impl Group {
                 columns.push(GridColumn { statements: statements.clone(), since: None, arrived });
             }
         }
+
         columns
     }
 }
@@ -84,11 +91,13 @@ fn cohort_column<'a>(cohort: &Cohort<'a>, writers: &Writers<'a>) -> GridColumn<'
     };
     let mut arrived = passed(writers, |table| cohort.is_joining() || has_all(table));
     arrived.extend(cohort.waiters().map(|it| (&it.ticket.shard, DdlProgress::Waiting(it.since))));
+
     let statements = if cohort.is_joining() {
         vec!["-- joins the merged table".to_owned()]
     } else {
         cohort.shown_statements()
     };
+
     GridColumn { statements, since: Some(cohort.first().since), arrived }
 }
 

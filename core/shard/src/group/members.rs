@@ -55,6 +55,7 @@ impl Members {
     pub(crate) fn new(source: &SourceId, mut members: Vec<Member>) -> Self {
         members.sort_by(|one, other| one.table.cmp(&other.table));
         members.dedup_by(|one, other| one.table == other.table);
+
         let mut text_indexes = BTreeMap::new();
         let entries = members.into_iter().map(|Member { table, table_def, state, .. }| {
             let shard = Shard { source: source.clone(), table };
@@ -75,6 +76,7 @@ impl Members {
                         after: after.chars().take(16).collect(),
                     };
                     let n_texts = text_indexes.len();
+
                     MemberActivity::Waiting {
                         ticket,
                         text_idx: *text_indexes.entry(statements).or_insert(n_texts),
@@ -85,6 +87,7 @@ impl Members {
                     }
                 }
             };
+
             MemberEntry {
                 shard,
                 has_written: table_def.is_some() || state == MemberActivity::Active,
@@ -92,9 +95,11 @@ impl Members {
                 state,
             }
         });
+
         let entries = entries.collect();
         let texts: BTreeMap<usize, Vec<String>> =
             text_indexes.into_iter().map(|(text, at)| (at, text)).collect();
+
         Self { entries, texts: texts.into_values().collect() }
     }
 
@@ -195,10 +200,12 @@ impl Group {
             else {
                 return None;
             };
+
             // A dismissed shard has been ordered to stop until it is copied again.
             if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {
                 return None;
             }
+
             Some(Waiter {
                 ticket,
                 since: *since,
@@ -209,6 +216,7 @@ impl Group {
                 has_written: entry.has_written,
             })
         });
+
         waiters.collect()
     }
 }

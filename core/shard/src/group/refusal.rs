@@ -22,6 +22,7 @@ impl Group {
         let is_there = |entry: &&MemberEntry| {
             entry.shard.source == *source && entry.positions().contains(position)
         };
+
         let refused = self
             .running
             .as_ref()

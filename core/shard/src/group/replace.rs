@@ -30,10 +30,12 @@ impl Group {
         if self.view.is_none() || self.running.is_some() || !task.silent.is_empty() {
             return None;
         }
+
         let draft = self.draft(task)?;
         let waiters = self.waiters(task);
         let waiting: BTreeSet<&Shard> = waiters.iter().map(|waiter| &waiter.ticket.shard).collect();
         let mut cohorts = draft.cohorts(waiters);
+
         if position.is_none() {
             cohorts.retain(|cohort| {
                 match self.try_cohort(task, &draft, cohort, &waiting).map_err(|it| it.cause) {
@@ -43,6 +45,7 @@ impl Group {
                 }
             });
         }
+
         let shards =
             cohorts.iter().flat_map(Cohort::shards).filter(|shard| shard.source == *source);
         let candidates = shards.filter_map(|shard| {
@@ -54,6 +57,7 @@ impl Group {
             let found = found?.clone();
             Some((shard, found))
         });
+
         candidates.min_by(|(_, one), (_, other)| one.cmp(other))
     }
 
@@ -73,23 +77,27 @@ impl Group {
         {
             return Err(not_waiting());
         }
+
         let waiters = self.waiters(task);
         let sql_mode = waiters
             .iter()
             .find(|waiter| waiter.ticket.shard == *member)
             .ok_or_else(not_waiting)?
             .sql_mode;
+
         let mut routed = Vec::new();
         for sql in statements {
             let refusal = || Error::Replacement { statement: shortened(sql) };
             routed.extend(self.routed(member, sql, sql_mode).ok_or_else(refusal)?);
         }
+
         let from = self.record.as_ref().map(|record| record.table_def.clone());
         let skipped = self.pass_by_hand(task, Some(member))?;
         let Some((running, from)) = self.running.as_mut().zip(from).filter(|_| !routed.is_empty())
         else {
             return Ok(skipped);
         };
+
         let sentences = routed
             .iter()
             .map(|sql| runs(sql))
@@ -98,6 +106,7 @@ impl Group {
         let execution = &mut running.execution;
         (execution.member, execution.from) = (Some(member.table.clone()), from);
         (execution.statements, execution.sql_mode) = (routed, sql_mode);
+
         Ok(sentences)
     }
 
@@ -112,6 +121,7 @@ impl Group {
             ) && piece.renamed_to().is_none()
                 && piece.tables().all(|(_, name)| name == member.table || name == self.target)
         };
+
         let routed =
             Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| self.target.clone())));
         (pieces.iter().all(alters_shard)

@@ -52,11 +52,13 @@ impl Group {
                 .map(|sql| runs(sql))
                 .collect());
         }
+
         let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
         let cohorts = draft.cohorts(self.waiters(task));
         let is_chosen = |it: &&Cohort<'_>| {
             member.map_or(!it.is_joining(), |member| it.shards().contains(member))
         };
+
         let chosen = cohorts.iter().find(is_chosen).or(cohorts.first());
         if let Some(cohort) = chosen.filter(|_| member.is_none() && loss == DataLoss::Refused)
             && let Some((running, sentences)) = self.follow_owner(task, &draft, cohort)
@@ -64,16 +66,20 @@ impl Group {
             self.running = Some(running);
             return Ok(sentences);
         }
+
         let mut orders = self.orders.clone();
         let effects = match chosen {
             Some(cohort) => plan_ddl(&draft, cohort, &mut orders),
             None => plan_contract(&draft, &mut orders),
         };
+
         // The shards merely differ, and there is nothing to run.
         if cohorts.is_empty() && effects.is_empty() {
             return self.force_remove(task);
         }
+
         self.orders = orders;
+
         Ok(self.orders.require_copy.iter().map(needs_new_copy).chain(effects).collect())
     }
 
@@ -97,6 +103,7 @@ impl Group {
         {
             (rollout.shown, rollout.may_contract) = (None, false);
         }
+
         sentences.push("The lock is removed.".to_owned());
         Ok(sentences)
     }
@@ -115,22 +122,27 @@ impl Group {
             Some(mut draft) => {
                 waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
                 draft.contract(&BTreeSet::new());
+
                 for cohort in draft.cohorts(waiters.clone()) {
                     draft = draft.pass(&cohort, DdlAuthority::ByHand).unwrap_or(draft);
                     if task.mode == Mode::Pessimistic {
                         draft.release(&cohort);
                     }
                 }
+
                 draft.run = None;
                 self.start(task, draft, member)
             }
         };
+
         let mut running = running.ok_or_else(|| Error::NoSource(self.target.clone()))?;
         running.execution.statements.clear();
         waiters.retain(|it| running.execution.record.history.passed.contains(it.ticket));
+
         let shards: Vec<Shard> = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
         self.running = Some(running);
         self.orders.contract.clear();
+
         Ok(std::iter::once(NOTHING_RUNS.to_owned())
             .chain((!shards.is_empty()).then(|| goes_on(&shards)))
             .collect())
@@ -145,6 +157,7 @@ impl Group {
         if let Some(source) = task.silent.first() {
             return Err(Error::NotReported(source.clone()));
         }
+
         if let Some(running) = self
             .running
             .as_ref()
@@ -152,6 +165,7 @@ impl Group {
         {
             return Err(Error::Executing(running.source.clone()));
         }
+
         match member {
             Some(shard) if self.entry(shard).is_none() => Err(Error::UnknownShard(shard.clone())),
             Some(shard) if self.waiters(task).iter().all(|it| it.ticket.shard != *shard) => {
@@ -175,11 +189,13 @@ impl Group {
         if task.mode == Mode::Pessimistic {
             next.release(cohort);
         }
+
         for rollout in
             next.record.history.rollouts.iter_mut().filter(|it| columns.contains(&it.element))
         {
             rollout.shown = None;
         }
+
         let shards = cohort.shards();
         let running = self.start(task, next, shards.first())?;
         let mut sentences: Vec<String> =
@@ -187,12 +203,14 @@ impl Group {
         sentences.extend(
             columns.iter().map(|column| format!("The target keeps {column} and its values.")),
         );
+
         sentences.extend(shards.iter().map(|shard| {
             format!(
                 "{shard} goes on. Its existing rows differ from the source until you run \
                  `table copy` for it."
             )
         }));
+
         Some((running, sentences))
     }
 }
@@ -200,6 +218,7 @@ impl Group {
 /// Marks shards `NeedsCopy` until the cohort can pass.
 fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
     orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
+
     // If the target already has an added column from shards that get stopped, it is dropped first,
     // so that the ADD fills it with the right values.
     let added = cohort
@@ -208,6 +227,7 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
         .iter()
         .filter(|it| it.before.is_absent() && it.after.as_column().is_some());
     orders.contract.extend(added.map(|it| it.element.clone()));
+
     loop {
         let (draft, mut sentences) = after_orders(draft, orders);
         let waiters = cohort
@@ -218,6 +238,7 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
         let Some(cohort) = draft.cohorts(waiters).pop() else {
             return sentences;
         };
+
         let obstacle = match draft.pass(&cohort, DdlAuthority::Operator) {
             Err(obstacle) => obstacle,
             Ok(next) => {
@@ -229,6 +250,7 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
                 return sentences;
             }
         };
+
         let n_before = orders.require_copy.len();
         orders.require_copy.extend(match obstacle.cause {
             // A new shard that does not fit the target is stopped itself. Otherwise the shards that
@@ -236,6 +258,7 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
             WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
             cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
         });
+
         if orders.require_copy.len() == n_before {
             return vec![obstacle.reason];
         }
@@ -258,6 +281,7 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
             });
             let has_arrivals = missing.len() < draft.writers.len();
             missing.extend(draft.undefined.iter().copied().cloned());
+
             if !missing.is_empty() && has_arrivals {
                 orders.require_copy.extend(missing);
                 orders.contract.insert(element.clone());
@@ -265,6 +289,7 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
             }
         }
     }
+
     after_orders(draft, orders).1
 }
 
@@ -274,11 +299,13 @@ fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<Strin
     draft.writers.retain(|shard, _| !orders.require_copy.contains(shard));
     draft.undefined.retain(|shard| !orders.require_copy.contains(shard));
     draft.contract(&orders.contract);
+
     let sentences: Vec<String> =
         draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
     if !sentences.is_empty() {
         draft.settle();
     }
+
     (draft, sentences)
 }
 

@@ -35,6 +35,7 @@ impl LockView {
         if self.since.is_none() || !awaits_same_ddl {
             return None;
         }
+
         let renamed = |sql: &String| {
             let pieces = parse(&self.target, sql, 0).filter(|_| !sql.ends_with('…'))?;
             let is_alone =
@@ -42,10 +43,12 @@ impl LockView {
             let kinds = [EventKind::DropTablePartition, EventKind::TruncateTablePartition];
             let deletes_rows =
                 pieces.iter().filter_map(|it| it.event_kind(None)).any(|it| kinds.contains(&it));
+
             (is_alone && !deletes_rows).then(|| {
                 Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone())))
             })
         };
+
         Some(self.statements.iter().map(renamed).collect::<Option<Vec<_>>>()?.concat())
     }
 }
@@ -62,6 +65,7 @@ impl Group {
             view = self.view_of_cohort(Cohort::all(&self.target, table_def, vec![oldest]).first()?);
         }
         view.arrived = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
+
         if let Some(source) = task.silent.first() {
             view.missing = self
                 .present(task)
@@ -72,16 +76,20 @@ impl Group {
             view.reason =
                 format!("The lock waits until source `{source}` has reported its shards.");
             view.workaround = Unlock::SourceGone(source.clone());
+
             return (oldest.is_some() || self.running.is_some()).then_some(view);
         }
+
         let running = self.running.as_ref()?;
         let source = &running.source;
         view.owner = Some(source.clone());
         view.kind = running.execution.record.history.kind.unwrap_or(DdlKind::None);
+
         if !running.execution.statements.is_empty() {
             view.statements =
                 running.execution.statements.iter().map(|sql| shortened(sql)).collect();
         }
+
         (view.reason, view.workaround) = match &running.refusal {
             Some(refusal) => (
                 format!(
@@ -103,6 +111,7 @@ impl Group {
                 Unlock::SourceGone(source.clone()),
             ),
         };
+
         Some(view)
     }
 
@@ -120,6 +129,7 @@ impl Group {
             Some((cohort, CohortObstacle { reason, cause })) => {
                 let mut view = self.view_of_cohort(cohort);
                 view.missing = draft.missing(cohort, cause, waiting);
+
                 let at_other_ddl = with_ddl.next();
                 view.dissent = at_other_ddl.map(|_| Dissent::OtherDdl);
                 view.reason = at_other_ddl.map_or(reason.clone(), |(other, _)| {
@@ -130,11 +140,13 @@ impl Group {
                         reason.trim_end_matches('.')
                     )
                 });
+
                 // The shards' definitions conflict, so suggest detaching the one that waits.
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
                     view.kind = DdlKind::Switch;
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
+
                 // A shard whose next rows fit the target can go on without a copy.
                 if task.has_rules_of_version_7
                     && matches!(cause, WaitCause::Shards(_))
@@ -144,6 +156,7 @@ impl Group {
                     view.workaround =
                         Unlock::Skip { member: Some(cohort.first().ticket.shard.clone()) };
                 }
+
                 // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the
                 // shard in the source would not end the wait, because replication of that shard has
                 // stopped before the DROP.
@@ -152,9 +165,11 @@ impl Group {
                     view.dissent.get_or_insert(Dissent::Minority);
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
+
                 view
             }
         };
+
         if let Some(entry) = self.present(task).find(|it| self.dismissal(it).is_some()) {
             view.reason = format!(
                 "The lock waits until {} has stopped and reports that it needs a new copy.",
@@ -163,12 +178,14 @@ impl Group {
             view.workaround = Unlock::SourceGone(entry.shard.source.clone());
             view.dissent = None;
         }
+
         Some(view)
     }
 
     /// The view when no shard waits, but a contraction is pending or the shards still differ.
     fn view_of_rollouts(&self, mut draft: Draft<'_>) -> Option<LockView> {
         draft.contract(&BTreeSet::new());
+
         let Some(run) = &draft.run else {
             return draft
                 .record
@@ -177,6 +194,7 @@ impl Group {
                 .iter()
                 .find_map(|it| self.view_of_rollout(&draft, it));
         };
+
         let drops_data = Text::read(&self.target, &run.statements, run.sql_mode).drops_data();
         Some(LockView {
             kind: DdlKind::Contract,
@@ -199,6 +217,7 @@ impl Group {
         let parties = rollout.parties(&draft.writers);
         let arrived = shards_of(&parties, |it| it.actual.is_same(newest));
         let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
+
         let statements = statements.clone();
         let workaround = Unlock::ForceRemove;
         if missing.is_empty() && rollout.may_contract && !draft.undefined.is_empty() {
@@ -209,6 +228,7 @@ impl Group {
                  {} is unknown.",
                 some_of(&missing)
             );
+
             return Some(LockView {
                 kind,
                 statements,
@@ -219,6 +239,7 @@ impl Group {
                 ..self.blank_view()
             });
         }
+
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
         let (kind, start) = match element.join(newest, &other) {
             None => (DdlKind::Switch, "No table takes the rows of all shards:"),
@@ -232,6 +253,7 @@ impl Group {
             some_of(&arrived),
             some_of(&missing)
         );
+
         Some(LockView {
             kind,
             statements,

@@ -16,8 +16,10 @@ fn proposed(clauses: &str) -> Option<Vec<String>> {
     for name in ["a1", "b1"] {
         world.add(name, table_def.clone(), Phase::Active);
     }
+
     world.shard("a1").todo.push_back(clauses.to_owned());
     world.advance("a1");
+
     let mut locks = world.leader(Mode::Pessimistic);
     world.stored.keys().for_each(|source| deliver(&mut locks, source, world.report(source)));
     locks.list()[0].statements_for(&TableName::new("s", "b1"))
@@ -40,10 +42,12 @@ fn lock_of_three(clauses: &[&str]) -> LockView {
     for name in names {
         world.add(name, table_def.clone(), Phase::Active);
     }
+
     for (name, clause) in names.into_iter().zip(clauses) {
         world.shard(name).todo.push_back((*clause).to_owned());
         world.advance(name);
     }
+
     let mut locks = world.leader(Mode::Optimistic);
     world.stored.keys().for_each(|source| deliver(&mut locks, source, world.report(source)));
     locks.list().remove(0)

@@ -16,10 +16,12 @@ fn at_switch(names: [&str; 2], n_waiting: usize) -> World {
     for name in names {
         world.add(name, table_def.clone(), Phase::Active);
     }
+
     for name in names.into_iter().take(n_waiting) {
         world.shard(name).todo.push_back("RENAME COLUMN x TO z".to_owned());
         world.advance(name);
     }
+
     world
 }
 
@@ -47,6 +49,7 @@ fn two_locks(offset: u64) -> Locks {
         report.members.extend(for_second_target(second.report(id), offset).members);
         deliver(&mut locks, id, report);
     }
+
     assert_eq!(locks.list().len(), 2);
     locks
 }

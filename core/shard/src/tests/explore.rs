@@ -95,17 +95,20 @@ pub(super) fn explore(
         answers,
         results: HashMap::new(),
     };
+
     let first = State {
         leader: it.leaders.add(world.leader(mode)),
         world: it.worlds.add(world),
         calls: [Call::None; 3],
     };
+
     let mut states = vec![first];
     let mut numbers = HashMap::from([(first, 0)]);
     let mut comes_from = vec![Vec::new()];
     let mut at = 0;
     let mut n_steps = 0;
     let mut ends = Vec::new();
+
     while let Some(&state) = states.get(at) {
         let normal = it.steps(state);
         let faults = it.faults(state);
@@ -120,18 +123,21 @@ pub(super) fn explore(
             comes_from[number].extend((idx < normal.len()).then_some(at));
             n_steps += 1;
         }
+
         if it.is_end(state) {
             at_end(it.worlds.get(state.world), it.leaders.get(state.leader));
             ends.push(at);
         }
         at += 1;
     }
+
     let mut can_end = vec![false; states.len()];
     while let Some(at) = ends.pop() {
         if !std::mem::replace(&mut can_end[at], true) {
             ends.extend(&comes_from[at]);
         }
     }
+
     let stuck =
         states.iter().zip(&can_end).filter(|(_, can_end)| !**can_end).map(|(state, _)| *state);
     if let Some(state) = stuck.max_by_key(|state| it.is_quiet(*state)) {
@@ -141,6 +147,7 @@ pub(super) fn explore(
             it.leaders.get(state.leader).list()
         );
     }
+
     (states.len(), n_steps)
 }
 
@@ -150,6 +157,7 @@ impl Explorer {
         let shards = 0..self.shards.len();
         let advance = |shard| State { world: self.result(Step::Advance { world, shard }), ..state };
         let mut all: Vec<State> = shards.map(advance).collect();
+
         for (source, call) in calls.into_iter().enumerate().take(self.sources.len()) {
             all.push(State { world: self.result(Step::Finish { world, source }), ..state });
             let mut next = state;
@@ -164,17 +172,21 @@ impl Explorer {
                     Call::Answer(answer, at + 1)
                 }
             };
+
             if matches!(
                 next.calls[source],
                 Call::Answer(answer, at) if at == self.answers.get(answer).len()
             ) {
                 next.calls[source] = Call::None;
             }
+
             all.push(next);
         }
+
         if self.operator == Operator::Executes {
             all.push(State { leader: self.result(Step::Unlock { leader }), ..state });
         }
+
         all
     }
 
@@ -190,6 +202,7 @@ impl Explorer {
             next.calls[source] = Call::None;
             next
         };
+
         (0..self.sources.len()).map(lose).chain([restored]).collect()
     }
 
@@ -244,6 +257,7 @@ impl Explorer {
                 let report = self.reports.get(report);
                 let n_known = self.leaders.values.len();
                 let next = self.leaders.change(leader, |it| deliver(it, source, report.clone()));
+
                 if let Some(new) = self.leaders.values.get(n_known) {
                     let mut successor = reloaded(new);
                     deliver(&mut successor, source, report.clone());
@@ -255,6 +269,7 @@ impl Explorer {
                     );
                     assert!(successor == *new, "a repeated or old report has changed something");
                 }
+
                 next
             }
             Step::Answer { leader, source } => {
@@ -265,6 +280,7 @@ impl Explorer {
                     .filter(|(_, it)| !matches!(it, Verdict::Suspend { .. }));
                 let executions =
                     answer.executions.into_iter().map(|it| Demand::Execution(Box::new(it)));
+
                 self.answers.add(
                     executions
                         .chain(verdicts.map(|(name, it)| Demand::Verdict(name.table, it)))

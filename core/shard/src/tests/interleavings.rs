@@ -66,6 +66,7 @@ fn all_scenarios(mode: Mode) {
     histories.iter().for_each(|todo| same(counts, "a1 b1", todo));
     same(counts, "a1 b1 c1", &[RENAME]);
     same(counts, "a1 a2 b1", &[SWAP, CHECK, RENAME, ADD]);
+
     counts.check(&[("a1", &[ADD, DROP]), ("b1", &[DROP, ADD])], Operator::Never, has_run(2));
     counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[RENAME, ADD])], Operator::Never, has_run(2));
     counts.check(
@@ -78,11 +79,13 @@ fn all_scenarios(mode: Mode) {
         Operator::Never,
         has_run(2),
     );
+
     for (one, other) in
         [(&[RENAME], &[SWAP]), (&[ADD], &["ADD c INT DEFAULT 2"]), (&[ADD], &["ADD c DATE"])]
     {
         counts.check(&[("a1", one), ("b1", other)], Operator::Executes, |_, _| {});
     }
+
     counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[])], Operator::Executes, |_, _| {});
     if has_large_bounds() {
         same(counts, "a1 a2 b1", &[ADD, RENAME]);
@@ -101,6 +104,7 @@ fn late_scenarios(mode: Mode) {
     let counts = &mut Counts::new(mode);
     let histories: [&[&str]; 3] = [&[FOREIGN_KEY, CHECK], &[SWAP, CHECK], &[DROP, ADD_AGAIN]];
     histories.iter().for_each(|todo| late(counts, "b1", todo));
+
     if has_large_bounds() {
         late(counts, "b1", &[DROP, ADD, CHECK]);
         late(counts, "b1", &[CHECK, RENAME, ADD]);
@@ -127,6 +131,7 @@ fn late(counts: &mut Counts, late_shards: &str, todo: &[&str]) {
                 world.log
             );
         }
+
         for shard in world.shards.values() {
             assert_eq!(
                 (shard.phase, &shard.table),
@@ -135,6 +140,7 @@ fn late(counts: &mut Counts, late_shards: &str, todo: &[&str]) {
                 world.log
             );
         }
+
         assert_eq!(locks.list(), []);
     });
 }
@@ -184,6 +190,7 @@ impl Counts {
             );
             world.shard(name).todo.extend(todo.iter().map(ToString::to_string));
         }
+
         let (n_states, n_steps) = explore(world, self.mode, operator, at_end);
         self.n_states += n_states;
         println!(

@@ -82,6 +82,7 @@ fn columns_are_united_and_indexes_intersected() {
     ];
     let [one, other, third] = tables.map(table);
     assert_eq!(join(&[&one, &other, &third]), Ok(table("(c DATE, a BIGINT, b INT, KEY k (a))")));
+
     let conflict = join(&[&one, &one, &other]).unwrap_err();
     assert_eq!(conflict.tables, (0, 2));
     assert_eq!(

@@ -9,12 +9,14 @@ use crate::{Locks, Member, Mode, Verdict};
 fn waiting(n_shards: usize, clauses: &str) -> World {
     let mut world = World::new(table("(x INT)"));
     world.checks_rows = false;
+
     for n in 0..n_shards {
         let name = format!("{}{n}", ["a", "b", "c", "d"][n % 4]);
         world.add(&name, table(&format!("(x INT) COMMENT '{n}'")), Phase::Active);
         world.shard(&name).todo.push_back(clauses.to_owned());
         world.advance(&name);
     }
+
     world
 }
 
@@ -35,6 +37,7 @@ fn one_execution_lets_2000_shards_pass() {
         world.begin(&owner, &locks.answer(&owner).executions[0]);
         world.finish(&owner);
         deliver(&mut locks, &owner, world.report(&owner));
+
         let verdicts = world.stored.keys().flat_map(|source| locks.answer(source).verdicts);
         assert_eq!(verdicts.filter(|(_, it)| *it == Verdict::Skip { number: 1 }).count(), 2000);
         assert_eq!((world.log.len(), locks.list().len()), (1, 0));
@@ -45,6 +48,7 @@ fn one_execution_lets_2000_shards_pass() {
 fn each_of_500_groups_has_its_own_lock() {
     let mut world = waiting(2, "RENAME COLUMN x TO z");
     world.shard("b1").phase = Phase::Active;
+
     let mut locks = world.leader(Mode::Optimistic);
     for source in world.stored.keys() {
         let mut report = world.report(source);
@@ -52,13 +56,16 @@ fn each_of_500_groups_has_its_own_lock() {
         report.members = names
             .map(|it| Member { table: it.clone(), target: it, ..report.members[0].clone() })
             .collect();
+
         for member in &mut report.members {
             if let crate::MemberState::Waiting(it) = &mut member.state {
                 it.statements = vec![format!("ALTER TABLE {} RENAME COLUMN x TO z", member.target)];
             }
         }
+
         deliver(&mut locks, source, report);
     }
+
     assert_eq!(
         locks
             .list()
@@ -97,6 +104,7 @@ fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
     let own = source("a");
     world.add("a1", table("(x INT)"), Phase::Active);
     world.add("b1", table("(x INT)"), Phase::Absent);
+
     let mut locks = world.leader(Mode::Optimistic);
     for (from, phase) in
         [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::NeedsCopy), ("a", Phase::Joining)]
@@ -106,5 +114,6 @@ fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
         let answer = locks.answer(&own);
         assert!(answer.versions.is_empty() && answer.executions.is_empty(), "{answer:?}");
     }
+
     assert_eq!(locks.answer(&own).verdicts[0].1, Verdict::Skip { number: 0 });
 }

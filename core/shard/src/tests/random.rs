@@ -21,6 +21,7 @@ fn clause(rng: &mut Rng, column: &str, new: &str, table: &Table) -> String {
     let data_type = pick(rng, &["INT", "BIGINT", "INT", "BIGINT", "VARCHAR(9)"]);
     let definition =
         format!("{data_type} {}", pick(rng, &["", "NOT NULL", "DEFAULT 1", "NOT NULL DEFAULT 2"]));
+
     match rng.usize(..10) {
         0 | 1 => format!("ADD {new} {definition}"),
         2 if table.columns.len() > 4 => format!("DROP {column}"),
@@ -45,6 +46,7 @@ fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
             (0..n_clauses).map(|at| clause(rng, column(at), &format!("c{n}_{at}"), table)),
         );
         *table = follow(&target(), table, &statements(&clauses.join(", ")), 0)?;
+
         Some(clauses.join(", "))
     };
     (0..10).filter_map(step).collect()
@@ -65,9 +67,11 @@ fn shards_that_are_created_late_catch_up() {
         let mut rng = Rng::with_seed(seed);
         let mut history = history(&mut rng, &mut table(TABLE));
         history.truncate(rng.usize(2..=10));
+
         for n in 0..2 {
             history.insert(rng.usize(..=history.len()), format!("ADD CHECK (id > {n})"));
         }
+
         let log = play(&mut rng, mode(seed, 2), &history, &["b2", "c1"]);
         assert_eq!(
             log.iter().filter(|sql| sql.contains("ADD CHECK")).count(),
@@ -95,11 +99,13 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
     for (at, clauses) in history.iter().enumerate() {
         versions.push(follow(&target(), &versions[at], &statements(clauses), 0).unwrap());
     }
+
     let mut world = World::new(table(TABLE));
     for name in SHARDS {
         world.add(name, table(TABLE), Phase::Active);
         world.shard(name).todo.extend(history.iter().cloned());
     }
+
     let mut created_after = BTreeMap::new();
     for &name in late {
         let n_passed = rng.usize(..=history.len());
@@ -111,6 +117,7 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
             .extend(["CREATE TABLE".to_owned()].iter().chain(&history[version..]).cloned());
         created_after.insert(name, n_passed);
     }
+
     let mut locks = world.leader(mode);
     let names = [&SHARDS[..], late].concat();
     for _ in 0..400 {
@@ -123,15 +130,18 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
             {
                 world.advance(name);
             }
+
             deliver(&mut locks, &source(name), world.report(&source(name)));
             let answer = locks.answer(&source(name));
             answer.verdicts.iter().for_each(|(name, verdict)| world.obey(&name.table, verdict));
             answer.executions.iter().for_each(|execution| world.begin(&source(name), execution));
             world.finish(&source(name));
+
             if world == before {
                 break;
             }
         }
+
         if world.shards.values().all(|it| it.todo.is_empty() && it.phase == Phase::Active)
             && locks.list().is_empty()
         {
@@ -140,6 +150,7 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
             return world.log;
         }
     }
+
     let shards = Vec::from_iter(
         world.shards.iter().map(|(name, shard)| (name, shard.phase, shard.todo.len())),
     );

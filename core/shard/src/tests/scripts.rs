@@ -47,6 +47,7 @@ fn play(script: &str) -> String {
     for line in script.lines().filter(|line| !line.starts_with(' ')) {
         println!("{line}");
         played += &format!("{line}\n");
+
         let (head, rest) = line.split_once(": ").unwrap_or((line, ""));
         match Vec::from_iter(head.split(' '))[..] {
             ["" | "#", ..] => continue,
@@ -61,8 +62,10 @@ fn play(script: &str) -> String {
             }
             ref words => stage.as_mut().unwrap().command(words, rest),
         }
+
         played.extend(stage.as_mut().unwrap().settle().iter().map(|line| format!("    {line}\n")));
     }
+
     played
 }
 
@@ -82,7 +85,9 @@ impl Stage {
             .iter()
             .zip(tables.iter().cycle())
             .for_each(|(name, it)| world.add(name, it.clone(), Phase::Active));
+
         let (offline, shown, output) = Default::default();
+
         Self {
             locks: world.leader(mode),
             world,
@@ -144,6 +149,7 @@ impl Stage {
         let plan = self.locks.plan_unlock(&target(), unlock);
         assert_eq!(self.locks.unlock(&target(), unlock), plan);
         assert!(plan.is_ok() || self.locks == before);
+
         self.output.extend(
             plan.unwrap_or_else(|error| vec![format!("error: {error}")])
                 .iter()
@@ -161,16 +167,20 @@ impl Stage {
             self.locks = reloaded(&before.1);
             before.0.shards.keys().for_each(|name| self.world.advance(name));
             before.0.stored.keys().for_each(|source| self.call(source));
+
             if self.world == before.0 && self.locks == before.1 {
                 break;
             }
         }
+
         if std::mem::replace(&mut self.shown, self.locks.list()) != self.shown {
             self.output.extend(self.shown.first().map_or(vec!["no lock".to_owned()], describe));
         }
+
         let short = |line: String| {
             self.world.shards.keys().fold(line, |line, it| line.replace(&shard(it).to_string(), it))
         };
+
         self.output.drain(..).map(|line| short(line.replace("ALTER TABLE `d`.`t` ", ""))).collect()
     }
 
@@ -178,6 +188,7 @@ impl Stage {
         if self.offline.contains(source) {
             return;
         }
+
         deliver(&mut self.locks, source, self.world.report(source));
         let answer = self.locks.answer(source);
         for (name, verdict) in answer.verdicts {
@@ -190,10 +201,12 @@ impl Stage {
                 Verdict::Suspend { .. } => {}
             }
         }
+
         let stored = self.world.stored.get_mut(source).unwrap();
         if answer.executions.is_empty() && stored.refusal.take().is_some() {
             stored.executing = None;
         }
+
         for execution in answer.executions {
             self.world.begin(source, &execution);
             if self.target_state == "works" || execution.statements.is_empty() {
@@ -202,6 +215,7 @@ impl Stage {
                 self.world.stored.get_mut(source).unwrap().refusal = Some("Error 1062".to_owned());
             }
         }
+
         self.output.extend(self.world.log.drain(..).map(|sql| format!("{source} RUNS {sql}")));
     }
 }
@@ -212,6 +226,7 @@ fn describe(view: &LockView) -> Vec<String> {
     let kind = view.kind;
     let arrived = names(&view.arrived);
     let missing = names(&view.missing);
+
     vec![
         format!("lock: {kind}, arrived [{arrived}], missing [{missing}], workaround: {workaround}"),
         format!("  {}", view.reason),

@@ -12,12 +12,14 @@ fn adding_a_partition() -> World {
     for name in ["a1", "b1"] {
         world.add(name, table_def.clone(), Phase::Active);
     }
+
     for name in ["a1", "b1"] {
         world
             .shard(name)
             .todo
             .push_back("ADD PARTITION (PARTITION q VALUES LESS THAN (9))".to_owned());
     }
+
     world.advance("a1");
     world
 }
@@ -38,6 +40,7 @@ fn the_first_shard_adds_a_partition_only_when_all_masters_would_decide_so() {
     locks.set_cluster_version(6);
     report_all(&world, &mut locks);
     assert_eq!(execution(&locks, &source("a1")), None);
+
     locks.set_cluster_version(7);
     assert_eq!(execution(&locks, &source("a1")).unwrap().statements.len(), 1);
 }
@@ -47,6 +50,7 @@ fn a_partition_that_an_older_worker_has_added_is_not_added_again() {
     let mut world = adding_a_partition();
     let mut locks = world.leader(Mode::Optimistic);
     report_all(&world, &mut locks);
+
     let mut record = execution(&locks, &source("a1")).unwrap().record;
     record.history.repartitionings.clear();
     world.stored.get_mut(&source("a1")).unwrap().record = Some(record);

@@ -93,6 +93,7 @@ impl World {
         let (todo, row, row_in_target) = Default::default();
         self.shards
             .insert(name.to_owned(), Shard { table, phase, todo, number: 0, row, row_in_target });
+
         let nothing =
             MergedTable { target: target(), record: None, executing: None, refusal: None };
         self.stored.entry(source(name)).or_insert(nothing);
@@ -115,16 +116,19 @@ impl World {
         if self.shard(name).phase == Phase::Rejected {
             return self.advance_in_source(name);
         }
+
         let shard = self.shard(name);
         let (Phase::Absent | Phase::Active, Some(next)) = (shard.phase, shard.todo.front()) else {
             return;
         };
+
         shard.number += 1;
         shard.phase = match next.as_str() {
             "CREATE TABLE" => Phase::Joining,
             "DROP TABLE" => Phase::Absent,
             _ => Phase::Waiting,
         };
+
         if shard.phase != Phase::Waiting {
             shard.todo.pop_front();
         }
@@ -134,6 +138,7 @@ impl World {
         let sql_mode = self.sql_mode;
         let shard = self.shard(name);
         let Some(clauses) = shard.todo.pop_front() else { return };
+
         let rejected = shard.table.clone();
         alter(&mut shard.table, Vec::new(), &statements(&clauses), sql_mode);
         if shard.table != rejected {
@@ -149,11 +154,13 @@ impl World {
             report.table_defs.insert(id.clone(), table);
             id
         };
+
         for (name, shard) in self.shards.iter().filter(|(name, _)| source(name) == *of) {
             let own = id(shard.table.clone());
             let waiting = |statements, after| {
                 let number = shard.number;
                 let since = UnixMillis(shard.number as i64);
+
                 MemberState::Waiting(Announcement {
                     number,
                     statements,
@@ -163,6 +170,7 @@ impl World {
                     positions: vec![BinlogPosition::new("binlog.000001", number)],
                 })
             };
+
             let (table_def, state) = match shard.phase {
                 Phase::Absent => continue,
                 Phase::Joining => (None, waiting(Vec::new(), own)),
@@ -178,6 +186,7 @@ impl World {
                     (Some(own), waiting(statements, id(after)))
                 }
             };
+
             report.members.push(Member {
                 table: TableName::new("s", name),
                 target: target(),
@@ -185,6 +194,7 @@ impl World {
                 state,
             });
         }
+
         report
     }
 
@@ -206,6 +216,7 @@ impl World {
             }
             _ => {}
         }
+
         self.write();
     }
 
@@ -230,6 +241,7 @@ impl World {
         let Some(execution) = stored.executing.take_if(|_| stored.refusal.is_none()) else {
             return;
         };
+
         assert!(execution.record.version > newest, "two executions have one version");
         stored.record = Some(execution.record);
         self.alter_target(&execution.statements, execution.sql_mode);
@@ -261,6 +273,7 @@ impl World {
                     self.log
                 );
             }
+
             for key in self.target.unique_keys() {
                 assert!(
                     shard.table.unique_keys().any(|it| it.parts == key.parts),
@@ -268,6 +281,7 @@ impl World {
                     key.name
                 );
             }
+
             for (column, value) in &shard.row {
                 assert_eq!(
                     shard.row_in_target.get(column),
@@ -276,6 +290,7 @@ impl World {
                     self.log
                 );
             }
+
             for column in &self.target.columns {
                 let value = shard
                     .row_in_target
@@ -306,6 +321,7 @@ fn alter(table: &mut Table, mut rows: Vec<&mut Row>, statements: &[String], sql_
             let after = follow(&target(), table, std::slice::from_ref(sql), sql_mode);
             *table = after.unwrap_or_else(|| panic!("a server would refuse {sql}"));
         }
+
         for row in &mut rows {
             let value = |column: &Column| {
                 let old = piece

@@ -108,6 +108,7 @@ impl CopyOrder {
         let parents = parents(&tables, &links, keys);
         let filtered = filtered_tables(tables.iter().map(|(name, _)| *name), &links, filters);
         let mut order = Self { filtered, ..Self::default() };
+
         for (name, table) in tables {
             let mut ancestors = BTreeSet::new();
             let mut next = vec![name];
@@ -120,6 +121,7 @@ impl CopyOrder {
                         .filter(|it| ancestors.insert((*it).clone())),
                 );
             }
+
             let key = ChunkKey::of(table);
             let is_in_cycle = ancestors.contains(name);
             let has_moving_key = key.as_ref().is_some_and(|key| cascades_into(key, name, table));
@@ -131,6 +133,7 @@ impl CopyOrder {
                 (Some(_), ForeignKeys::Ignored | ForeignKeys::Replayed) => None,
             };
             order.one_view.extend(reason.map(|reason| (name.clone(), reason)));
+
             if keys == ForeignKeys::Replayed && (is_in_cycle || has_moving_key) {
                 order.restartable.insert(name.clone());
             }
@@ -139,6 +142,7 @@ impl CopyOrder {
             }
             order.ancestors.insert(name.clone(), ancestors);
         }
+
         order
     }
 
@@ -237,6 +241,7 @@ fn parents(
         ForeignKeys::Replayed => {
             let mut by_parent: BTreeMap<_, Vec<_>> = BTreeMap::new();
             links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
+
             for (link, action) in
                 links.iter().flat_map(|link| link.possible_actions().map(move |it| (link, it)))
             {
@@ -251,6 +256,7 @@ fn parents(
             }
         }
     }
+
     parents
 }
 

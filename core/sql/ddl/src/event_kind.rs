@@ -76,6 +76,7 @@ event_kinds! {
 /// one of them applies to all.
 pub(crate) fn kinds(statement: &Statement, before: Option<&Table>) -> Vec<EventKind> {
     use EventKind as E;
+
     let kind = match statement.kind {
         StatementKind::CreateDatabase => E::CreateDatabase,
         StatementKind::AlterDatabase => E::AlterDatabase,
@@ -121,6 +122,7 @@ pub(crate) fn kinds(statement: &Statement, before: Option<&Table>) -> Vec<EventK
         | StatementKind::Dml
         | StatementKind::Session => return Vec::new(),
     };
+
     vec![kind]
 }
 
@@ -133,6 +135,7 @@ pub(crate) fn kinds_of_clauses(clauses: &[&AlterClause], before: Option<&Table>)
 
 fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     use EventKind as E;
+
     match change {
         Change::AddConstraint(_) => E::ModifyConstraint,
         Change::DropColumn { .. } => E::DropColumn,

@@ -36,6 +36,7 @@ impl Fold {
         if lower == "binary" {
             return Self::Bytes;
         }
+
         let (charset, rest) = if lower.starts_with("uca1400") {
             (charset.unwrap_or("utf8mb4"), lower.as_str())
         } else {
@@ -48,6 +49,7 @@ impl Fold {
                     .unwrap_or_default(),
             )
         };
+
         let is_unicode = matches!(
             charset,
             "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32"
@@ -58,6 +60,7 @@ impl Fold {
             "bin" | "nopad_bin" if is_unicode => return Self::Bin { narrow },
             _ => {}
         }
+
         // Related collations share one lookup table, and all Unicode charsets use that of utf8mb4.
         // A table with the prefix `mariadb:` overrides the common one.
         let coarse = coarser(rest);
@@ -66,6 +69,7 @@ impl Fold {
             (true, false) => format!("utf8mb4_{coarse}"),
             (false, _) => format!("{charset}_{coarse}"),
         };
+
         let of_mariadb = (flavor == Flavor::MariaDb)
             .then(|| classes::find(&format!("mariadb:{name}")))
             .flatten();
@@ -99,6 +103,7 @@ impl Fold {
     pub fn code_points(self, text: &str) -> Vec<u32> {
         let mut bytes = Vec::new();
         self.push(text, &mut bytes);
+
         match self {
             Self::Classes { .. } => {
                 let (tokens, _) = bytes.as_chunks::<3>();
@@ -124,6 +129,7 @@ fn coarser(collation: &str) -> String {
         "ja_0900_as_cs" | "ja_0900_as_cs_ks" => return "ja_0900_as_cs".to_owned(),
         _ => {}
     }
+
     let finer =
         ["_as_cs", "_as_ci", "_ai_cs"].into_iter().find_map(|suffix| padded.strip_suffix(suffix));
     finer.map_or_else(|| padded.clone(), |root| format!("{root}_ai_ci"))

@@ -38,6 +38,7 @@ fn strings_stay_strings_when_a_definition_is_printed() {
             1
         );
     }
+
     assert!(
         parse_create(r"CREATE TABLE t (a TEXT COLLATE 'latin1_bin\0; DO 1')", SqlMode::default())
             .is_err()

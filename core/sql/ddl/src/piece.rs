@@ -130,6 +130,7 @@ impl Piece {
                 _ => {}
             }
         }
+
         columns
     }
 
@@ -175,6 +176,7 @@ impl Piece {
                 _ => {}
             }
         }
+
         Some(column)
     }
 
@@ -190,6 +192,7 @@ impl Piece {
         if let Body::CreateTable(create) = &self.statement.body {
             return Table::of_create_with_keys(create, name).ok();
         }
+
         let before = before?;
         let flavor = self.statement.context().flavor;
         before.altered_with_keys(&self.changes_of(before), Setting { name, flavor, schema }).ok()
@@ -212,6 +215,7 @@ impl Piece {
                 _ => {}
             }
         }
+
         keys
     }
 
@@ -251,6 +255,7 @@ impl Piece {
         edits.extend(engine_option::edits(&self.statement));
         edits.extend(self.reserved_name_edits());
         edits.sort_by_key(|(span, _)| (span.start, span.end));
+
         self.edited(&edits)
     }
 
@@ -269,6 +274,7 @@ impl Piece {
             .filter(|(_, (_, name))| Some(name) == target.as_ref());
         let edits: Vec<(Span, String)> =
             mentions.map(|(position, _)| (position.span, table.to_string())).collect();
+
         self.sibling(&self.edited(&edits))
     }
 
@@ -333,6 +339,7 @@ impl Piece {
             let tokens = self.statement.source.lexed.tokens.get(run).unwrap_or_default();
             edits.extend(tokens.iter().map(|token| (token.span, std::mem::take(&mut text))));
         }
+
         edits.sort_by_key(|(span, _)| span.start);
         self.sibling(&self.edited(&edits))
     }
@@ -358,6 +365,7 @@ impl Piece {
             let comma = Some(run.end).filter(is_comma).or_else(previous);
             gone.extend(comma.into_iter().chain(run));
         }
+
         gone.into_iter()
             .filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new())))
             .collect()

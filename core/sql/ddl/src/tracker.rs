@@ -116,6 +116,7 @@ impl Tracker {
                 changed.push(child);
             }
         }
+
         changed
     }
 
@@ -126,6 +127,7 @@ impl Tracker {
         let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else {
             return Vec::new();
         };
+
         let mut tables = std::mem::take(&mut self.tables);
         let mut changed = Vec::new();
         for TrackedTable { name: child, table } in tables.values_mut() {
@@ -139,12 +141,14 @@ impl Tracker {
                         *column = new.to_owned();
                     }
                 }
+
                 if let Some(new_name) = &new_name {
                     key.set_parent(child, new_name);
                 }
                 changed.extend((*key != before).then(|| child.clone()));
             }
         }
+
         self.tables = tables;
         changed
     }
@@ -156,17 +160,20 @@ impl Tracker {
         let names: Vec<TableName> = piece.tables().map(|(_, name)| name).collect();
         let first = names.first();
         let second = names.get(1);
+
         match (&statement.body, first) {
             (Body::Database(database), _) => {
                 let Some(schema) = &database.name else { return Vec::new() };
                 if statement.kind == StatementKind::DropDatabase {
                     return self.drop_schema(schema);
                 }
+
                 if database.charset.is_some() || database.collation.is_some() {
                     let charset = database.charset.clone();
                     let collation = database.collation.clone();
                     self.set_schema_defaults(schema, SchemaDefaults { charset, collation });
                 }
+
                 Vec::new()
             }
             (Body::CreateTable(create), Some(name)) => {
@@ -231,10 +238,12 @@ impl Tracker {
         modelled: bool,
     ) -> Vec<TableName> {
         let key = self.key(name);
+
         // Splitting adds IF NOT EXISTS to every CREATE, so an existing table keeps its definition.
         if self.tables.contains_key(&key) {
             return Vec::new();
         }
+
         let table = if let Some(source) = like {
             self.table(source).cloned().map(|mut table| {
                 // CREATE TABLE … LIKE does not copy foreign keys.
@@ -248,6 +257,7 @@ impl Tracker {
             self.fill_defaults(&mut create, &name.schema);
             Table::of_create(&create, name).ok()
         };
+
         self.tables.insert(key, TrackedTable { name: name.clone(), table });
         vec![name.clone()]
     }
@@ -255,6 +265,7 @@ impl Tracker {
     /// A table that names neither charset nor collation gets those of its schema.
     fn fill_defaults(&self, create: &mut CreateTable, schema: &str) {
         use crate::syntax::create_table::TableOption as O;
+
         let named = create.options.iter().any(|o| matches!(o, O::Charset(_) | O::Collation(_)));
         if let Some(defaults) = self.schema_defaults(schema)
             && !named
@@ -281,6 +292,7 @@ impl Tracker {
                         .iter_mut()
                         .for_each(|key| key.set_parent(to, &key.parent(from)));
                 }
+
                 self.tables
                     .insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });
                 vec![from.clone(), to.clone()]
@@ -301,9 +313,11 @@ impl Tracker {
             Change::RenameTable { to } => names.get(*to),
             _ => None,
         });
+
         if let Some(to) = new_name {
             changed.extend(self.rename(name, to));
         }
+
         changed.sort_unstable();
         changed.dedup();
         changed
@@ -317,6 +331,7 @@ impl Tracker {
         let defaults = self.schemas.get(&self.schema_key(&name.schema));
         let Some(entry) = self.tables.get_mut(&key) else { return Vec::new() };
         let Some(table) = &entry.table else { return Vec::new() };
+
         match table.altered(changes, Setting { name, flavor, schema: defaults }) {
             Ok(after) if piece.is_modelled() => {
                 if after == *table {
@@ -326,6 +341,7 @@ impl Tracker {
             }
             Ok(_) | Err(Unknown) => entry.table = None,
         }
+
         vec![entry.name.clone()]
     }
 }

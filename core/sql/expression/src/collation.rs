@@ -27,6 +27,7 @@ const ASCII_IN_UCA_4: &str =
 /// The same in version 9.0.
 const ASCII_IN_UCA_9: &str =
     "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+
 /// Letters that follow all of ASCII in those versions: Greek, Cyrillic, Armenian, Hebrew, Arabic,
 /// Devanagari, Thai, Korean, Japanese and Chinese. Symbols and special Latin letters lie between
 /// ASCII characters.
@@ -99,11 +100,13 @@ impl Collation {
             "gbk" => (charset, "chinese_ci"),
             _ => return None,
         };
+
         let ending = match name {
             None => default,
             Some(name) if name.starts_with("uca1400") => name,
             Some(name) => name.split_once('_')?.1,
         };
+
         // MariaDB's default is a later version of the same algorithm. Its own lookup table cannot
         // be used, because it omits the letters that take part in contractions (ADR 107).
         let rules = if matches!(ending, "uca1400_ai_ci" | "uca1400_nopad_ai_ci") {
@@ -113,6 +116,7 @@ impl Collation {
         };
         let folded =
             FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{rules}"));
+
         Some(Self {
             rule: if ending.ends_with("bin") {
                 CollationRule::Characters
@@ -180,6 +184,7 @@ impl Collation {
         let CollationRule::Folded(idx) = self.rule else { return Some(self.compare(a, b, fold)) };
         let a = self.key(idx, a, fold);
         let b = self.key(idx, b, fold);
+
         let padding = self.pads.then_some(u32::from(b' '));
         let at = |key: &[u32], position: usize| key.get(position).copied().or(padding);
         let mut pairs =
@@ -230,6 +235,7 @@ fn rank(idx: usize, code_point: u32) -> Option<u32> {
     };
     let in_ascii =
         (0..).zip(order.chars()).find(|(_, c)| u32::from(*c) == code_point).map(|(rank, _)| rank);
+
     in_ascii.or_else(|| {
         AFTER_ASCII.iter().any(|letters| letters.contains(&code_point)).then_some(code_point)
     })

@@ -23,12 +23,14 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
     if has(|of_type| of_type == Type::Json) {
         return documents(a, b, holds);
     }
+
     if has(Type::is_date) {
         return Ok(both(date_beside(a, b)?, date_beside(b, a)?, holds));
     }
     if has(Type::is_time) {
         return Ok(both(time_beside(a, b)?, time_beside(b, a)?, holds));
     }
+
     let (a, b) = (&bytes_beside(a, b)?, &bytes_beside(b, a)?);
     if a.of_type.is_string() && b.of_type.is_string() {
         return strings(a, b, holds);
@@ -38,9 +40,11 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
     {
         return Err("write the year with four digits");
     }
+
     if let (Ok(a), Ok(b)) = (exact(a), exact(b)) {
         return Ok(Arc::new(move |row| Some(holds(a(row)?.compare(&b(row)?)))));
     }
+
     Ok(both(a.to_double()?, b.to_double()?, holds))
 }
 
@@ -68,6 +72,7 @@ fn needs_order(holds: fn(Ordering) -> bool) -> bool {
 fn documents(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bool>> {
     let a = a.to_json()?;
     let b = b.to_json()?;
+
     Ok(Arc::new(move |row| {
         let a = a(row)?;
         let b = b(row)?;
@@ -91,10 +96,12 @@ fn strings(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bo
             Some(holds(collation.compare(&a(row)?, &b(row)?, row.fold)))
         }));
     }
+
     if !has_ascii {
         return Err("in this collation, the order of strings is known only beside a constant of \
                     ASCII characters; `BINARY column` compares their bytes");
     }
+
     Ok(Arc::new(move |row| match collation.order_beside_ascii(&a(row)?, &b(row)?, row.fold) {
         Some(order) => Some(holds(order)),
         None => row.give_up(
@@ -127,6 +134,7 @@ fn time_beside(term: &Term, other: &Term) -> Checked<Getter<i64>> {
     {
         return Err("write the time as '07:30:00'");
     }
+
     term.to_time()
 }
 

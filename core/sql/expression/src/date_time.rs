@@ -77,6 +77,7 @@ impl DateTime {
             Precision::Second { n_digits } => "0000-00-00 00:00:00.".len() + usize::from(n_digits),
             Precision::Unknown => text.len(),
         };
+
         text.truncate(length);
         text
     }

@@ -31,6 +31,7 @@ impl Decimal {
         if text.len() > MAX_TEXT_BYTES || !digits.all(|byte| byte.is_ascii_digit()) {
             return None;
         }
+
         Some(Self {
             digits: format!("{whole}{fraction}").parse().ok()?,
             scale: fraction.len().try_into().ok()?,
@@ -139,6 +140,7 @@ pub(crate) fn numeric_prefix(text: &[u8]) -> &str {
     let skip = |from: usize, limit: usize, bytes: &[u8]| {
         from + text.iter().skip(from).take(limit).take_while(|byte| bytes.contains(byte)).count()
     };
+
     let digits = |from| skip(from, usize::MAX, b"0123456789");
     let start = skip(0, usize::MAX, b" \t");
     let mantissa = digits(skip(digits(skip(start, 1, b"+-")), 1, b"."));
@@ -146,6 +148,7 @@ pub(crate) fn numeric_prefix(text: &[u8]) -> &str {
     let up_to = |end: usize| {
         str::from_utf8(&text[start..end]).ok().filter(|prefix| prefix.parse::<f64>().is_ok())
     };
+
     up_to(exponent).or_else(|| up_to(mantissa)).unwrap_or("0")
 }
 

@@ -96,6 +96,7 @@ fn general(name: &str) -> Option<Compile> {
         "SUBSTRING" | "SUBSTR" | "MID" => string::substring,
         _ => return None,
     };
+
     Some(compile)
 }
 
@@ -164,6 +165,7 @@ fn of_dates(name: &str) -> Option<Compile> {
         },
         _ => return None,
     };
+
     Some(compile)
 }
 
@@ -185,5 +187,6 @@ fn of_json(name: &str) -> Option<Compile> {
         "MEMBER" => json::member_of,
         _ => return None,
     };
+
     Some(compile)
 }

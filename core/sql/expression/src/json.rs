@@ -29,6 +29,7 @@ fn read_value(text: &mut &[u8], depth: usize) -> Option<Value> {
     if depth > MAX_DEPTH {
         return None;
     }
+
     if take(text, b'[') {
         let mut elements = Vec::new();
         while !take(text, b']') {
@@ -37,6 +38,7 @@ fn read_value(text: &mut &[u8], depth: usize) -> Option<Value> {
         }
         return Some(Value::Array(elements));
     }
+
     if take(text, b'{') {
         let mut members = Map::new();
         while !take(text, b'}') {
@@ -45,12 +47,15 @@ fn read_value(text: &mut &[u8], depth: usize) -> Option<Value> {
             take(text, b':').then_some(())?;
             members.insert(key, read_value(text, depth + 1)?);
         }
+
         return Some(Value::Object(members));
     }
+
     let rest = skip_space(text);
     let mut scalars = Deserializer::from_slice(rest).into_iter::<Value>();
     let scalar = scalars.next()?.ok()?;
     *text = rest.get(scalars.byte_offset()..)?;
+
     Some(scalar)
 }
 
@@ -110,6 +115,7 @@ pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
     let exact = |number: &Number| {
         integer(number).map(Decimal::from).or_else(|| Decimal::of_f64(number.as_f64()?))
     };
+
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => Some(exact(a)?.compare(&exact(b)?)),
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),

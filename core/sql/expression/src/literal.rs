@@ -20,12 +20,14 @@ static DELIMITED_DATE: LazyLock<Regex> = LazyLock::new(|| {
           (?: : (?<second>\d\d?) (?:\.(?<fraction>\d+))? \x20? (?<offset>Z|[+-]\d\d(?::?\d\d)?)? )? )? )?",
     )
 });
+
 static COMPACT_DATE: LazyLock<Regex> = LazyLock::new(|| {
     whole_text(
         r"(?<year>\d{4}|\d\d) (?<month>\d\d) (?<day>\d\d)
           (?: (?<hour>\d\d) (?<minute>\d\d) (?<second>\d\d) (?:\.(?<fraction>\d+))? )?",
     )
 });
+
 static DELIMITED_TIME: LazyLock<Regex> = LazyLock::new(|| {
     whole_text(
         r"-? (?:(?<day>\d\d?)\x20)? (?<hour>\d{1,3}) : (?<minute>\d\d?)
@@ -52,11 +54,13 @@ impl DateLiteral {
         if !text.contains(|c: char| matches!(c, '1'..='9')) {
             return Some(Self { time: DateTime::default(), offset: None });
         }
+
         let year = match (parts["year"].len(), number(&parts, "year")) {
             (2, year) => full_year(year),
             (_, 0) => return None,
             (_, year) => year,
         };
+
         let field = |name: &str| i8::try_from(number(&parts, name)).ok();
         let date =
             civil::Date::new(i16::try_from(year).ok()?, field("month")?, field("day")?).ok()?;
@@ -69,6 +73,7 @@ impl DateLiteral {
             ),
             None => None,
         };
+
         Some(Self { time: DateTime::of_calendar(time)?, offset })
     }
 
@@ -89,6 +94,7 @@ pub(crate) fn parse_offset(text: &str) -> Option<Offset> {
     if text == "Z" {
         return Some(Offset::UTC);
     }
+
     let (sign, rest) = text.split_at_checked(1)?;
     let (hours, minutes) = rest.split_at_checked(2)?;
     let minutes: u8 =
@@ -116,6 +122,7 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
             (digits / 10_000, digits / 100 % 100, digits % 100, 0)
         }
     };
+
     let total = ((hours * 60 + minutes) * 60 + seconds) * 1_000_000 + fraction;
     let is_valid = minutes < 60 && seconds < 60 && total <= MAX_TIME_MICROS;
     is_valid.then_some(if text.starts_with('-') { -total } else { total })

@@ -59,6 +59,7 @@ impl Expression {
             }
             nodes.extend(arguments);
         }
+
         found
     }
 
@@ -72,6 +73,7 @@ impl Expression {
             .to_integer()
             .map_err(|_| Error::at(&self.text, self.root.at, "expected a condition"))?;
         let term = Term::condition(move |row| Some(result(row)? == 1));
+
         Ok(Predicate { term, columns: compiler.columns, ignores_case: compiler.ignores_case })
     }
 }
@@ -128,6 +130,7 @@ impl Compiler<'_> {
                     .and_then(|compile| compile(&arguments))
             }
         };
+
         term.map_err(|reason| Error::at(self.text, node.at, reason))
     }
 
@@ -140,21 +143,25 @@ impl Compiler<'_> {
         if !self.columns.contains(&idx) {
             self.columns.push(idx);
         }
+
         let slot = self.columns.iter().position(|known| *known == idx)?;
         let term = Term::new(self.column_type(idx), move |row| row.values.get(slot)?.clone());
         self.ignores_case |=
             term.of_type.is_string() && matches!(term.collation().rule, CollationRule::Folded(_));
+
         Some(term)
     }
 
     fn column_type(&self, idx: usize) -> Type {
         use DataType as T;
+
         let column = &self.table.columns[idx];
         let collation = self
             .table
             .column_charset(idx)
             .and_then(|name| Collation::of(name, self.table.column_collation(idx)));
         let unknown_charset = Type::Other("the column's charset is not supported");
+
         match column.data_type {
             T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt if !column.zerofill => {
                 Type::Integer
@@ -200,6 +207,7 @@ fn number(text: &str) -> Option<Term> {
             return binary_literal(digits.trim_end_matches('\''), n_bits);
         }
     }
+
     Some(match Decimal::parse(text) {
         Some(number) => Term::constant(
             if text.contains('.') { Type::Decimal } else { Type::Integer },
@@ -218,6 +226,7 @@ fn binary_literal(digits: &str, n_bits: usize) -> Option<Term> {
     let text =
         digits.as_bytes().rchunks(8 / n_bits).rev().map(byte).collect::<Option<Vec<u8>>>()?;
     let number = text.iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte));
+
     Some(Term::constant(
         Type::BinaryLiteral { is_number: text.len() <= 8 },
         SqlValue::Dual { text, number },

@@ -28,6 +28,7 @@ const LEVELS: [&[&str]; 10] = [
     &["*", "/", "%", "DIV", "MOD"],
     &["^"],
 ];
+
 const COMPARISON: usize = 3;
 const PREDICATE: usize = 4;
 
@@ -70,6 +71,7 @@ pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<SyntaxN
     let tokens = lexed
         .map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?
         .tokens;
+
     let mut parser = ExpressionParser { text, tokens: &tokens, is_function, depth: 0 };
     let node = parser.expression(0)?;
     if parser.tokens.is_empty() {
@@ -94,10 +96,12 @@ impl ExpressionParser<'_> {
         if self.depth > MAX_DEPTH {
             return Err(self.error("the expression is nested too deeply"));
         }
+
         let mut left = self.prefixed(weakest)?;
         while let Some((level, operator)) = self.operator().filter(|(level, _)| *level >= weakest) {
             left = self.infix(left, level, operator)?;
         }
+
         self.depth -= 1;
         Ok(left)
     }
@@ -118,6 +122,7 @@ impl ExpressionParser<'_> {
     ) -> Result<SyntaxNode, Error> {
         let at = self.at();
         self.expect(operator)?;
+
         let mut operands = vec![left];
         match operator {
             "NOT" => {
@@ -155,6 +160,7 @@ impl ExpressionParser<'_> {
                 }
             }
         }
+
         self.call(at, operator, operands)
     }
 
@@ -164,12 +170,14 @@ impl ExpressionParser<'_> {
             let operand = self.expression(COMPARISON)?;
             return self.call(at, "NOT", vec![operand]);
         }
+
         if let Some(operator) =
             ["-", "+", "!", "BINARY"].into_iter().find(|operator| self.take(operator))
         {
             let operand = self.expression(LEVELS.len())?;
             return self.call(at, operator, vec![operand]);
         }
+
         if self.take("(") {
             let inner = self.expression(0)?;
             return self.expect(")").map(|()| inner);
@@ -179,6 +187,7 @@ impl ExpressionParser<'_> {
             let unit = self.unit()?;
             return self.call(at, "INTERVAL", vec![amount, unit]);
         }
+
         let operand = self.operand()?;
         if matches!(operand.form, SyntaxKind::Column(_)) {
             self.json_path(operand)
@@ -194,6 +203,7 @@ impl ExpressionParser<'_> {
         if !unquotes && !self.take("->") {
             return Ok(column);
         }
+
         let path = self.operand()?;
         let value = self.call(at, "JSON_EXTRACT", vec![column, path])?;
         if unquotes { self.call(at, "JSON_UNQUOTE", vec![value]) } else { Ok(value) }
@@ -203,10 +213,12 @@ impl ExpressionParser<'_> {
         let at = self.at();
         let text = self.text;
         let expected = || Error::at(text, at, "expected a column, a value or a function");
+
         // MEMBER is no reserved word, so a column may have this name.
         let is_operator = self.operator().is_some_and(|(_, name)| name != "MEMBER");
         let Some((token, rest)) = self.tokens.split_first() else { return Err(expected()) };
         self.tokens = rest;
+
         let raw = &self.text[token.span.start..token.span.end];
         let is_before_text = rest.first().is_some_and(|next| next.kind == TokenKind::Text);
         let form = match (token.kind, raw.to_uppercase().as_str()) {
@@ -240,6 +252,7 @@ impl ExpressionParser<'_> {
             (TokenKind::Word, _) if !is_operator => SyntaxKind::Column(raw.to_owned()),
             (TokenKind::Word | TokenKind::Symbol(_), _) => return Err(expected()),
         };
+
         Ok(SyntaxNode { at, form, depth: 0, cost: 1 })
     }
 
@@ -248,15 +261,18 @@ impl ExpressionParser<'_> {
         self.expect("(")?;
         let mut arguments = vec![self.expression(0)?];
         self.expect("AS")?;
+
         let name = format!("CAST AS {}", self.word("expected a type")?);
         if !(self.is_function)(&name) {
             return Err(Error::at(self.text, at, format!("{name} is not supported")));
         }
+
         let has_integer = name.ends_with("SIGNED") && (self.take("INTEGER") || self.take("INT"));
         if !has_integer && self.n_tokens_of("(").is_some() {
             arguments.extend(self.arguments()?);
         }
         self.expect(")")?;
+
         self.call(at, &name, arguments)
     }
 
@@ -265,14 +281,17 @@ impl ExpressionParser<'_> {
         if !self.take("(") || self.take(")") {
             return Ok(Vec::new());
         }
+
         let separator = match function {
             "EXTRACT" => "FROM",
             "TIMESTAMPADD" | "TIMESTAMPDIFF" => ",",
             _ => return self.rest_of_list(),
         };
+
         let mut arguments = vec![self.unit()?];
         self.expect(separator)?;
         arguments.extend(self.rest_of_list()?);
+
         Ok(arguments)
     }
 
@@ -314,6 +333,7 @@ impl ExpressionParser<'_> {
         if depth > MAX_DEPTH {
             return Err(self.error("the expression is nested too deeply"));
         }
+
         let cost = cost(name, &arguments);
         if cost > MAX_COST {
             return Err(Error::at(
@@ -322,6 +342,7 @@ impl ExpressionParser<'_> {
                 "the expression needs too many steps for one row",
             ));
         }
+
         Ok(SyntaxNode { at, form: SyntaxKind::Call(name.to_owned(), arguments), depth, cost })
     }
 
@@ -360,10 +381,12 @@ fn cost(function: &str, arguments: &[SyntaxNode]) -> usize {
         "<=>" | "JSON_QUOTE" | "JSON_ARRAY" => 2,
         _ => 1,
     };
+
     let costs = arguments
         .iter()
         .enumerate()
         .map(|(idx, argument)| argument.cost.saturating_mul(n_uses(idx)));
+
     costs.fold(1, usize::saturating_add)
 }
 
@@ -387,5 +410,6 @@ fn unquote(raw: &str) -> String {
             c => text.push(c),
         }
     }
+
     text
 }

@@ -268,6 +268,7 @@ impl Term {
         if let Ok(exact) = self.to_exact() {
             return Ok(Arc::new(move |row| Some(!exact(row)?.is_zero())));
         }
+
         let double = self.to_double()?;
         Ok(Arc::new(move |row| Some(double(row)? != 0.0)))
     }
@@ -279,8 +280,10 @@ impl Term {
             let time = self.to_date_time()?;
             return Ok(Arc::new(move |row| Some(time(row)?.print(precision).into_bytes())));
         }
+
         let is_possible = self.of_type.is_string()
             || matches!(self.of_type, Type::Integer | Type::Boolean | Type::Json | Type::Null);
+
         self.convert(is_possible, "expected a string, an integer, JSON or a date column", |value| {
             match value {
                 SqlValue::String(text) | SqlValue::Dual { text, .. } => Some(text),
@@ -321,6 +324,7 @@ impl Term {
             },
             _ => return Err(reason),
         };
+
         self.convert(true, reason, scalar)
     }
 
@@ -332,11 +336,13 @@ impl Term {
             let literal = DateLiteral::parse(text).ok_or(reason)?;
             return Ok(Arc::new(move |row| literal.in_zone(row.zone)));
         }
+
         let value = self.convert(
             matches!(self.of_type, Type::DateTime(_) | Type::String(_) | Type::Null),
             reason,
             Some,
         )?;
+
         Ok(Arc::new(move |row| match value(row)? {
             SqlValue::DateTime(time) => Some(time),
             SqlValue::Timestamp(0) => Some(DateTime::default()),
@@ -359,6 +365,7 @@ impl Term {
         if let Some(micros) = self.constant_text().or(number.as_deref()).and_then(parse_time) {
             return Ok(Arc::new(move |_| Some(micros)));
         }
+
         let reason = "expected a TIME column, or a time such as '23:59:59'";
         self.convert(matches!(self.of_type, Type::Time { .. } | Type::Null), reason, |value| {
             match value {

@@ -46,6 +46,7 @@ fn local_times_follow_the_zone_and_now_is_the_event() {
     ] {
         assert_eq!(verdict(text, SqlValue::Timestamp(EVENT.0 * 1000)), Ok(true), "{text}");
     }
+
     let second_occurrence = SqlValue::Timestamp(1_730_615_400_000_000);
     assert_eq!(
         verdict(
@@ -67,6 +68,7 @@ fn a_row_without_a_known_answer_gets_no_verdict() {
         let error = verdict(text, string(value)).expect_err(text).to_string();
         assert!(error.contains(reason), "{text}: {error}");
     }
+
     assert_eq!(verdict("JSON_VALID(s) AND s->'$.a' = 1", string("{")), Ok(false));
     for value in ["n€", "Ñu", "中文", "Яна", "m "] {
         assert_eq!(verdict("u > 'm'", string(value)), Ok(true), "{value}");
@@ -92,8 +94,10 @@ fn json_is_read_strictly_and_no_key_is_special() {
     let text =
         r#"s->'$.a' = CAST('[1, -25, true, null, {}, [], "]"]' AS JSON) AND JSON_LENGTH(s) = 3"#;
     assert_eq!(verdict(text, string(reserved)), Ok(true));
+
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     assert_eq!(verdict("JSON_DEPTH(s) = 100", string(&nested(100))), Ok(true));
+
     let too_deep = nested(100_000);
     for invalid in [
         "",
@@ -163,6 +167,7 @@ fn what_is_not_understood_is_refused_with_its_place() {
         let error = compile(text).expect_err(text).to_string();
         assert!(error.contains(wanted), "{text}: {error}");
     }
+
     compile(&format!("{} BINARY c < 'a' OR p IS NULL OR ts IS NULL", "n = 1 OR ".repeat(1000)))
         .unwrap();
     compile(&format!("j->>'$.tenant' IN ({}2)", "1, ".repeat(5000))).unwrap();
@@ -176,6 +181,7 @@ fn no_part_of_an_expression_panics() {
          '2024-1-2') = 2"
     );
     compile(text).unwrap();
+
     for part in (0..text.len())
         .flat_map(|from| (from..=text.len()).filter_map(move |to| text.get(from..to)))
     {

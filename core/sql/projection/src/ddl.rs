@@ -32,6 +32,7 @@ impl SourceDdl<'_> {
         for (from, to) in self.moves().iter().filter(|(_, to)| is_migrated(to)) {
             self.rules.check_covers(from, to, self.before)?;
         }
+
         let Some(table) = self.piece.target().filter(is_migrated) else { return Ok(()) };
         let old = self.rules.of(&table);
         let new = self.rules.of(self.piece.renamed_to().as_ref().unwrap_or(&table));
@@ -61,6 +62,7 @@ impl SourceDdl<'_> {
             Some(after) => rules.check_table(&name, after)?,
             None => {}
         }
+
         let refusal =
             |reason: &str| Error::Statement { table: table.clone(), reason: reason.to_owned() };
         let projection = rules.of(&name);
@@ -76,6 +78,7 @@ impl SourceDdl<'_> {
                 "a migrated column becomes an ignored one, so the target must drop it",
             ));
         }
+
         if projection.keeps_all() {
             return Ok(Some(piece.clone()));
         }
@@ -84,6 +87,7 @@ impl SourceDdl<'_> {
                 "ALTER IGNORE may delete rows because of values that the target lacks",
             ));
         }
+
         Rewrite::new(&projection, piece, self.before, after.as_ref())
             .finish()
             .map_err(|it| refusal(&it.to_string()))
@@ -110,6 +114,7 @@ impl SourceDdl<'_> {
             TableRole::ExchangePartner => vec![(own.clone(), other.clone()), (other, own.clone())],
             TableRole::Target | TableRole::RenameFrom | TableRole::ForeignKeyParent => Vec::new(),
         };
+
         self.piece.tables().flat_map(pairs).collect()
     }
 }

@@ -33,6 +33,7 @@ impl Coded for Error {
         let code = |number, workaround| {
             Code::new(number, Class::Config, Scope::Internal, Level::High, workaround)
         };
+
         match self {
             Self::Rule { .. } => code(61400, "Correct `ignore-columns` in the task file."),
             Self::NoTable { .. } | Self::NoColumn { .. } | Self::TableGone { .. } => code(

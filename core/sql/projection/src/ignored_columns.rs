@@ -48,17 +48,20 @@ impl IgnoredColumns {
             {
                 return Err(invalid("it must list exact column names".to_owned()));
             }
+
             let mut pattern = |key: &str, text: &str| {
                 Pattern::compile(text, case, regexes)
                     .map_err(|error| invalid(format!("`{key}`: {}", Chain(&error))))
             };
             let schema = pattern("schema-pattern", &rule.schema_pattern)?;
+
             Ok(CompiledRule {
                 schema,
                 table: pattern("table-pattern", &rule.table_pattern)?,
                 rule: rule.clone(),
             })
         };
+
         Ok(Self { rules: rules.iter().map(compile).collect::<Result<_, _>>()? })
     }
 
@@ -116,6 +119,7 @@ impl IgnoredColumns {
         let projection = self.of(name);
         let Some(first) = projection.ignored_in(table).next() else { return Ok(()) };
         let needed = |column, reason| Err(Error::Needed { table: name.clone(), column, reason });
+
         // A copy splits the table by one of these keys, and stores the bounds of the chunks in the
         // target.
         for key in table.primary_key().into_iter().chain(table.identity_indexes().next()) {
@@ -126,9 +130,11 @@ impl IgnoredColumns {
                 );
             }
         }
+
         if let Some(column) = projection.used_by(&table.partitioning(), SqlMode::default()) {
             return needed(column, "the table is partitioned by it".to_owned());
         }
+
         let kept = || table.columns.iter().filter(|column| !projection.ignores(&column.name));
         for derived in kept() {
             let mut expressions =
@@ -143,9 +149,11 @@ impl IgnoredColumns {
                 });
             }
         }
+
         if kept().all(|column| column.generated.is_some()) {
             return needed(first.to_owned(), "no column would be left".to_owned());
         }
+
         Ok(())
     }
 
@@ -180,6 +188,7 @@ impl IgnoredColumns {
         if self.is_empty() {
             return Ok(sql.into());
         }
+
         let unreadable = |error: dm_ddl::Error| Error::Statement {
             table: name.clone(),
             reason: error.to_string(),
@@ -187,11 +196,14 @@ impl IgnoredColumns {
         let projection = self.of(name);
         let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(unreadable)?;
         self.check_new_table(name, &table)?;
+
         if projection.ignored_in(&table).next().is_none() {
             return Ok(sql.into());
         }
+
         let piece = Piece::verbatim(sql, &ParseContext::default()).map_err(unreadable)?;
         let rewritten = Rewrite::new(&projection, &piece, None, Some(&table)).finish();
+
         Ok(rewritten
             .and_then(|it| it.ok_or(dm_ddl::Error::Empty))
             .map_err(unreadable)?
@@ -216,6 +228,7 @@ impl IgnoredColumns {
                 }
             }
         }
+
         Ok(())
     }
 

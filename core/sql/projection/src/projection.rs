@@ -46,11 +46,13 @@ impl Projection {
         if self.ignored_in(table).next().is_none() {
             return Cow::Borrowed(table);
         }
+
         let mut table = table.clone();
         table.indexes.retain(|index| self.used_by_index(index).is_none());
         for column in table.columns.iter_mut().filter(|column| self.ignores(&column.name)) {
             (column.name, column.left_out) = (String::new(), true);
         }
+
         Cow::Owned(table)
     }
 
@@ -61,6 +63,7 @@ impl Projection {
         let written = |key: &Index| -> BTreeSet<String> {
             column_names(key).filter(|name| !self.ignores(name)).map(str::to_lowercase).collect()
         };
+
         let never_collides = |name: &str| {
             self.ignores(name)
                 && target.column(name).is_some_and(|(_, it)| {
@@ -69,6 +72,7 @@ impl Projection {
                             && it.default.as_ref().is_none_or(|it| it.eq_ignore_ascii_case("NULL")))
                 })
         };
+
         let (lost, kept): (Vec<_>, Vec<_>) =
             source.unique_keys().partition(|key| self.used_by_index(key).is_some());
         let collides = |key: &&Index| {
@@ -77,6 +81,7 @@ impl Projection {
                 && lost.iter().any(|it| written(it) == written(key))
                 && !kept.iter().any(|it| written(it).is_subset(&written(key)))
         };
+
         target.unique_keys().filter(collides).collect()
     }
 

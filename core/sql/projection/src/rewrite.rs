@@ -59,6 +59,7 @@ impl<'a> Rewrite<'a> {
             | Body::TruncateTable
             | Body::Head => true,
         };
+
         is_kept.then(|| piece.with_edits(self.removed, self.replaced)).transpose()
     }
 
@@ -76,6 +77,7 @@ impl<'a> Rewrite<'a> {
                 is_kept = true;
             }
         }
+
         is_kept
     }
 
@@ -128,6 +130,7 @@ impl<'a> Rewrite<'a> {
         if !kept.is_empty() {
             self.removed.extend(removed.into_iter().map(|(_, run)| run.clone()));
         }
+
         !kept.is_empty()
     }
 
@@ -170,22 +173,26 @@ impl<'a> Rewrite<'a> {
         if !self.projection.ignores(anchor) {
             return;
         }
+
         let is_pending = |name: &str| {
             let mut placed = pending.iter().filter_map(placement);
             placed.any(|(it, position)| {
                 it.eq_ignore_ascii_case(name) && *position != ColumnPosition::Same
             })
         };
+
         let position = self.after.and_then(|table| {
             let earlier = &table.columns[..table.column(anchor)?.0];
             let kept = earlier
                 .iter()
                 .rfind(|it| !self.projection.ignores(&it.name) && !is_pending(&it.name));
+
             Some(kept.map_or_else(
                 || "FIRST".to_owned(),
                 |it| format!("AFTER {}", quote_identifier(&it.name)),
             ))
         });
+
         self.replaced.push((clause.run.end - 2..clause.run.end, position.unwrap_or_default()));
     }
 
@@ -202,9 +209,11 @@ impl<'a> Rewrite<'a> {
                 )
             })
         };
+
         let indexes = self.after.iter().flat_map(|table| &table.indexes);
         let uncovered =
             indexes.filter(|it| self.was_hidden(&it.name) && !self.hides(it) && !is_replaced(it));
+
         uncovered.map(|index| format!("ADD {}", print::index(index))).collect()
     }
 

@@ -49,6 +49,7 @@ fn assert_commutes(sql: &str) -> bool {
     let projection = rules().of(&TableName::new("d", "t"));
     let before = table();
     let Some((after, _)) = piece(sql).table_def_after(Some(&before), None) else { return false };
+
     let mut expected = projection.table(&after).into_owned();
     let mut found = projection.table(&before).into_owned();
     if let Some(projected) = project(sql).unwrap() {
@@ -59,9 +60,11 @@ fn assert_commutes(sql: &str) -> bool {
             .unwrap_or_else(|| panic!("{sql}: {text}"))
             .0;
     }
+
     for table in [&mut expected, &mut found] {
         table.indexes.sort_by(|a, b| a.name.cmp(&b.name));
     }
+
     assert_eq!((found.columns, found.indexes), (expected.columns, expected.indexes), "{sql}");
     true
 }
@@ -73,6 +76,7 @@ fn the_projected_statement_produces_the_projected_table() {
     {
         assert!(assert_commutes(sql), "{sql}");
     }
+
     let clauses = [
         "ADD tax INT UNIQUE",
         "ADD (c INT, tax INT)",
@@ -91,6 +95,7 @@ fn the_projected_statement_produces_the_projected_table() {
         "ADD KEY f ((ssn + 1))",
         "ADD CHECK (ssn < b)",
     ];
+
     for first in clauses {
         assert!(assert_commutes(&format!("ALTER TABLE t {first}")), "{first}");
         for second in clauses.iter().filter(|it| **it != first) {
@@ -143,6 +148,7 @@ fn a_rule_needs_patterns_columns_and_a_table() {
     for rule in [rule("", "a", ""), rule("~(", "a", ""), rule("t", "", ""), rule("t", "", "a*")] {
         assert!(matches!(compile(rule), Err(Error::Rule { .. })));
     }
+
     let [t1, t2, x] = ["t1", "t2", "x"].map(|name| TableName::new("d", name));
     assert!(rules().check_list(&[&t1], &[&x]).is_ok());
     assert!(matches!(rules().check_list(&[&x], &[]), Err(Error::NoTable { .. })));
@@ -166,6 +172,7 @@ fn a_unique_key_of_the_target_collides_without_its_ignored_column() {
             .0
     };
     let source = table("ssn INT, UNIQUE (a, ssn), UNIQUE (id, ssn)");
+
     for (target, n_keys) in [
         ("UNIQUE (a)", 1),
         ("ssn INT DEFAULT 0, UNIQUE (a, ssn)", 1),

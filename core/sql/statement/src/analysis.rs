@@ -27,6 +27,7 @@ const IRRELEVANT_VERBS: &str = "
         FLUSH GRANT KILL
     OPTIMIZE PREPARE PURGE RELEASE RENAME RESET REVOKE ROLLBACK SAVEPOINT SHOW START STOP \
         TRUNCATE UNLOCK USE";
+
 /// What follows SET in statements that change the server or an account.
 const ADMINISTRATIVE_SETTINGS: &str = "DEFAULT GLOBAL PASSWORD PERSIST PERSIST_ONLY";
 const SYSTEM_DATABASES: &str = "information_schema mysql performance_schema sys";
@@ -127,22 +128,27 @@ pub fn analyze(
     let words: Vec<_> = tokens
         .map(|it| if it.kind == TokenKind::Text { "" } else { &sql[it.span.start..it.span.end] })
         .collect();
+
     let uses_task = catalog.has_database(database)
         || words.windows(2).any(|it| it[1] == "." && catalog.has_database(&unquote_name(it[0])));
     let routine =
         |database: &str, name| Reason::Routine(TableName::new(database, unquote_name(name)));
+
     if !uses_task && !database.is_empty() {
         return Analysis::Irrelevant;
     }
+
     // Many drivers configure a session before they select its database.
     if let Some(statement) = SessionStatement::parse(sample) {
         return Analysis::Session(statement);
     }
+
     let begins = |verbs: &str, objects: &str| {
         words
             .first_chunk::<2>()
             .is_some_and(|[verb, object]| is_listed(verb, verbs) && is_listed(object, objects))
     };
+
     let result = match words.as_slice() {
         _ if begins("SET", "STATEMENT")
             || begins("CREATE", "TEMPORARY")
@@ -166,6 +172,7 @@ pub fn analyze(
         }
         _ => Err(Reason::Command),
     };
+
     match result {
         Err(reason) if uses_task || reason == Reason::NoDatabase => Analysis::Unchecked(reason),
         Ok(analysis) if uses_task => analysis,
@@ -183,14 +190,17 @@ fn prove(
     if sample.form == Form::Digest {
         tokens = digest::restore_tokens(&tokens)?;
     }
+
     let mut outline = Outline::parse(tokens, database, Side::Source, catalog)?;
     if sample.form == Form::Digest {
         digest::restore_lists(&mut outline, catalog);
     }
+
     let named: Vec<_> = outline.found.references.values().map(|it| it.name.clone()).collect();
     if !named.is_empty() && named.iter().all(|it| is_listed(&it.schema, SYSTEM_DATABASES)) {
         return Ok(Analysis::Irrelevant);
     }
+
     outline.check_calls(Side::Source, catalog)?;
     let route = |name: &TableName| catalog.route(name).unwrap_or_else(|| name.clone());
     let routed = named.iter().map(route).collect();
@@ -201,6 +211,7 @@ fn prove(
     let is_table = |it: &&Reference| {
         matches!(catalog.relation(Side::Source, &it.name), Some(Relation::Table { .. }))
     };
+
     let tables = || in_source().flat_map(|it| it.found.references.values()).filter(is_table);
     let has_subquery = |it: &Outline| {
         it.found.n_selects > 1
@@ -222,13 +233,16 @@ fn prove(
             && !outline.tokens.iter().any(|it| it.is("DEFAULT")),
         is_select: !outline.found.writes,
     };
+
     if sample.form != Form::Complete || !outline.is_plain_read() {
         return Ok(Analysis::Prepare(statement));
     }
+
     let mut answer = Promise::of(&outline, catalog);
     for view in &source_views {
         answer.include(&Promise::of(view, catalog));
     }
+
     Ok(Analysis::Read(PlainRead { statement, answer }))
 }
 
@@ -243,10 +257,12 @@ fn expand_views(
     let context = ParseContext { sql_mode: SqlMode::default(), version: None, ..*source };
     let mut views = Vec::new();
     let mut seen = BTreeSet::new();
+
     while let Some(name) = names.pop() {
         if !seen.insert(name.clone()) {
             continue;
         }
+
         let definition = match (catalog.relation(side, &name), side) {
             (None, Side::Target) => return Err(Reason::NotInTarget(name)),
             (None, Side::Source) if catalog.has_database(&name.schema) => {
@@ -259,9 +275,11 @@ fn expand_views(
             (Some(Relation::Table { .. }), _) => continue,
             (Some(Relation::View { definition }), _) => definition,
         };
+
         if views.len() == MAX_VIEWS || definition.len() > MAX_STATEMENT_BYTES {
             return Err(Reason::TooLarge);
         }
+
         let view = tokenize(definition, &context)
             .and_then(|it| Outline::parse(it, &name.schema, side, catalog));
         let view = view
@@ -272,5 +290,6 @@ fn expand_views(
         names.extend(view.found.references.values().map(|it| it.name.clone()));
         views.push(view);
     }
+
     Ok(views)
 }

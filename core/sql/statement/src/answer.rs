@@ -47,6 +47,7 @@ impl Promise {
         if !outline.is_volatile() {
             let _ = outline.tree.visit(&mut queries);
         }
+
         let mut answer = queries.outermost.unwrap_or(Self::new(Certainty::Nothing));
         answer.merges_rows |= outline
             .tokens
@@ -88,6 +89,7 @@ impl Visitor for Queries<'_> {
                 .filter(|_| offset.is_none_or(|it| integer(it) == Some(0)))
                 .map_or(Certainty::RowCount, Certainty::RowsBelow)
         };
+
         if answer.certainty == Certainty::Rows {
             answer.certainty = match &query.limit_clause {
                 None if query.fetch.is_none() => Certainty::Rows,
@@ -100,10 +102,12 @@ impl Visitor for Queries<'_> {
                 _ => Certainty::RowCount,
             };
         }
+
         match &mut self.outermost {
             Some(outermost) => outermost.include(&answer),
             None => self.outermost = Some(answer),
         }
+
         ControlFlow::Continue(())
     }
 }
@@ -120,6 +124,7 @@ impl Queries<'_> {
             }
             _ => {}
         }
+
         answer
     }
 
@@ -130,10 +135,13 @@ impl Queries<'_> {
         if groups.len() + order.len() > MAX_KEYS {
             return Promise::new(Certainty::Nothing);
         }
+
         let scope = Scope::of(select, self.outline, self.catalog);
         let items = &select.projection;
+
         // The positions after a `*` are unknown.
         let positioned: Vec<_> = items.iter().map_while(expression).collect();
+
         // ORDER BY prefers an alias to a column, and GROUP BY a column to an alias.
         let order: Vec<_> = order.iter().map(|it| selected(it, items, &positioned)).collect();
         let groups: Vec<_> = groups
@@ -146,6 +154,7 @@ impl Queries<'_> {
             Calls { scope: &scope, depth: 0, has_aggregate: false, is_plan_dependent: false };
         let _ = (items.visit(&mut calls), select.having.visit(&mut calls));
         let _ = order.iter().try_for_each(|it| it.visit(&mut calls));
+
         let is_grouped = calls.has_aggregate || !groups.is_empty();
         let in_group = scope.fixed_by(&groups);
         let is_full_group = || {
@@ -169,6 +178,7 @@ impl Queries<'_> {
         if !rollup.is_empty() || (is_grouped && is_distinct) || !order.iter().all(has_one_key) {
             return Promise::new(Certainty::Rows);
         }
+
         let in_tie = scope.fixed_by(&order);
         let has_no_ties = if is_grouped {
             groups.iter().all(|it| integer(it).is_none() && in_tie.has(it))
@@ -177,6 +187,7 @@ impl Queries<'_> {
         };
         let has_equal_ties =
             !has_no_ties && !is_grouped && items.iter().all(|it| in_tie.has_item(it));
+
         Promise {
             certainty: if has_no_ties || has_equal_ties {
                 Certainty::Sequence
@@ -221,6 +232,7 @@ impl Visitor for Calls<'_> {
                     FunctionArg::Unnamed(FunctionArgExpr::Expr(it)) if self.scope.is_exact(it)
                 )
             };
+
             self.has_aggregate |= function.is_aggregate();
             self.is_plan_dependent |= match function {
                 Function::Sum => !matches!(
@@ -233,6 +245,7 @@ impl Visitor for Calls<'_> {
                 }
             };
         }
+
         ControlFlow::Continue(())
     }
 }

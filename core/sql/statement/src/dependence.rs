@@ -51,6 +51,7 @@ pub(crate) struct Fixed<'a> {
 impl<'a> Scope<'a> {
     pub(crate) fn of(select: &'a Select, outline: &'a Outline, catalog: &'a dyn Catalog) -> Self {
         let mut scope = Self::default();
+
         // Each with the first table whose columns it fixes: a LEFT JOIN's condition says nothing
         // about the left side.
         let mut conditions: Vec<_> = select.selection.iter().map(|it| (it, 0)).collect();
@@ -58,6 +59,7 @@ impl<'a> Scope<'a> {
             scope.add(&from.relation, outline, catalog);
             for join in &from.joins {
                 use JoinOperator::{Inner, Join, Left, LeftOuter};
+
                 match &join.join_operator {
                     Join(JoinConstraint::On(on)) | Inner(JoinConstraint::On(on)) => {
                         conditions.push((on, 0))
@@ -67,13 +69,16 @@ impl<'a> Scope<'a> {
                     }
                     _ => {}
                 }
+
                 scope.add(&join.relation, outline, catalog);
             }
         }
+
         while let Some((condition, first_table_idx)) =
             conditions.pop().filter(|_| scope.equalities.len() < MAX_TERMS)
         {
             let Expr::BinaryOp { left, op, right } = unnested(condition) else { continue };
+
             for (from, to) in [(left, right), (right, left)] {
                 if *op == BinaryOperator::And {
                     conditions.push((from, first_table_idx));
@@ -88,6 +93,7 @@ impl<'a> Scope<'a> {
                 }
             }
         }
+
         scope
     }
 
@@ -98,6 +104,7 @@ impl<'a> Scope<'a> {
             keys,
             columns: keys.iter().filter_map(|it| self.column(it)).collect(),
         };
+
         while let Some((_, to)) = self
             .equalities
             .iter()
@@ -105,6 +112,7 @@ impl<'a> Scope<'a> {
         {
             fixed.columns.insert(to.clone());
         }
+
         fixed
     }
 
@@ -185,6 +193,7 @@ impl<'a> Scope<'a> {
             }
             _ => return None,
         };
+
         Some(Column { table_idx, name: name.value.to_ascii_lowercase() })
     }
 }
@@ -252,6 +261,7 @@ impl Visitor for FreeColumn<'_> {
         } else if self.fixed.scope.column(expr).is_some_and(|it| !self.fixed.has_column(&it)) {
             return ControlFlow::Break(());
         }
+
         ControlFlow::Continue(())
     }
 

@@ -25,6 +25,7 @@ pub(crate) fn restore_tokens(digest: &[Token]) -> Result<Vec<Token>, Reason> {
         let at = |offset, list| is_at(digest, idx, offset, list);
         is_in_group_by =
             token.is("GROUP") || (is_in_group_by && !token.is("HAVING ORDER LIMIT WHERE SELECT"));
+
         let (class, text) = match token.text.as_str() {
             text if !matches!(token.class, Class::Word | Class::Symbol) => (token.class, text),
             // Two parameters are never the same expression, so ONLY_FULL_GROUP_BY would refuse the
@@ -57,6 +58,7 @@ pub(crate) fn restore_tokens(digest: &[Token]) -> Result<Vec<Token>, Reason> {
         };
         tokens.push(Token::new(class, text));
     }
+
     Ok(tokens)
 }
 
@@ -67,6 +69,7 @@ pub(crate) fn restore_lists(outline: &mut Outline, catalog: &dyn Catalog) {
             outline.tokens[idx].class = Class::Word;
         }
     }
+
     let Outline { tokens, tree, found, .. } = outline;
     let parameters = |n: usize| Token::new(Class::Verbatim, vec!["?"; n].join(", "));
     if let Statement::Insert(insert) = tree
@@ -81,6 +84,7 @@ pub(crate) fn restore_lists(outline: &mut Outline, catalog: &dyn Catalog) {
             Some(Relation::Table { columns, .. }) if insert.columns.is_empty() => columns.len(),
             _ => insert.columns.len(),
         };
+
         for row in values.rows.iter().take(MAX_PARAMETERS / n_columns.max(1)) {
             let mut values = row.iter().filter_map(|it| {
                 if let Expr::Value(it) = it { Some(token_idx(it.span)) } else { None }
@@ -90,6 +94,7 @@ pub(crate) fn restore_lists(outline: &mut Outline, catalog: &dyn Catalog) {
             }
         }
     }
+
     for idx in 0..tokens.len() {
         if tokens[idx].is("...") {
             let is_ternary =

@@ -110,6 +110,7 @@ static BY_NAME: LazyLock<BTreeMap<&str, Function>> = LazyLock::new(|| {
         ("AVG SUM", Function::Sum),
         (ORDERED_AGGREGATES, Function::OrderedAggregate),
     ];
+
     lists
         .into_iter()
         .flat_map(|(list, function)| list.split_whitespace().map(move |name| (name, function)))

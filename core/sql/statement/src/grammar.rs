@@ -56,6 +56,7 @@ pub(crate) fn parse(tokens: &[Token]) -> Result<Statement, Reason> {
     if tokens.len() > MAX_TOKENS {
         return Err(Reason::TooLarge);
     }
+
     let shown = simplify(tokens);
     let is_join = |it: &&TokenWithSpan| {
         matches!(
@@ -66,6 +67,7 @@ pub(crate) fn parse(tokens: &[Token]) -> Result<Statement, Reason> {
     if shown.iter().filter(is_join).count() > MAX_JOINS {
         return Err(Reason::TooLarge);
     }
+
     let parser = Parser::new(&MySqlDialect {}).with_recursion_limit(MAX_DEPTH);
     let mut parser = parser.with_tokens_with_locations(shown);
     match parser.parse_statement() {
@@ -83,10 +85,12 @@ pub(crate) fn token_idx(span: Span) -> usize {
 fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
     let mut shown: Vec<TokenWithSpan> = Vec::new();
     let mut parentheses = Vec::new();
+
     // The depth of the call whose options are being hidden.
     let mut hidden_depth = None;
     let mut takes_modifier = false;
     let mut is_before_set = false;
+
     for (idx, token) in tokens.iter().enumerate() {
         let at = |offset, list| is_at(tokens, idx, offset, list);
         if token.is("(") {
@@ -95,14 +99,17 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
             hidden_depth.take_if(|depth| *depth == parentheses.len());
             parentheses.pop();
         }
+
         let is_in = |calls| parentheses.last().is_some_and(|open| is_at(tokens, *open, -1, calls));
         if OPTIONS.iter().any(|(calls, first)| is_in(*calls) && token.is(first)) {
             hidden_depth.get_or_insert(parentheses.len());
         }
+
         let is_literal = |it: &Token| matches!(it.class, Class::String | Class::Number);
         let is_introducer = tokens.get(idx + 1).is_some_and(is_literal)
             && (token.is("DATE TIME TIMESTAMP")
                 || (token.class == Class::Word && token.text.starts_with('_')));
+
         let is_hidden = hidden_depth.is_some()
             || is_introducer
             || (takes_modifier && token.is(MODIFIERS))
@@ -114,8 +121,10 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
         if is_hidden {
             continue;
         }
+
         takes_modifier = token.is("SELECT DISTINCT DISTINCTROW INSERT REPLACE UPDATE DELETE");
         is_before_set = (idx == 0 && token.is("UPDATE")) || (is_before_set && !token.is("SET"));
+
         let parsed = match token.class {
             Class::Symbol if token.is(",") && is_before_set && parentheses.is_empty() => {
                 Parsed::make_keyword("JOIN")
@@ -131,9 +140,11 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
             Class::Number => Parsed::Number(token.text.clone(), false),
             Class::Variable | Class::Verbatim => Parsed::Placeholder(token.text.clone()),
         };
+
         let location = Location::new(1, idx as u64);
         shown.push(TokenWithSpan::new(parsed, Span::new(location, location)));
     }
+
     shown
 }
 
@@ -142,6 +153,7 @@ fn word(tokens: &[Token], idx: usize) -> Parsed {
     let is_call = is_at(tokens, idx, 1, "(");
     let with =
         |keyword| Parsed::Word(Word { value: token.text.clone(), quote_style: None, keyword });
+
     match token.text.to_ascii_uppercase().as_str() {
         "DISTINCTROW" => with(Keyword::DISTINCT),
         "LOCK" => with(Keyword::FOR),

@@ -59,6 +59,7 @@ impl<C: Catalog> Rules<C> {
         if sql.len() > MAX_STATEMENT_BYTES {
             return Decision::Untried(Reason::TooLarge.into());
         }
+
         let tokens = match tokenize(sql, &settings.context(&self.source)) {
             Ok(tokens) => tokens,
             Err(reason) => return Decision::Untried(reason.into()),
@@ -73,6 +74,7 @@ impl<C: Catalog> Rules<C> {
             }
             Some(_) => session::trial(&tokens, &sample()).map(Decision::Send),
         };
+
         decision.unwrap_or_else(Decision::Untried)
     }
 
@@ -94,6 +96,7 @@ impl<C: Catalog> Rules<C> {
             self.proofs.insert(key, proof.clone());
             proof
         };
+
         let Decision::Send(template) = proof else { return Ok(proof) };
         let sql = with_values(template.sql(), tokens).ok_or(Reason::Syntax)?;
         Ok(Decision::Send(Trial { sql: Sql::new(sql), ..template }))
@@ -114,13 +117,17 @@ impl<C: Catalog> Rules<C> {
             Analysis::Irrelevant => return Ok(Decision::Unrelated),
             Analysis::Unchecked(reason) => return Err(reason.into()),
         };
+
         let mut outline = Outline::parse(tokens.to_vec(), database, Side::Source, &self.catalog)?;
+
         // Its stand-in is a SELECT, which would not reveal a missing DELETE privilege.
         if outline.found.writes && is_at(&outline.tokens, 0, 0, "SELECT") {
             return Err(Untried::MultiTableDelete);
         }
+
         outline.tokens = without_values(&outline.tokens);
         let digest = Digest::new(database, sample.pattern(), &method, sample.has_secrets(database));
+
         Ok(Decision::Send(Trial { sql: Sql::new(outline.to_sql(Clone::clone)), method, digest }))
     }
 }
@@ -157,5 +164,6 @@ fn with_values(template: &str, tokens: &[Token]) -> Option<String> {
         }
         sql.push_str(pieces.next()?);
     }
+
     pieces.next().is_none().then_some(sql)
 }

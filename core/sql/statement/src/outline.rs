@@ -52,13 +52,16 @@ impl Outline {
     ) -> Result<Self, Reason> {
         refuse_side_effects(&tokens)?;
         let mut found = Found::default();
+
         // Servers cannot resolve the targets of a multi-table DELETE without a default database, so
         // its query stands in.
         if let Some(idx) = joins_of_delete(&tokens) {
             tokens.splice(..=idx, ["SELECT", "NULL", "FROM"].map(|it| Token::new(Class::Word, it)));
             found.writes = true;
         }
+
         let tree = parse(&tokens)?;
+
         // A subquery begins with SELECT or TABLE. If the parser has seen all of them, it has seen
         // all tables.
         if tree.visit(&mut found).is_break()
@@ -66,11 +69,13 @@ impl Outline {
         {
             return Err(Reason::Syntax);
         }
+
         for (idx, mut reference) in std::mem::take(&mut found.references) {
             let name = &mut reference.name;
             if name.schema.is_empty() {
                 name.schema = database.to_owned();
                 let is_common = found.common_tables.contains(&name.table.to_lowercase());
+
                 // Servers disagree on the scope in which a common table expression hides a table.
                 if is_common && catalog.relation(side, name).is_some() {
                     return Err(Reason::Syntax);
@@ -80,8 +85,10 @@ impl Outline {
                     return Err(Reason::NoDatabase);
                 }
             }
+
             found.references.insert(idx, reference);
         }
+
         Ok(Self { tokens, tree, database: database.to_owned(), found })
     }
 
@@ -99,6 +106,7 @@ impl Outline {
             if is_at(&self.tokens, idx, -1, ".") {
                 return Err(Reason::Routine(TableName::new(&self.tokens[idx - 2].text, text)));
             }
+
             // One server's built-in function is another's stored function, such as BIN_TO_UUID in
             // MariaDB.
             let stored = TableName::new(&self.database, text.to_lowercase());
@@ -109,6 +117,7 @@ impl Outline {
                 return Err(Reason::Function(text.to_uppercase()));
             }
         }
+
         Ok(())
     }
 
@@ -135,6 +144,7 @@ impl Outline {
             Function::named(&self.tokens[idx].text) == Some(Function::Volatile)
                 || (self.tokens[idx].is("UNIX_TIMESTAMP") && is_at(&self.tokens, idx, 2, ")"))
         };
+
         // The relevance of MATCH depends on statistics. Only whether a row matches does not.
         let is_operator = |it: &Token| it.is("< <= > >= * / + - BETWEEN");
         let mut after_against = self.tokens.split(|it| it.is("AGAINST")).skip(1);
@@ -144,6 +154,7 @@ impl Outline {
             .tokens
             .windows(2)
             .any(|it| is_operator(&it[0]) && it[1].is("MATCH"));
+
         uses_relevance
             || self.calls().any(is_volatile)
             || self.tokens.iter().any(|it| it.is(NILADIC))
@@ -160,6 +171,7 @@ impl Outline {
             qualifiers.insert((Some(&name.schema), visible), routed.clone());
             qualifiers.insert((None, visible), routed);
         }
+
         let mut tokens = self.tokens.clone();
         for (idx, token) in self.tokens.iter().enumerate() {
             let at = |offset| is_at(&self.tokens, idx, offset, ".");
@@ -171,9 +183,11 @@ impl Outline {
                 None => None,
             };
             let Some(routed) = routed else { continue };
+
             if routed.table != token.text {
                 tokens[idx] = Token::new(Class::Name, routed.table);
             }
+
             if database.is_some() {
                 tokens[idx - 2].text = routed.schema;
             } else if !is_qualifier {
@@ -185,6 +199,7 @@ impl Outline {
                 tokens[idx] = Token::new(Class::Verbatim, qualified);
             }
         }
+
         print(&tokens)
     }
 }
@@ -211,6 +226,7 @@ fn refuse_side_effects(tokens: &[Token]) -> Result<(), Reason> {
             // MariaDB with sql_mode=ORACLE
             || (is_at(tokens, idx, -1, ".") && resembles_sequence_access(&token.text))
     };
+
     if tokens.iter().enumerate().any(has_effect) { Err(Reason::SideEffect) } else { Ok(()) }
 }
 
@@ -221,6 +237,7 @@ fn resembles_sequence_access(name: &str) -> bool {
         it.eq_ignore_ascii_case(&letter)
             || matches!(it, '\u{80}'..='\u{24f}' | '\u{1e00}'..='\u{1eff}')
     };
+
     ["nextval", "currval"]
         .iter()
         .any(|word| name.len() == word.len() && name.iter().zip(word.chars()).all(may_equal))
@@ -234,10 +251,12 @@ fn reference(name: &ObjectName, alias: Option<&TableAlias>) -> ControlFlow<(), (
         Some([database, table]) => (database.value.as_str(), table),
         _ => return ControlFlow::Break(()),
     };
+
     let reference = Reference {
         name: TableName::new(database, &table.value),
         alias: alias.map(|it| it.name.value.clone()),
     };
+
     ControlFlow::Continue((token_idx(table.span), reference))
 }
 
@@ -260,6 +279,7 @@ impl Visitor for Found {
             Statement::Update(_) => {}
             _ => return ControlFlow::Break(()),
         }
+
         self.writes = true;
         ControlFlow::Continue(())
     }

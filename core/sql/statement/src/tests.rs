@@ -25,6 +25,7 @@ impl Shop {
             unique_keys: list(keys).into_iter().map(|it| vec![it]).collect(),
             exact_numbers: list("id author"),
         };
+
         let view = |sql: &str| Relation::View { definition: sql.to_owned() };
         let relations = [
             ("shop", "users", table("id login", "id login")),
@@ -40,6 +41,7 @@ impl Shop {
             ("shop", "late", view("select 1")),
             ("shop", "hidden", view("")),
         ];
+
         Self(
             relations
                 .into_iter()
@@ -77,6 +79,7 @@ fn analysis_in(database: &str, form: Form, sql_mode: SqlMode, sql: &str) -> Anal
             &Shop::new(),
         )
     };
+
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES / 2);
     std::thread::scope(|scope| thread.spawn_scoped(scope, run).unwrap().join().unwrap())
 }
@@ -139,6 +142,7 @@ fn only_statements_on_the_tasks_data_count() {
     ] {
         assert!(matches!(of(database, sql), Analysis::Irrelevant), "{sql}");
     }
+
     assert!(matches!(of("shop", "SET GLOBAL general_log = OFF"), Analysis::Irrelevant));
     let isolation = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
     assert!(matches!(
@@ -205,6 +209,7 @@ fn tidb_must_not_prepare_subqueries_or_defaults() {
 #[test]
 fn only_what_the_rows_determine_is_certain() {
     use Certainty::{Nothing, RowCount, Rows, RowsBelow, Sequence};
+
     for (sql, expected) in [
         ("* FROM posts ORDER BY at, id LIMIT 3, 5", Sequence),
         ("* FROM users WHERE login = 'ALICE' LIMIT 1", Sequence),
@@ -251,12 +256,14 @@ fn the_deepest_statements_fit_into_half_the_stack() {
             "{link}"
         );
     }
+
     let joins =
         |n_joins| analysis(&format!("SELECT 1 FROM users{}", " JOIN users".repeat(n_joins)));
     assert!(matches!(
         (joins(200), joins(5_000)),
         (Analysis::Read(_), Analysis::Unchecked(Reason::TooLarge))
     ));
+
     for level in [
         "(",
         "-",
@@ -305,6 +312,7 @@ proptest! {
             .iter()
             .chain(&tail[cuts[3].index(tail.len())..])
             .collect();
+
         for form in [Form::Complete, Form::Digest] {
             analysis_in("shop", form, SqlMode::default(), &sql);
         }

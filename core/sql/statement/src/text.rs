@@ -70,12 +70,14 @@ pub(crate) fn is_at(tokens: &[Token], idx: usize, offset: isize, list: &str) -> 
 pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, Reason> {
     let mut lexed = lex(sql, context).map_err(|_| Reason::Syntax)?.tokens;
     lexed.pop_if(|it| it.kind == TokenKind::Symbol(';'));
+
     let mut tokens = Vec::<Token>::new();
     let mut end = 0;
     for it in lexed {
         if it.span.start < end {
             continue;
         }
+
         let raw = &sql[it.span.start..it.span.end];
         let token = match it.kind {
             TokenKind::Word if is_plain(raw) => Token::new(Class::Word, raw),
@@ -89,12 +91,14 @@ pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, 
                     .find(|symbol| sql[it.span.start..].starts_with(symbol))
                     .ok_or(Reason::Syntax)?;
                 end = it.span.start + symbol.len();
+
                 Token::new(
                     if symbol.starts_with('@') { Class::Variable } else { Class::Symbol },
                     symbol,
                 )
             }
         };
+
         match tokens.last_mut().filter(|it| it.class == Class::Variable) {
             Some(variable) if variable.text.ends_with(['@', '.']) => {
                 variable.text.push_str(if is_plain(&token.text) { &token.text } else { "unnamed" });
@@ -103,6 +107,7 @@ pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, 
             _ => tokens.push(token),
         }
     }
+
     // Whether a word next to a dot is a keyword depends on the server and on whitespace.
     for idx in 0..tokens.len() {
         if !tokens[idx].is(".") {
@@ -116,6 +121,7 @@ pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, 
             }
         }
     }
+
     Ok(tokens)
 }
 
@@ -132,6 +138,7 @@ pub(crate) fn print(tokens: &[Token]) -> String {
         }
         sql.push_str(&token.to_sql());
     }
+
     sql
 }
 
@@ -146,6 +153,7 @@ fn single_quoted(raw: &str, sql_mode: SqlMode) -> Result<String, Reason> {
     let (prefix, quoted) = raw.split_at(usize::from(raw.starts_with(['n', 'N'])));
     let mut chars = quoted[1..quoted.len() - 1].chars();
     let mut value = String::with_capacity(raw.len());
+
     while let Some(next) = chars.next() {
         if next == '\\' && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) {
             let escaped = chars.next();
@@ -154,11 +162,13 @@ fn single_quoted(raw: &str, sql_mode: SqlMode) -> Result<String, Reason> {
             value.extend(if quoted.starts_with(next) { chars.next() } else { Some(next) });
         }
     }
+
     if value
         .split('\'')
         .any(|part| part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1)
     {
         return Err(Reason::Syntax);
     }
+
     Ok(format!("{prefix}{}", verbatim_literal(&value)))
 }

@@ -27,6 +27,7 @@ pub(crate) fn copy_again(alter: &Piece) -> String {
         .chain(partner())
         .map(|table| format!("DROP TABLE {table}"))
         .collect();
+
     let copies: Vec<String> = [alter.renamed_to().unwrap_or_else(|| table_of(alter))]
         .into_iter()
         .chain(partner())
@@ -34,12 +35,14 @@ pub(crate) fn copy_again(alter: &Piece) -> String {
         .collect();
     let replace = replace_command(&drops);
     let copies = copies.join(" && ");
+
     // A copy into the existing table does not reproduce a RENAME or a partition change, so those
     // need the DROP.
     let outlasts_copy = |change: &Change| match change {
         Change::Partition(change) => *change != PartitionChange::Truncate,
         other => matches!(other, Change::RenameTable { .. }),
     };
+
     let anew = format!(
         "The table is missing until its copy begins, and loses what you have added to it in the \
          target: {replace} && {copies}"
@@ -47,6 +50,7 @@ pub(crate) fn copy_again(alter: &Piece) -> String {
     if alter.alter_changes().any(outlasts_copy) {
         return format!("Have the table created and copied again. {anew}");
     }
+
     format!(
         "This command changes the table and replaces its rows: {copies} \
          ; or have it created again, too. {anew}"
@@ -63,6 +67,7 @@ pub(crate) fn copy_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a 
     if texts.is_empty() {
         return copy_again(alter);
     }
+
     format!(
         "{} ; or accept that the target's rows may DIFFER from the source's: {}",
         copy_again(alter),

@@ -56,8 +56,10 @@ impl<'a> AlterPlanner<'a> {
         let Body::AlterTable(alter) = &self.ddl.piece.statement().body else {
             return Ok(Vec::new());
         };
+
         let table = table_of(self.ddl.piece);
         let mut statements = Vec::new();
+
         // Only MariaDB has ALTER IGNORE. If the target cannot use it, the duplicate rows are
         // deleted beforehand.
         let keeps_ignore = self.ddl.keeps_ignore();
@@ -67,6 +69,7 @@ impl<'a> AlterPlanner<'a> {
                 Duplicates::new(self.ddl).delete_duplicates(target.unwrap_or(&table), self.doubts);
             statements.extend(delete.map(|text| (text, 0)));
         }
+
         let ignore = if keeps_ignore { "IGNORE " } else { "" };
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
@@ -79,6 +82,7 @@ impl<'a> AlterPlanner<'a> {
         let new_name = self.ddl.piece.renamed_to().filter(|_| last.is_empty());
         let later_head =
             format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
+
         let plain = |text| (text, 0);
         let mut texts: Vec<_> = first
             .into_iter()
@@ -87,6 +91,7 @@ impl<'a> AlterPlanner<'a> {
             .map(plain)
             .collect();
         let mut corrections = Vec::new();
+
         match joined(&main) {
             text if text.is_empty() => {}
             text if self.ddl.servers.is_to_tidb() => {
@@ -100,6 +105,7 @@ impl<'a> AlterPlanner<'a> {
                     .unwrap_or(whole);
                 let corrected =
                     Corrector::new(self.ddl, &whole, self.warnings).corrected(self.keys)?;
+
                 let changes =
                     StepPlan::new(self.ddl, self.keys, self.warnings).whole_or_steps(&corrected)?;
                 texts.extend(corrected.earlier.into_iter().map(plain).chain(changes));
@@ -112,12 +118,15 @@ impl<'a> AlterPlanner<'a> {
                 texts.push((text, 0));
             }
         }
+
         statements.extend(
             texts.into_iter().map(|(text, n_fallbacks)| (format!("{head} {text}"), n_fallbacks)),
         );
+
         let later = corrections.into_iter().chain(later.into_iter().chain(last).map(plain));
         statements
             .extend(later.map(|(text, n_fallbacks)| (format!("{later_head} {text}"), n_fallbacks)));
+
         Ok(statements)
     }
 
@@ -139,6 +148,7 @@ impl<'a> AlterPlanner<'a> {
         let mut all = self.keys.drops_of_replaced_keys();
         let is_same = all.is_empty() && named.is_none();
         all.push(named.map_or_else(|| clauses.to_owned(), |piece| text_of_clauses(&piece)));
+
         Ok((!is_same).then(|| joined(&all)))
     }
 

@@ -81,6 +81,7 @@ impl Collations for Capabilities {
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
         candidates.extend(ignoring_case(own, rules).into_iter().map(str::to_owned));
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
+
         // A PAD SPACE collation is the last choice for a NO PAD one, but MySQL 5.7 has only PAD
         // SPACE collations.
         candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
@@ -104,6 +105,7 @@ impl Servers {
             let binary = target.binary_collation(own).filter(|_| nearest.as_ref() != Some(own));
             there.is_some() && [nearest, binary].contains(&there)
         };
+
         let own =
             self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
         own.chain([charset]).collect()
@@ -121,9 +123,11 @@ pub(crate) fn describe(from: &str, to: &str) -> String {
              (see `binary-columns`)",
         );
     }
+
     if is_no_pad(from) && !is_no_pad(to) {
         text.push_str("; keys that differ only in trailing spaces stop the task");
     }
+
     text
 }
 
@@ -141,6 +145,7 @@ fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
     // `unicode_ci` and `general_ci` treat all characters beyond U+FFFF, such as emoji, as equal.
     let is_recent =
         ["520", "0900", "1400"].iter().any(|it| rules.contains(it)) || charset == "gb18030";
+
     // Only utf8mb4 has the `0900` collations, and a wider charset could make a key too long.
     let takes_0900 = is_no_pad(rules) || (is_recent && charset == "utf8mb4");
     let candidates = [
@@ -152,6 +157,7 @@ fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
         ("unicode_ci", UNICODE.contains(&charset) && !rules.starts_with("general")),
         ("general_ci", true),
     ];
+
     candidates
         .into_iter()
         .filter(|(_, fits)| *fits && rules.ends_with("_ci"))
@@ -163,6 +169,7 @@ fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
 /// nearest first.
 fn similar(rules: &str) -> Vec<String> {
     let mut all = vec![rules.to_owned(), rules.replace("nopad_", "")];
+
     // Find the language and sensitivity of `rules`, and add MySQL's and MariaDB's names for that
     // combination.
     for (short, long) in LANGUAGES {
@@ -175,12 +182,14 @@ fn similar(rules: &str) -> Vec<String> {
             if !family.iter().any(|member| member == rules) {
                 continue;
             }
+
             let has_older = short.is_empty() && strength == "ai_ci";
             all.extend(has_older.then(|| "unicode_520_ci".to_owned()));
             all.extend(family);
             all.extend(has_older.then(|| "unicode_520_nopad_ci".to_owned()));
         }
     }
+
     all
 }
 

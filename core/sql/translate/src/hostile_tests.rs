@@ -17,6 +17,7 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
         ParseContext { flavor: Flavor::MariaDb, version: Some(101_100), ..ParseContext::default() };
     let (_, _, before) =
         parse_create("CREATE TABLE t (id INT PRIMARY KEY, v INT)", SqlMode::default()).unwrap();
+
     for sql in [
         format!("ALTER TABLE t ADD a INT DEFAULT {}", nested("((((((", "))))))")),
         format!("ALTER TABLE t ADD a INT DEFAULT {}", nested("WEEK(", ",1)")),
@@ -38,6 +39,7 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
         let piece = split(&parse_from_source(&sql, &context).unwrap(), "d").unwrap().remove(0);
         assert!(piece.filtered(Some(&before), |_| Ok::<_, Error>(true)).unwrap().is_some());
         assert!(piece.rename(&|_| TableName::new("to", "t")).contains("`to`"));
+
         tracker.apply(&piece);
         for target in [Product::MariaDb, Product::TiDb] {
             let servers = Servers {
@@ -52,6 +54,7 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
                 table_ids: Default::default(),
             }
             .translate(&piece, subject);
+
             let is_too_long =
                 answer.is_err_and(|it| it.to_string().contains("more than 4096 clauses"));
             assert_eq!(is_too_long, piece.clauses().len() == n, "{sql:.60}");
@@ -67,10 +70,12 @@ fn a_printed_definition_keeps_its_values_without_backslash_escapes() {
         ParseContext { sql_mode: SqlMode::NO_BACKSLASH_ESCAPES, ..ParseContext::default() };
     let piece =
         dm_ddl::pieces("ALTER TABLE t RENAME COLUMN a TO b", &context, "d").unwrap().remove(0);
+
     let servers = Servers {
         source: Capabilities::new(Product::MariaDb),
         target: Capabilities::new(Product::MySql),
     };
+
     let subject = Subject { before: Some(&before), ..Subject::default() };
     let steps = Translator {
         servers,

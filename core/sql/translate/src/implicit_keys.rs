@@ -42,6 +42,7 @@ impl ImplicitKeys {
             if !is_needed || self.successor(key).is_some_and(|new| new.name == key.name) {
                 continue;
             }
+
             let spare = spare_name(&print::index(key));
             clauses.push(rename(&key.name, &spare));
             before
@@ -51,6 +52,7 @@ impl ImplicitKeys {
                 .for_each(|it| it.name.clone_from(&spare));
             self.replaced[at].name = spare;
         }
+
         clauses
     }
 
@@ -95,6 +97,7 @@ impl ImplicitKeys {
                 None => drops.push(format!("DROP INDEX IF EXISTS {}", quote_identifier(&key.name))),
             }
         }
+
         for (name, key) in self.to_build() {
             // TiDB has named the index after its foreign key. If the source has an index of that
             // name too, nothing is renamed: either the name is right, or it collided and the
@@ -103,6 +106,7 @@ impl ImplicitKeys {
                 renames.push(rename(name, &key.name));
             }
         }
+
         [drops, renames].concat()
     }
 }

@@ -87,6 +87,7 @@ impl<'a> Mapping<'a> {
             }
             CollationPolicy::Strict | CollationPolicy::Loose => target.nearest_collation(collation),
         };
+
         chosen.unwrap_or_else(|| collation.to_owned())
     }
 
@@ -109,11 +110,14 @@ impl<'a> Mapping<'a> {
                 let Some(collation) = self.column_collation(table, column) else {
                     return own.clone();
                 };
+
                 let charset = charset_of(&collation);
+
                 // TiDB stores every charset as UTF-8.
                 let is_converted = charset_of(&self.in_target(&collation, None)) != charset;
                 let grows = (is_converted || self.servers.is_to_tidb())
                     && !["ascii", "binary", "utf8mb3", "utf8mb4", "utf32"].contains(&charset);
+
                 match (own, own.max_text_bytes()) {
                     // The limit of a TEXT is in bytes, and one byte may become three.
                     (_, Some(n_bytes)) if grows => DataType::text_for(n_bytes * 3),
@@ -133,6 +137,7 @@ impl<'a> Mapping<'a> {
         let collation =
             self.column_collation(Some(table), column).map(|name| self.in_target(&name, None));
         let known = collation.and_then(|name| max_bytes_per_char(charset_of(&name)));
+
         known.map_or(
             if self.type_in_target(Some(table), column).has_charset() { 4 } else { 1 },
             u32::from,

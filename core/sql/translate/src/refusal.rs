@@ -26,6 +26,7 @@ const COLLATION: Code = Code::new(
     "Set `collation_compatible: loose` in the task, or create the schema or table in the \
      target yourself",
 );
+
 const UNSUPPORTED: Code = Code::new(
     60501,
     Class::SyncUnit,
@@ -33,6 +34,7 @@ const UNSUPPORTED: Code = Code::new(
     Level::High,
     "Copy the table again: `dmctl table copy <task> <schema.table>`",
 );
+
 const UNREADABLE: Code = Code::new(
     60502,
     Class::Functional,
@@ -40,6 +42,7 @@ const UNREADABLE: Code = Code::new(
     Level::High,
     "Create or change the table in the target yourself, and report the statement",
 );
+
 const ENGINE: Code = Code::new(
     60503,
     Class::Functional,
@@ -48,6 +51,7 @@ const ENGINE: Code = Code::new(
     "Add the table to `ignore-tables` of the `block-allow-list`, then run `stop-task` \
      and `start-task`",
 );
+
 /// The error numbers with which the target rejects a change as unsupported.
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
@@ -138,6 +142,7 @@ impl Unsupported {
     pub(crate) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
         let had_counter =
             before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
+
         // Of the clauses that share a step, TiDB most likely refuses the first in this order.
         let rank = |change: &&Change| match change {
             Change::DropPrimaryKey => 0,
@@ -151,6 +156,7 @@ impl Unsupported {
             Change::AddColumn { .. } | Change::RenameColumn { .. } => 4,
             _ => 5,
         };
+
         let (what, page) = match step.alter_changes().min_by_key(rank) {
             Some(Change::DropPrimaryKey) => {
                 ("drop or change a clustered primary key", "clustered-indexes/#limitations")
@@ -189,6 +195,7 @@ impl Unsupported {
                 ("make this change to an existing table", "mysql-compatibility/#ddl-operations")
             }
         };
+
         Self::tidb_cannot(what, page)
     }
 }

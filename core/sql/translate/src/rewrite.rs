@@ -52,6 +52,7 @@ impl<'a> Rewrite<'a> {
                 });
             }
         }
+
         Ok(chosen)
     }
 
@@ -67,7 +68,9 @@ impl<'a> Rewrite<'a> {
         else {
             return Ok(None);
         };
+
         let chosen = self.choose(&meant, old)?;
+
         // The collation that the target would infer from the unedited text; `None` if that is
         // uncertain. MariaDB accepts names without a charset, such as `uca1400_ai_ci`.
         let understood = match collation {
@@ -79,6 +82,7 @@ impl<'a> Rewrite<'a> {
             None if self.ddl.servers.is_to_tidb() || charset_of(&meant) == "utf8mb4" => None,
             None => self.ddl.servers.target.charsets.get(charset_of(&meant)).cloned(),
         };
+
         Ok(Some(chosen).filter(|chosen| understood.as_ref() != Some(chosen)))
     }
 }

@@ -117,6 +117,7 @@ impl<'a> SourceDdl<'a> {
             is_address(table, column)
                 || self.mapping.column_collation(table, column).is_some_and(is_converted)
         };
+
         (is_bytes(new) && has_other_bytes(self.before, old))
             || (is_bytes(old) && has_other_bytes(self.after, new))
             || (is_address(self.after, new) && old.data_type != new.data_type)
@@ -152,6 +153,7 @@ impl<'a> SourceDdl<'a> {
         let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
         let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });
         let is_long = to.is_blob() || to.max_text_bytes().is_some();
+
         (is_shorter
             || is_string(&from) != is_string(&to)
             || (is_char(&from) != is_char(&to) && !is_long))
@@ -162,6 +164,7 @@ impl<'a> SourceDdl<'a> {
     pub(crate) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
         let is_converted =
             self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+
         // Key columns may get a binary collation instead of the nearest substitute. CONVERT TO
         // gives it to all columns.
         let of_new_key = if is_converted {
@@ -169,6 +172,7 @@ impl<'a> SourceDdl<'a> {
         } else {
             self.mapping.key_collation(self.after, new)
         };
+
         let of_old_key = self.mapping.key_collation(self.before, old);
         match (self.collation_before(old), self.collation_after(new)) {
             (Some(old), Some(new)) => {
@@ -198,12 +202,14 @@ impl<'a> SourceDdl<'a> {
         let mut is_affected = false;
         for part in &mut renamed.parts {
             let IndexOn::Column(name) = &mut part.on else { continue };
+
             let Some((old, new)) =
                 self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name))
             else {
                 // A secondary index is dropped together with its only column.
                 return key.parts.len() > 1 || key.kind == IndexKind::Primary;
             };
+
             let is_rebuilt = key.kind != IndexKind::Primary
                 && self.rewrites_values(old, new)
                 && !self
@@ -214,6 +220,7 @@ impl<'a> SourceDdl<'a> {
                 || (self.gets_other_collation(old, new) && !is_rebuilt);
             name.clone_from(&new.name);
         }
+
         // An index also blocks a change that makes it exceed the target's key length limit
         // (`shortened`).
         is_affected
@@ -224,16 +231,19 @@ impl<'a> SourceDdl<'a> {
     /// The primary and unique keys that the statement adds, or whose columns it changes.
     pub(crate) fn new_unique_keys(&self) -> Vec<&'a Index> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
+
         let collations = |table, key| {
             column_definitions(table, key)
                 .into_iter()
                 .map(move |it| self.mapping.column_collation(Some(table), it))
         };
+
         let is_old = |key: &'a Index| {
             before.indexes.contains(key)
                 && column_definitions(before, key) == column_definitions(after, key)
                 && collations(before, key).eq(collations(after, key))
         };
+
         after.unique_keys().filter(|key| !is_old(key)).collect()
     }
 

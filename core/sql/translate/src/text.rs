@@ -43,6 +43,7 @@ pub(crate) fn write_collation(
             editor.remove(run.clone());
         }
     }
+
     // These types take no CHARACTER SET.
     if editor.is(def.type_run.start, &["NATIONAL", "NCHAR", "NVARCHAR"]) {
         editor.replace(def.type_run.clone(), print::data_type(data_type));
@@ -62,5 +63,6 @@ pub(crate) fn joined(clauses: &[String]) -> String {
         });
         text.push_str(clause);
     }
+
     text
 }

@@ -149,6 +149,7 @@ impl Translator {
             .pop()
             .ok_or(dm_ddl::Error::Empty)?;
         check_engines(&piece, self.servers.target.product)?;
+
         let Translation { steps, warnings } = self.definition(&piece, None)?;
         Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }
@@ -175,6 +176,7 @@ impl Translator {
     /// names are ignored.
     pub fn needs_table_def_for_rows(&self, piece: &Piece, target: &Table) -> bool {
         let values = ValueCheck::new(self.source_ddl(piece, None, None));
+
         // Under PAD_CHAR_TO_FULL_LENGTH, changing CHAR to VARCHAR keeps the padding, but only in
         // the source.
         let is_padded = |old: &str, new: &Column| {
@@ -185,6 +187,7 @@ impl Translator {
             Change::ChangeColumn { old, def, .. } => is_padded(old, &def.column),
             _ => false,
         };
+
         piece.alter_changes().any(pads)
             || self.depends_on_source(piece, target, |old, new| {
                 !values.doubtful_conversions(old, new).is_empty()
@@ -214,6 +217,7 @@ impl Translator {
             let differs = |old| recodes(old, new) || recodes(new, old) || is_doubtful(old, new);
             is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
+
         let partitioning = target.partitioning();
         let is_partitioned_by_text = mentions(&partitioning, "key")
             || target
@@ -234,6 +238,7 @@ impl Translator {
             }
             _ => false,
         };
+
         self.servers.source.product != self.servers.target.product
             && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
     }
@@ -292,6 +297,7 @@ impl Translator {
         let (after, keys) = piece.table_def_after(None, None).unzip();
         let ddl = self.source_ddl(&piece, None, after.as_ref());
         let keys = ImplicitKeys::new(keys.unwrap_or_default());
+
         let mut warnings = BTreeSet::new();
         let mut rewrite = Rewrite::new(ddl, &mut warnings);
         let text = match &piece.statement().body {
@@ -302,6 +308,7 @@ impl Translator {
         let Some(plain) = text.map(|text| piece.sibling(&text)).transpose()? else {
             return Ok(Translation::of(None, warnings));
         };
+
         // `named` spells out the names and indexes that the source generated for foreign keys.
         let steps = match keys.with_foreign_keys(ddl, &mut warnings, &plain, target)? {
             named if self.servers.is_to_tidb() => {
@@ -312,6 +319,7 @@ impl Translator {
             // name.
             Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
         };
+
         Ok(Translation { steps: self.with_unnamed_checks(steps), warnings })
     }
 
@@ -329,6 +337,7 @@ impl Translator {
         if is_same && (is_portable || self.servers.source.product == self.servers.target.product) {
             return Ok(Translation::of(Some(plain), translation.warnings));
         }
+
         Ok(translation)
     }
 
@@ -352,6 +361,7 @@ impl Translator {
                 own_errors: &[],
             }));
         }
+
         // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may
         // leave no clause. `with_final_columns` merges clauses such as
         // `ADD c INT, ALTER c SET DEFAULT 1`.
@@ -363,10 +373,12 @@ impl Translator {
             Product::MySql | Product::TiDb => piece.without_guards(subject.before)?,
         };
         let Some(piece) = piece else { return Ok(Translation::default()) };
+
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
         let mut keys = ImplicitKeys::new(keys.unwrap_or_default());
         let mut before = subject.before.cloned();
+
         // The source silently drops a foreign key's implicit index when another replaces it. TiDB
         // does not, so the old index is renamed first if its name is reused.
         let temporary_renames = match (&mut before, &after) {
@@ -375,15 +387,18 @@ impl Translator {
             }
             _ => Vec::new(),
         };
+
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
         let with_copy = |reason| Unsupported { advice: copy_again(&piece), ..reason };
         let table = table_of(&piece);
+
         let mut warnings = BTreeSet::new();
         let mut doubts = Vec::new();
         let planned = AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts)
             .alter_table(subject.target, temporary_renames);
         let has_other_doubts = !doubts.is_empty();
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
+
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, conversion::doubt(ddl)),
             Err(TranslationRefusal::Unsupported(reason)) => {
@@ -391,12 +406,14 @@ impl Translator {
             }
             Err(other) => return Err(other),
         };
+
         let is_repairable =
             !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
         let step = |(text, n_fallbacks): &(String, u32)| {
             piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
         };
         let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
+
         // `binlog replace` runs every statement that it is given, so offer the fallbacks without
         // the attempts before them. `OwnResults` predicts whether the target could run them with
         // its own conversions.
@@ -406,6 +423,7 @@ impl Translator {
         } else {
             copy_again(&piece)
         };
+
         // For a repairable table a failed doubt may be ignored. Strict mode may then reject the
         // ALTER itself, which should report the same reason and advice.
         let of_values =
@@ -415,6 +433,7 @@ impl Translator {
             own_errors: &VALUE_REFUSED,
             ..it.reason.clone()
         });
+
         let mut steps = Vec::new();
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
@@ -424,15 +443,18 @@ impl Translator {
         for Doubt { reason, stops_if } in doubts {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }
+
         if let Some(Doubt { reason, stops_if }) = last_doubt {
             check(stops_if, with_copy(reason))?;
         }
+
         // Unless a DELETE step emulates ALTER IGNORE, the target may fail on rows that the source
         // deleted.
         let has_deleted =
             changes.iter().any(|step| step.piece.statement().written_table().is_some());
         let of_rows =
             Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
+
         for step in changes {
             let in_tidb = || {
                 self.servers
@@ -442,6 +464,7 @@ impl Translator {
             let if_unsupported = of_rows.clone().or_else(in_tidb);
             steps.push(Step { if_unsupported, ..step });
         }
+
         Ok(Translation { steps, warnings })
     }
 }

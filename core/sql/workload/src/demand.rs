@@ -24,6 +24,7 @@ impl Demand {
         let sql = sample.sql.reveal();
         let context = sample.settings.context(&ParseContext::default());
         let tokens = sample.sql.tokens(&context);
+
         let mut words = tokens.iter().map(|token| {
             let text = &sql[token.span.start..token.span.end];
             text.trim_matches(['`', '\'', '"']).to_ascii_lowercase()
@@ -31,12 +32,14 @@ impl Demand {
         let Some(verb) = words.next().filter(|verb| verb == "set" || verb == "start") else {
             return Vec::new();
         };
+
         let words = Vec::from_iter(std::iter::once(verb).chain(words));
         let words = Vec::from_iter(words.iter().map(String::as_str));
         let mut demands =
             Vec::from_iter(words.split(|word| *word == ";").flat_map(Self::of_statement));
         demands.sort_unstable();
         demands.dedup();
+
         demands
     }
 
@@ -108,15 +111,18 @@ mod tests {
             1,
         );
         merged.merge(&workload);
+
         let kinds = merged.kinds();
         let sample = &kinds[0].samples[0];
         assert!(!sample.sql.reveal().contains("secret"), "{sql}");
+
         Demand::of(sample)
     }
 
     #[test]
     fn a_workload_keeps_the_demands_and_nothing_else() {
         use Demand::{ReadOnly, ReadUncommitted, SafeUpdates, Serializable};
+
         for (sql, expected) in [
             (
                 "SET @p = 'secret', @@session.SQL_SAFE_UPDATES=1, sql_select_limit=1000",

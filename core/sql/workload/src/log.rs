@@ -82,6 +82,7 @@ impl ConnectionState {
         {
             self.client = Client::Application;
         }
+
         match self.client {
             // DM selects no default database.
             Client::Unknown => self.database.is_empty() && has_own_names(sql),
@@ -122,6 +123,7 @@ impl LogReader {
         let bytes = take(&mut self.line);
         let line = String::from_utf8_lossy(&bytes);
         let may_be_slow = self.format != Some(Format::General);
+
         if let Some((id, command, argument)) =
             general_entry(&line).filter(|_| self.format != Some(Format::Slow))
         {
@@ -185,6 +187,7 @@ impl LogReader {
         let form = if text.len() < MAX_ENTRY_BYTES { Form::Complete } else { Form::Truncated };
         let sql = Sql::new(text.trim_ascii().trim_end_matches(';'));
         let session = self.session();
+
         let tokens = sql.tokens(&session.settings.context(&ParseContext::default()));
         let words: Vec<_> =
             tokens.iter().map(|it| &sql.reveal()[it.span.start..it.span.end]).collect();
@@ -198,6 +201,7 @@ impl LogReader {
             [verb, rest @ ..] if verb.eq_ignore_ascii_case("set") => session.settings.assign(rest),
             _ => {}
         }
+
         let sample = Sample { sql, form, settings: session.settings.clone() };
         let database = session.database.clone();
         self.workload.record(&database, sample, 1);
@@ -224,6 +228,7 @@ fn general_entry(line: &str) -> Option<(u64, &str, &str)> {
     let is_time = |it: &str| {
         it.len() >= 15 && it.bytes().all(|it| it.is_ascii_digit() || b"-:.+TZ ".contains(&it))
     };
+
     let rest = line
         .strip_prefix("\t\t")
         .or_else(|| line.split_once('\t').filter(|it| is_time(it.0)).map(|it| it.1))?;

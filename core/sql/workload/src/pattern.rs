@@ -27,6 +27,7 @@ impl Pattern {
         let mut text = String::new();
         let mut classes = 0;
         let mut end = 0;
+
         // Offsets in `text`: of the open parentheses, and of the group that closed last at each
         // depth.
         let mut open = Vec::new();
@@ -39,6 +40,7 @@ impl Pattern {
                 text.push(' ');
             }
             end = span.end;
+
             match kind {
                 TokenKind::Text => {
                     classes |= classes_of(raw);
@@ -56,12 +58,14 @@ impl Pattern {
                 TokenKind::Symbol(')') => {
                     text.push(')');
                     let Some((start, previous)) = open.pop() else { continue };
+
                     let is_list =
                         text[start + 1..text.len() - 1].bytes().all(|it| b"?, -".contains(&it));
                     if is_list && ends_with(&text[..start], " IN") {
                         text.replace_range(start.., "(...)");
                     }
                     closed = start..text.len();
+
                     let is_next_row = open.is_empty() && text[previous.end..start].trim() == ",";
                     let before = &text[..previous.start];
                     if is_next_row && ends_with(before, "VALUES") {
@@ -74,6 +78,7 @@ impl Pattern {
                 }
             }
         }
+
         Self { text, classes }
     }
 }
@@ -95,5 +100,6 @@ fn classes_of(quoted: &str) -> u8 {
         value.is_empty(),
         value.starts_with("0000-"),
     ];
+
     classes.into_iter().fold(0, |bits, is_member| bits << 1 | u8::from(is_member))
 }

@@ -17,6 +17,7 @@ use crate::session_statement::SessionStatement;
 
 /// The first tokens of queries and DML.
 const DATA_VERBS: [&str; 7] = ["(", "SELECT", "WITH", "INSERT", "REPLACE", "UPDATE", "DELETE"];
+
 /// The built-in functions that take a password or a key ("Encryption and Compression Functions" in
 /// the MySQL manual).
 const SECRET_FUNCTIONS: [&str; 11] = [
@@ -32,6 +33,7 @@ const SECRET_FUNCTIONS: [&str; 11] = [
     "PASSWORD",
     "VALIDATE_PASSWORD_STRENGTH",
 ];
+
 /// Its tables have the credentials of accounts, of replication and of `CREATE SERVER`.
 const ACCOUNTS_DATABASE: &str = "mysql";
 /// Words that name the kind of a statement, as in `ALTER USER` and `CALL refund`.
@@ -57,6 +59,7 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
         Ok(lexed) => (lexed.tokens, true),
         Err(_) => (sample.sql.tokens(&context), false),
     };
+
     let statement = Statement { sql, tokens: &tokens };
     let is_data = statement.is_data();
     if is_data
@@ -66,15 +69,18 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
     {
         return sample;
     }
+
     if let Some(statement) = SessionStatement::parse(&sample) {
         return Sample { sql: Sql::new(statement.sql()), ..sample };
     }
+
     let demands = Vec::from_iter(Demand::of(&sample).into_iter().map(Demand::sql));
     if !demands.is_empty() {
         // The ellipsis keeps the demands from passing for the whole statement.
         let sql = Sql::new(format!("{}; {ELLIPSIS}", demands.join("; ")));
         return Sample { sql, form: sample.form.max(Form::Digest), ..sample };
     }
+
     // The session's `sql_mode` may be unknown, and with it whether a quote after a backslash ends a
     // string. The contents of a later string could then pass for words, which a pattern keeps.
     let (text, form) = if is_data && !sql.contains('\\') {
@@ -84,6 +90,7 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
         let is_query = tokens.first().is_some_and(|first| statement.is_one_of(first, &DATA_VERBS));
         (statement.outline(), if is_query { Form::Truncated } else { Form::Digest })
     };
+
     Sample { sql: Sql::new(text), form: sample.form.max(form), settings: sample.settings }
 }
 
@@ -128,15 +135,18 @@ impl Statement<'_> {
             token.span.end <= certain_bytes
                 && (token.kind == TokenKind::Word || self.text(token).starts_with('`'))
         };
+
         let mut is_kept = vec![false; self.tokens.len()];
         let n_leading =
             self.tokens.iter().take(N_LEADING_WORDS).take_while(|token| is_name(token)).count();
         is_kept[..n_leading].fill(true);
+
         for (token_idx, name) in self.tokens.windows(3).enumerate() {
             if is_name(&name[0]) && name[1].kind == TokenKind::Symbol('.') && is_name(&name[2]) {
                 is_kept[token_idx..token_idx + 3].fill(true);
             }
         }
+
         let mut words: Vec<_> = self
             .tokens
             .iter()
@@ -144,6 +154,7 @@ impl Statement<'_> {
             .map(|(token, is_kept)| if is_kept { self.text(token) } else { ELLIPSIS })
             .collect();
         words.dedup_by(|word, previous| *word == ELLIPSIS && *previous == ELLIPSIS);
+
         words.join(" ").replace(" . ", ".")
     }
 

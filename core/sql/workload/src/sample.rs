@@ -39,6 +39,7 @@ impl Form {
         // A token takes two bytes; a name also its length and its text, which is printed between
         // two backticks.
         const LONGEST_TOKEN_BYTES: usize = 4 + 64;
+
         let size_bytes: usize = text
             .split_whitespace()
             .map(|it| if it.starts_with('`') { it.len() + 2 } else { 2 })

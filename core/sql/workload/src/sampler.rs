@@ -33,12 +33,14 @@ impl Shape {
         for value in settings {
             shape = shape.with(value.unwrap_or("?").as_bytes());
         }
+
         while let [first, rest @ ..] = sql {
             let word = || {
                 sql.iter()
                     .position(|it| !it.is_ascii_alphanumeric() && *it != b'_')
                     .unwrap_or(sql.len())
             };
+
             let n_bytes = match first {
                 b'\'' => {
                     let mut is_escaped = false;
@@ -61,8 +63,10 @@ impl Shape {
                     n_bytes
                 }
             };
+
             sql = &sql[n_bytes..];
         }
+
         shape
     }
 
@@ -84,6 +88,7 @@ impl Sampler {
         if self.0.len() >= MAX_SHAPES {
             self.0.clear();
         }
+
         let calls = self.0.entry(shape).or_default();
         calls.n_pending += 1;
         if calls.n_pending * PRECISION > calls.n_recorded && record(calls.n_pending) {
@@ -108,6 +113,7 @@ mod tests {
         assert_eq!(shape(long), plain);
         assert_ne!(shape("SELECT a FROM t2 WHERE b IN (1) AND c = ''"), plain);
         assert_ne!(shape("SELECT a FROM t1 WHERE b IN (1) AND c < ''"), plain);
+
         for end in 0..long.find("AND").unwrap() {
             assert_ne!(shape(&long[..end]), plain);
         }
@@ -121,6 +127,7 @@ mod tests {
             weights.push(n_calls);
             true
         };
+
         (0..100_000).for_each(|_| sampler.on_call(Shape(1), &mut record));
         sampler.on_call(Shape(2), |_| false);
         sampler.on_call(Shape(2), &mut record);

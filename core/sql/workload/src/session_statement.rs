@@ -12,6 +12,7 @@ use crate::variables;
 
 /// It also bounds the depth of an expression.
 const MAX_BYTES: usize = 2048;
+
 /// What drivers and frameworks set, besides the variables that a cutover compares.
 const OTHER_VARIABLES: &str = "
     character_set_client character_set_connection character_set_results default_storage_engine \
@@ -22,6 +23,7 @@ const OTHER_VARIABLES: &str = "
         session_track_system_variables
     sql_big_selects sql_notes sql_warnings storage_engine transaction_read_only tx_read_only \
         unique_checks";
+
 /// The words of a transaction's characteristics. No order of them forms another statement.
 const CHARACTERISTICS: &str = ", COMMITTED CONSISTENT ISOLATION LEVEL ONLY READ REPEATABLE \
                                SERIALIZABLE SNAPSHOT UNCOMMITTED WITH WRITE";
@@ -37,8 +39,10 @@ impl SessionStatement {
         if sample.form == Form::Truncated || sql.len() > MAX_BYTES {
             return None;
         }
+
         let mut tokens = lex(sql, &ParseContext::default()).ok()?.tokens;
         tokens.pop_if(|token| token.kind == TokenKind::Symbol(';'));
+
         let words: Vec<String> =
             tokens.iter().map(|token| word(sql, token)).collect::<Option<_>>()?;
         let mut parser = Parser { rest: &words };
@@ -90,6 +94,7 @@ fn print(words: &[String]) -> String {
         sql.push_str(word);
         previous = word;
     }
+
     sql
 }
 
@@ -103,6 +108,7 @@ impl Parser<'_> {
         if self.eat("START") {
             return self.eat("TRANSACTION") && self.characteristics();
         }
+
         if !self.eat("SET") {
             return false;
         }
@@ -110,6 +116,7 @@ impl Parser<'_> {
             self.eat("SESSION LOCAL");
             return self.eat("TRANSACTION") && self.characteristics();
         }
+
         self.list(Self::assignment)
     }
 
@@ -125,12 +132,14 @@ impl Parser<'_> {
         if self.eat("CHARSET") || self.eat_all(&["CHARACTER", "SET"]) {
             return self.literal();
         }
+
         let has_variable = if self.eat_all(&["@", "@"]) {
             self.qualified_variable("SESSION LOCAL")
         } else {
             self.eat("SESSION LOCAL");
             self.variable()
         };
+
         has_variable && (self.eat("=") || self.eat_all(&[":", "="])) && self.value()
     }
 
@@ -214,6 +223,7 @@ mod tests {
         ] {
             assert_eq!(parse(sql).as_deref(), Some(sql));
         }
+
         assert_eq!(
             parse("SET /* secret */ `time_zone`=\"+01:00\";").unwrap(),
             "SET time_zone = '+01:00'"

@@ -92,6 +92,7 @@ impl Settings {
                     .filter(|it| !it.eq_ignore_ascii_case("default"))?;
                 Some(raw.trim_matches(['\'', '"', '`'])).filter(is_plain).map(str::to_owned)
             };
+
             // A scope keyword also applies to the later assignments that have none.
             let unscoped = match lower.as_slice() {
                 ["statement", ..] => return,
@@ -107,6 +108,7 @@ impl Settings {
                 _ if is_global => continue,
                 all => all,
             };
+
             match unscoped {
                 ["names", _] => (self.charset, self.collation) = (value(0), None),
                 ["names", _, "collate", _] => (self.charset, self.collation) = (value(2), value(0)),
@@ -118,10 +120,12 @@ impl Settings {
                     let value = value(0).filter(|_| expression.len() == 1);
                     let is_constant =
                         value.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("system"));
+
                     // `SET @@transaction_isolation` applies only to the next transaction, too.
                     if !(name.ends_with("_isolation") && lower.starts_with(&["@", "@", *name])) {
                         self.own.set(name, is_constant);
                     }
+
                     match *name {
                         "sql_mode" => self.sql_mode = value,
                         "time_zone" => self.time_zone = value,

@@ -52,6 +52,7 @@ fn recorded(statements: impl IntoIterator<Item = impl Into<String>>) -> Workload
             1,
         );
     }
+
     workload
 }
 
@@ -60,6 +61,7 @@ fn each_session_keeps_its_database_and_settings() {
     let mariadb_slow = MYSQL_SLOW
         .replace("  Id:   241", "\n# Thread_id: 241  Schema: shop  QC_hit: No")
         .replace("  Id:    27\nuse crm;", "\n# Thread_id: 27  Schema: crm  QC_hit: No");
+
     for log in [GENERAL, MYSQL_SLOW, &mariadb_slow] {
         let workload = read(log).unwrap();
         let queries = workload.kinds().into_iter().filter(|it| it.pattern.starts_with("SELECT"));
@@ -71,11 +73,13 @@ fn each_session_keeps_its_database_and_settings() {
                 it.samples[0].settings.time_zone(),
             )
         });
+
         assert_eq!(
             Vec::from_iter(seen),
             [("crm", 1, "SELECT 2", None), ("shop", 1, "SELECT 1\n\t\tFROM t", Some("+01:00"))]
         );
     }
+
     assert_eq!(read("SELECT 1;\n"), None);
 }
 
@@ -95,6 +99,7 @@ fn the_sessions_of_dm_are_left_out() {
         "4 Query\tDELETE FROM `shop`.`t`",
         "4 Query\tSELECT b FROM `shop`.`t`",
     ];
+
     let workload = read(&log.map(|entry| format!("\t\t {entry}\n")).concat()).unwrap();
     assert_eq!(
         Vec::from_iter(workload.kinds().into_iter().map(|kind| kind.pattern.as_str())),
@@ -123,6 +128,7 @@ fn settings_are_plain_values_of_the_session() {
         [it.charset(), it.collation(), it.sql_mode(), it.time_zone()],
         [Some("utf8"), Some("utf8_bin"), Some("ANSI"), None]
     );
+
     let forged: Settings = serde_json::from_str(r#"{"sql_mode": "'; DROP TABLE t"}"#).unwrap();
     assert_eq!(forged.sql_mode(), None);
 }
@@ -198,6 +204,7 @@ fn a_log_keeps_no_password() {
         merged.merge(&workload);
         assert_eq!(merged, workload, "{sql}");
     }
+
     let in_mysql =
         read("\t\t 1 Init DB\tmysql\n\t\t 1 Query\tUPDATE user SET password = 'secret'").unwrap();
     assert_eq!(in_mysql.kinds()[0].samples[0].sql.reveal(), "UPDATE user SET password = ?");
@@ -293,6 +300,7 @@ fn one_call_without_a_variable_counts_although_its_sample_is_not_kept() {
     record("SET sql_mode = '', autocommit = 1", 1);
     record("SET autocommit = 1", 2);
     merged.merge(&workload);
+
     let kinds = merged.kinds();
     assert_eq!((kinds.len(), kinds[0].samples.len()), (1, 1));
     assert!(

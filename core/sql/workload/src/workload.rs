@@ -78,14 +78,17 @@ impl Workload {
             pattern = pattern.chars().take(EXCERPT_CHARS).collect();
             sample.form = Form::Truncated;
         }
+
         let sql = sample.sql.reveal();
         if sql.len() > MAX_STATEMENT_BYTES || sql.contains(char::REPLACEMENT_CHARACTER) {
             sample.sql = Sql::new(&pattern);
             sample.form = sample.form.max(Form::Digest);
         }
+
         let size_bytes = self
             .size_bytes
             .saturating_add(serialized_bytes(sample.sql.reveal()) + sample.settings.size_bytes());
+
         match self
             .kinds
             .binary_search_by_key(&(database, &pattern), |it| (&it.database, &it.pattern))
@@ -104,6 +107,7 @@ impl Workload {
                 if size_bytes > MAX_BYTES {
                     return self.omit(n_calls);
                 }
+
                 self.size_bytes = size_bytes;
                 let database = database.to_owned();
                 self.kinds.insert(
@@ -176,10 +180,12 @@ impl Kind {
             self.samples.clear();
             self.classes.clear();
         }
+
         let kept = self.samples.iter().zip(&self.classes);
         let n_similar = kept
             .filter(|(it, its_classes)| **its_classes == classes && it.settings == sample.settings)
             .count();
+
         // The last third is reserved for classes that have no sample yet.
         let limit = if n_similar == 0 { MAX_SAMPLES } else { MAX_SAMPLES * 2 / 3 };
         let is_wanted = self.samples.len() < limit
@@ -189,6 +195,7 @@ impl Kind {
             self.samples.push(sample);
             self.classes.push(classes);
         }
+
         is_wanted
     }
 }

@@ -26,6 +26,7 @@ pub(super) fn check(address: &S3Address) -> Result<(), Cause> {
         return Err(Cause::Refused("the region is invalid".to_owned()));
     }
     let Some(endpoint) = &address.endpoint else { return Ok(()) };
+
     let allowed = ALLOWED.lock();
     if parse(endpoint).is_some_and(|url| allowed.contains(&url)) {
         Ok(())

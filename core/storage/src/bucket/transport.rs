@@ -53,12 +53,14 @@ impl Transport {
         let mut tcp = connect::HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
+
         let https = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
             .wrap_connector(tcp);
         let mut builder = Client::builder(TokioExecutor::new());
+
         Ok(Self {
             client: builder
                 .pool_timer(TokioTimer::new())
@@ -76,15 +78,18 @@ impl Transport {
         let start = Instant::now();
         let mut body = Box::pin(body);
         let mut content = Vec::new();
+
         loop {
             let frame = timeout_at(
                 self.deadline(start, content.len()),
                 poll_fn(|cx| body.as_mut().poll_frame(cx)),
             );
             let Some(frame) = frame.await.map_err(|_| timed_out(host))? else { return Ok(content) };
+
             let frame = frame
                 .map_err(|error| unavailable(HttpErrorKind::Interrupted, host, Chain(&error)))?;
             content.extend_from_slice(&frame.into_data().unwrap_or_default());
+
             if content.len() as u64 > MAX_BYTES {
                 return Err(refused(format!("the response of {host} is too large")));
             }
@@ -107,10 +112,12 @@ impl HttpService for Transport {
             }
             host => host.to_owned(),
         };
+
         let deadline = self.deadline(Instant::now(), request.body().content_length());
         let response = timeout_at(deadline, self.client.request(request))
             .await
             .map_err(|_| timed_out(&host))?;
+
         let response =
             response.map_err(|error| unavailable(HttpErrorKind::Request, &host, Chain(&error)))?;
         let (head, body) = response.into_parts();
@@ -118,10 +125,12 @@ impl HttpService for Transport {
         if head.status.is_success() {
             return Ok(HttpResponse::from_parts(head, content.into()));
         }
+
         let code = error_code(&content);
         if is_refusal(head.status, &code) {
             return Err(refused(format!("{host} answered {} {code}", head.status)));
         }
+
         Ok(HttpResponse::from_parts(head, code.into()))
     }
 }
@@ -133,8 +142,10 @@ fn tls_config() -> Result<ClientConfig, Box<dyn std::error::Error>> {
             CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?,
         );
     }
+
     let builder =
         ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+
     Ok(builder
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

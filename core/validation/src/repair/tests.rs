@@ -41,18 +41,21 @@ impl World {
                 next.explore(steps, writes);
             }
         }
+
         if self.read < end && !self.is_held {
             Self { read: self.read + 1, ..self.clone() }.explore(steps, writes);
         }
         if self.applied < self.read {
             Self { applied: self.applied + 1, ..self.clone() }.explore(steps, writes);
         }
+
         let Some((step, rest)) = steps.split_first() else {
             if decide(&self.seen, true, Unlogged::Nothing) != Action::Retry {
                 writes[usize::from(self.seen.source != row(self.log[self.applied]))] += 1;
             }
             return;
         };
+
         let mut next = self.clone();
         match step {
             RepairStep::OpenWindow => next.window = end,
@@ -65,6 +68,7 @@ impl World {
             RepairStep::ReadTarget => next.seen.target = row(DAMAGED),
             RepairStep::ReadWindow => next.seen.has_changed = end > self.window,
         }
+
         next.explore(rest, writes);
     }
 }

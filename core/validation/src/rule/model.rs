@@ -66,6 +66,7 @@ impl World {
 
     fn source_moves(&self) -> Vec<Self> {
         use Unlogged::{Nothing, ParentDelete, ParentKeyUpdate};
+
         match self.open {
             None if self.binlog.len() == MAX_TRANSACTIONS => Vec::new(),
             None => {
@@ -77,10 +78,12 @@ impl World {
                         (3 - self.visible, ParentKeyUpdate),
                     ]);
                 }
+
                 writes.retain(|(version, _)| *version != self.visible);
                 let begin = |(version, cascade)| {
                     self.after(|it| it.open = Some((Transaction { version, cascade }, false)))
                 };
+
                 writes.into_iter().map(begin).collect()
             }
             Some((open, false)) => {
@@ -101,6 +104,7 @@ impl World {
         let mut moves = Vec::from_iter(next.map(|next| {
             self.after(|it| (it.n_applied, it.target) = (it.n_applied + 1, next.version))
         }));
+
         if !self.has_fault {
             moves.extend(
                 [ABSENT, DAMAGED]
@@ -112,6 +116,7 @@ impl World {
                 }),
             );
         }
+
         moves
     }
 
@@ -129,6 +134,7 @@ impl World {
             Step::RereadSource => self.reread.push(self.visible),
             Step::ReadWindow => self.window.1 = end,
         }
+
         self.step_idx += 1;
     }
 
@@ -140,6 +146,7 @@ impl World {
             }
             found
         };
+
         let mut seen = Observation {
             uncommitted: found(self.uncommitted.unwrap_or(self.read_source)),
             source: found(self.read_source),
@@ -147,6 +154,7 @@ impl World {
             ..Observation::default()
         };
         self.reread.iter().for_each(|version| seen.on_reread(&found(*version)));
+
         let mut unlogged = Unlogged::Nothing;
         for change in &self.binlog[self.window.0..self.window.1] {
             match (change.cascade, change.version, mutant) {
@@ -162,6 +170,7 @@ impl World {
                 (cascade, ..) => unlogged = unlogged.max(cascade),
             }
         }
+
         match seen.outcome(plan, unlogged) {
             Outcome::EqualUntilCommit if mutant == Some(Mutant::TrustsEqualRows) => Outcome::Equal,
             outcome => outcome,
@@ -173,6 +182,7 @@ impl World {
         let is_wrong = self.read_target != before.last().map_or(1, |last| last.version);
         let has_cascade = window.iter().any(|it| it.cascade != Unlogged::Nothing);
         let is_quiet = window.is_empty() && self.uncommitted == Some(self.read_source);
+
         match outcome {
             Outcome::Different if self.has_fault => Ok(()),
             Outcome::Different => Err(Violation::FalseAlarm),
@@ -198,6 +208,7 @@ fn explore(
 ) -> Result<usize, Box<World>> {
     const CHILD: &str =
         "id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE";
+
     let plan = plan(CHILD, CHILD);
     let mut seen = BTreeSet::new();
     let mut stack = vec![World { visible: 1, target: 1, ..World::default() }];
@@ -208,18 +219,22 @@ fn explore(
             }
             continue;
         };
+
         // Once the target has been read, its state is irrelevant.
         let is_target_read = steps[..world.step_idx].contains(&Step::ReadTarget);
         if is_target_read {
             (world.target, world.n_applied) = (ABSENT, usize::MAX);
         }
+
         if (world.has_fault && !is_wanted(Violation::Miss)) || !seen.insert(world.clone()) {
             continue;
         }
+
         stack.extend(world.source_moves());
         stack.extend(world.target_moves().into_iter().filter(|_| !is_target_read));
         stack.push(world.after(|it| it.validator_move(*step)));
     }
+
     Ok(seen.len())
 }
 

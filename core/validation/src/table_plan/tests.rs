@@ -82,6 +82,7 @@ fn a_shard_is_not_asked_for_the_keys_of_another() {
         &side("id INT, v INT, n INT, PRIMARY KEY (n, id)"),
     )
     .unwrap();
+
     let query = |key| plan.sources[0].lookup_query(&[row(&plan, key).key().to_vec()]);
     assert_eq!(query("1,7").unwrap(), "SELECT '01', `id` FROM `s`.`t` WHERE `id` IN (7)");
     assert_eq!(query("2,7"), None);

@@ -42,6 +42,7 @@ impl TablePlan {
         let lookups = |driver, order| Traversal { driver, order, looks_up: true };
         let has_same_index =
             self.orders(&self.target).any(|order| order.first() == of_source.first());
+
         match self.scope {
             Scope::Shard if self.has_unique_key => vec![lookups(Server::Source, of_source)],
             Scope::Shard => Vec::new(),
@@ -75,6 +76,7 @@ impl TablePlan {
         let is_tree = |index: &&Index| {
             !index.invisible && !matches!(index.kind, IndexKind::Fulltext | IndexKind::Spatial)
         };
+
         let order = move |index: &Index| -> Vec<usize> {
             let fields = index.parts.iter().map_while(|part| match &part.on {
                 IndexOn::Column(name)
@@ -88,6 +90,7 @@ impl TablePlan {
             });
             fields.take_while(|at| self.can_cut_by(*at)).collect()
         };
+
         table
             .unique_keys()
             .chain(&table.indexes)
@@ -99,11 +102,13 @@ impl TablePlan {
     fn can_cut_by(&self, field_idx: usize) -> bool {
         self.sources.iter().chain([&self.target]).all(|reader| {
             let field = &reader.fields[field_idx];
+
             // MariaDB's ranges of a CHAR column miss rows if its collation is NO PAD.
             let collation =
                 field.column_idx.and_then(|at| reader.side.table_def.column_collation(at));
             let has_gaps = matches!(reader.data_type(field), DataType::Char { .. })
                 && collation.is_some_and(|it| it.contains("nopad"));
+
             !has_gaps
                 && has_ranges(reader.data_type(field))
                 && reader.side.column(&field.name).is_none_or(|column| !column.nullable)
@@ -122,12 +127,14 @@ impl TablePlan {
             let class = if is_integer(data_type) { &DataType::Int } else { data_type };
             Some((discriminant(class), data_type.has_charset() && ignores_case))
         };
+
         let is_alike = |at: &usize| {
             self.sources
                 .iter()
                 .filter_map(|it| sorting(it, *at))
                 .all(|it| Some(it) == sorting(&self.target, *at))
         };
+
         order.iter().all(is_alike)
     }
 }

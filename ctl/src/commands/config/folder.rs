@@ -36,11 +36,13 @@ pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutp
     })
     .await?;
     ensure!(response.result, "{}", response.msg);
+
     for (folder, configs) in [(SOURCES, response.sources), (TASKS, response.tasks)] {
         // The files contain passwords, so only their owner may read them.
         let folder = root.join(folder);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         created.with_context(|| format!("can't create directory {}", folder.display()))?;
+
         for (name, text) in configs {
             let path =
                 folder.join(format!("{}.yaml", name.replace('%', "%25").replace('/', "%2F")));
@@ -50,6 +52,7 @@ pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutp
             written.with_context(|| format!("can't write file {}", path.display()))?;
         }
     }
+
     Ok(CommandOutput::text(format!("export configs to directory `{}` succeed", root.display()))
         .or_view(globals, || {
             format!(
@@ -63,6 +66,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
     ensure!(root.is_dir(), "config directory `{}` not exists", root.display());
     let sources = read_all(&root.join(SOURCES), files::read_source)?;
     let tasks = read_all(&root.join(TASKS), files::read_task)?;
+
     for (path, text) in sources {
         let request = OperateSourceRequest {
             op: SourceOp::StartSource.into(),
@@ -70,6 +74,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
             request_id: retry::request_id(),
             ..Default::default()
         };
+
         let response = ask_idempotent(globals, request, async |master, request| {
             master.operate_source(request).await
         })
@@ -77,11 +82,13 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         if !response.result && error_text::code(&response.msg) != Some(SOURCE_EXISTS) {
             bail!("fail to create sources: {path}: {}", response.msg);
         }
+
         out::line(&format!(
             "{path}: {}",
             if response.result { "created" } else { "exists already" }
         ));
     }
+
     for (path, task) in tasks {
         let response = start_task::start(
             globals,
@@ -93,16 +100,19 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
             out::line(&format!("{path}: exists already"));
             continue;
         }
+
         let answer = start_task::output(globals, &task, &response)?;
         out::line(&format!("{path}: {}", answer.text));
         ensure!(answer.ok, "fail to create tasks: {path}");
     }
+
     if root.join("relay_workers.json").exists() {
         out::line(
             "relay_workers.json is not imported: run `start-relay -s SOURCE` for each \
              source in it.",
         );
     }
+
     Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
         .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())))
 }
@@ -119,6 +129,8 @@ fn read_all(folder: &Path, read: fn(&str) -> Result<String>) -> Result<Vec<(Stri
             all.push((path, text));
         }
     }
+
     all.sort();
+
     Ok(all)
 }

@@ -47,6 +47,7 @@ pub(super) async fn run(
         outcome = Box::pin(poll(link.clone(), &tx, role)) => outcome,
         () = Box::pin(traffic.run()) => Ok(()),
     };
+
     let status = rx.borrow().clone();
     if outcome.is_err() {
         say(&format!("The last known state: {}", status.summary));
@@ -54,6 +55,7 @@ pub(super) async fn run(
             say("The traffic may still be paused. The status shows which command is outstanding.");
         }
     }
+
     outcome.map(|()| status)
 }
 
@@ -67,6 +69,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
     let mut status = tx.borrow().clone();
     let id = status.id;
     let mut outage_began = None;
+
     loop {
         progress.show(&status);
         if status.needs_decision
@@ -74,6 +77,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
         {
             return Ok(());
         }
+
         if role == Role::Attendant && status.outage_began_at != 0 {
             let elapsed = outage_began.get_or_insert_with(Instant::now).elapsed();
             if is_open(&status) && elapsed >= Duration::from_millis(status.max_downtime_ms) {
@@ -84,6 +88,7 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
                 return Ok(());
             }
         }
+
         let attends = if role == Role::Attendant { id } else { 0 };
         let request = FollowCutoverRequest {
             task: link.task.clone(),
@@ -91,10 +96,12 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
             after_version: status.version,
             with_files: false,
         };
+
         status = link.follow(request).await?;
         if status.id != id {
             return Err(link.outcome_unknown("a newer cutover of the task has replaced it"));
         }
+
         tx.send_replace(status.clone());
     }
 }
@@ -124,11 +131,13 @@ async fn abort(mut link: Link<'_>, id: u64, mut stage: CutoverStage) -> Infallib
         let request =
             OperateCutoverRequest { task: link.task.clone(), op, id, ..Default::default() };
         let Err(error) = link.operate(request).await else { return std::future::pending().await };
+
         stage = link.last().await.ok().flatten().map_or(stage, |it| it.stage());
         if matches!(stage, CutoverStage::Preparing | CutoverStage::Blocking) {
             say(&format!("The abort has failed: {error:#}"));
         }
     }
+
     match stage {
         CutoverStage::Committed | CutoverStage::Done => {
             say("It is too late to abort: the cutover has passed its commit point, and continues.");
@@ -136,5 +145,6 @@ async fn abort(mut link: Link<'_>, id: u64, mut stage: CutoverStage) -> Infallib
         CutoverStage::Undoing | CutoverStage::Undone => say("The cutover is already being undone."),
         CutoverStage::Preparing | CutoverStage::Blocking => {}
     }
+
     std::future::pending().await
 }

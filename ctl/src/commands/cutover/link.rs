@@ -125,6 +125,7 @@ impl<'a> Link<'a> {
         let Some(method) = rollback else {
             return self.read(limit, async |it| it.check_cutover(request.clone()).await).await;
         };
+
         let CheckCutoverRequest { task, options, compare } = request;
         let request = CheckRollbackRequest { task, options, method: method.to_owned(), compare };
         self.read(limit, async |it| it.check_rollback(request.clone()).await).await
@@ -147,6 +148,7 @@ impl<'a> Link<'a> {
         let limit = self.globals.rpc_timeout;
         let status =
             self.change(limit, async |it| it.rollback(request.clone()).await, has_effect).await?;
+
         status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
@@ -205,6 +207,7 @@ impl<'a> Link<'a> {
                 Err(error) if !error.is::<Refused>() => error,
                 answer => return answer,
             };
+
             let since = failing_since.get_or_insert_with(|| {
                 let reason = error_text::parse_or_plain(&format!("{error:#}")).message;
                 say(&format!(
@@ -216,6 +219,7 @@ impl<'a> Link<'a> {
             if since.elapsed() > PATIENCE {
                 return Err(error);
             }
+
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -233,6 +237,7 @@ impl<'a> Link<'a> {
                 Ok(response) => return Ok(response.cutover),
                 Err(error) => error,
             };
+
             // A repetition may be refused because an earlier request has arrived after all.
             is_in_doubt |= !error.is::<Refused>();
             if is_in_doubt {
@@ -244,12 +249,14 @@ impl<'a> Link<'a> {
                     return Ok(last);
                 }
             }
+
             if error.is::<Refused>() {
                 return Err(error);
             }
             if Instant::now() > deadline {
                 return Err(self.outcome_unknown(&format!("{error:#}")));
             }
+
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -265,6 +272,7 @@ impl<'a> Link<'a> {
             Some(master) => master,
             None => self.reconnect().await?,
         };
+
         let answer = timeout(limit, send(&mut master))
             .await
             .map_err(|_| anyhow!("no answer within {limit:?}"))?;
@@ -281,8 +289,10 @@ impl<'a> Link<'a> {
             Err(status) if self.is_refusal(&status) => Err(Refused(status.message().to_owned())),
             Err(status) => bail!("{}", status.message()),
         };
+
         self.master = Some(master);
         self.is_authenticated |= outcome.is_ok();
+
         Ok(outcome?)
     }
 
@@ -318,6 +328,7 @@ fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> 
     let Some(status) = last.filter(|it| it.id == request.id) else {
         return request.op() == CutoverOp::ForgetCutover;
     };
+
     match request.op() {
         CutoverOp::ForgetCutover | CutoverOp::InvalidCutoverOp => false,
         CutoverOp::AbortCutover => {

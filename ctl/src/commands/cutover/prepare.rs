@@ -26,6 +26,7 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
     ensure!(globals.sources.is_empty(), "prepare takes no -s: all sources of a task move together");
     let task = files::task_name(&args.task)?;
     let page = Page::new(globals.dmctl(), &task);
+
     let mut request = PrepareRequest {
         task: task.clone(),
         dry_run: true,
@@ -34,6 +35,7 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
         change_settings: args.change_settings,
         ..Default::default()
     };
+
     let mut response = send(globals, request.clone()).await?;
     let is_interactive = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
     let has_changes = !(response.account_changes.is_empty() && response.object_changes.is_empty());
@@ -48,6 +50,7 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
             args.yes || is_interactive,
             "nothing was changed; add --yes to apply this plan{for_settings}"
         );
+
         if is_interactive {
             ensure!(!has_changes || agrees("Type yes to apply this plan")?, "nothing was changed");
             if may_change_settings && !args.change_settings {
@@ -55,6 +58,7 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
                     agrees("Type yes to change the settings for all applications of the server")?;
             }
         }
+
         add_logins(&mut request, args, &response, is_interactive)?;
         response = send(
             globals,
@@ -62,15 +66,18 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
         )
         .await?;
     }
+
     let paths = scripts::write(&args.script_dir, &task, &mut response.scripts, None)?;
     let moment = if args.dry_run { Moment::DryRun } else { Moment::After };
     response.result = args.dry_run || response.complete;
+
     let json = CommandOutput::json(&response, "pb.PrepareResponse", response.result)?;
     let output = json.or_view(globals, || page.preparation(&response, moment, &paths));
     if !output.ok {
         out::line(&output.text);
         bail!("the target is not completely prepared");
     }
+
     Ok(output)
 }
 
@@ -101,9 +108,11 @@ fn add_logins(
         }
         None => String::new(),
     };
+
     if request.administrator.is_empty() && plan.needs_administrator {
         return Ok(());
     }
+
     if !request.administrator.is_empty() {
         request.administrator_password = match std::env::var(ADMIN_PASSWORD_ENV) {
             Ok(password) => password,
@@ -111,6 +120,7 @@ fn add_logins(
             Err(_) => String::new(),
         };
     }
+
     if let Some(path) = &args.passwords {
         let text =
             std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
@@ -123,6 +133,7 @@ fn add_logins(
         }
         request.passwords.retain(|given| !given.password.is_empty());
     }
+
     Ok(())
 }
 
@@ -136,6 +147,7 @@ fn parse_passwords(text: &str) -> Result<Vec<AccountPassword>> {
         passwords
             .push(AccountPassword { account: account.to_owned(), password: password.to_owned() });
     }
+
     Ok(passwords)
 }
 

@@ -58,6 +58,7 @@ impl Progress {
             | CutoverStage::Undoing
             | CutoverStage::Undone => {}
         }
+
         let text = activity(status);
         let subject = subject(&text);
         let since = self
@@ -72,6 +73,7 @@ impl Progress {
             self.reported.push(subject.clone());
             lines.push(text);
         }
+
         self.wait = Some((subject, since));
         lines
     }
@@ -105,6 +107,7 @@ pub(super) fn subject(text: &str) -> String {
         }
         depth == 0
     };
+
     text.chars().filter(is_outside).collect()
 }
 
@@ -140,9 +143,11 @@ mod tests {
         let target_side = "db2:3306/shop".to_owned();
         let status =
             CutoverStatus { steps: vec![step], source_side, target_side, ..Default::default() };
+
         let mut progress = Progress::default();
         let began = Instant::now();
         let mut lines = Vec::new();
+
         for (second, wait) in [
             (0, "the list of tables"),
             (1, "validation (up to (bin.1, 4))"),
@@ -154,6 +159,7 @@ mod tests {
             let status = CutoverStatus { waiting_for: wait.into(), ..status.clone() };
             lines.extend(progress.update(&status, began + Duration::from_secs(second)));
         }
+
         assert_eq!(
             lines,
             [

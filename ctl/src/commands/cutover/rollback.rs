@@ -29,6 +29,7 @@ impl Invocation<'_> {
         };
         let plan = self.link.plan_rollback(request.clone()).await?;
         let is_discard = plan.rollback_method == Method::Discard.as_str();
+
         // A discard has no checklist.
         if args.dry_run && is_discard {
             let json = CommandOutput::json(&plan, "pb.CutoverResponse", true)?;
@@ -36,19 +37,24 @@ impl Invocation<'_> {
                 plan.msg.lines().map(printable).collect::<Vec<_>>().join("\n")
             }));
         }
+
         plan.msg.lines().for_each(say);
         if args.dry_run {
             return self.dry_run(args.to_options(), Some(&plan.rollback_method)).await;
         }
+
         if is_discard && !args.yes {
             ask_consent()?;
         }
+
         let id = plan.cutover.map_or(0, |last| last.id);
         let request =
             RollbackRequest { method: plan.rollback_method, confirmed: is_discard, id, ..request };
+
         // A Ctrl-C while the request is on its way must abort the rollback that it starts.
         let interrupts = Interrupts::listen()?;
         let started = self.link.roll_back(request).await?;
+
         // A discard cannot be aborted.
         let (role, is_success): (Role, fn(&CutoverStatus) -> bool) =
             if is_discard { (Role::Observer, is_undone) } else { (Role::Attendant, has_succeeded) };
@@ -63,9 +69,11 @@ fn ask_consent() -> Result<()> {
         io::stdin().is_terminal() && io::stderr().is_terminal(),
         unchanged("; add --yes to accept this")
     );
+
     out::complain("Type yes to accept this: ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     ensure!(answer.trim() == "yes", unchanged(""));
+
     Ok(())
 }

@@ -29,6 +29,7 @@ pub(super) fn write(
         .iter_mut()
         .map(|it| (path_of(&format!("{}.sql", it.name)), std::mem::take(&mut it.text)))
         .collect();
+
     if let Some(html) = validation.map(view::report::html) {
         // The report of an earlier cutover is evidence for an audit.
         let has_other_report = |path: &Path| {
@@ -36,6 +37,7 @@ pub(super) fn write(
                 !it.is_file() || !fs::read(path).is_ok_and(|it| it == html.as_bytes())
             })
         };
+
         let mut path = path_of("validation.html");
         let mut number = 1_u64;
         while has_other_report(&path) {
@@ -44,10 +46,12 @@ pub(super) fn write(
         }
         files.push((path, html));
     }
+
     for (path, text) in &files {
         write_private(path, text)
             .with_context(|| format!("write {} (see --script-dir)", path.display()))?;
     }
+
     Ok(files.iter().map(|(path, _)| path.display().to_string()).collect())
 }
 
@@ -58,6 +62,7 @@ pub(super) fn locate(directory: &Path, task: &str, checklist: Option<&mut Cutove
         checklist.into_iter().flat_map(|it| &mut it.items).flat_map(|it| &mut it.findings);
     let runs_script =
         |line: &str| line.contains("mysql --binary-mode") && line.contains(&format!("{task}-"));
+
     for finding in findings.filter(|_| directory != Path::new(".")) {
         let located =
             |line: &str| format!("(cd {} && {line})", shell_word(&directory.to_string_lossy()));
@@ -73,6 +78,7 @@ pub(super) fn locate(directory: &Path, task: &str, checklist: Option<&mut Cutove
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     path.parent().map(fs::create_dir_all).transpose()?;
     let _absent = fs::remove_file(path);
+
     OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -93,6 +99,7 @@ mod tests {
         let path = directory.join("..%2Ft-%2F..%2Fx.sql");
         fs::create_dir(&directory).unwrap();
         std::os::unix::fs::symlink(&victim, &path).unwrap();
+
         let mut scripts = [CutoverScript { name: "/../x".into(), text: "DO 1".into() }];
         write(&directory, "../t", &mut scripts, None).unwrap();
         assert_eq!(fs::read_to_string(path).unwrap(), "DO 1");

@@ -52,6 +52,7 @@ impl Traffic<'_> {
                 };
                 unreported = has_run.then_some(command);
             }
+
             if self.report_success(unreported).await.is_err() {
                 return;
             }
@@ -79,6 +80,7 @@ impl Traffic<'_> {
         let deadline = Instant::now() + RETRY_LIMIT;
         let mut shown = String::new();
         say(&format!("Running the {} command", command.as_str()));
+
         while let Err(error) = self.commands.run(command, &endpoints).await {
             let reason = Chain(&error).to_string();
             if command == TrafficCommand::Pause {
@@ -88,22 +90,28 @@ impl Traffic<'_> {
                     .await
                     .map(|()| false);
             }
+
             if Instant::now() > deadline {
                 say(&format!("Giving up: {reason}"));
+
                 // Only for the status: the command stays outstanding.
                 let _unreported = self
                     .link
                     .clone()
                     .operate(self.request(CutoverOp::CommandFailed, command, error.outcome()))
                     .await;
+
                 return Err(Stuck);
             }
+
             if reason != shown {
                 say(&format!("Retrying for up to {} s: {reason}", RETRY_LIMIT.as_secs()));
             }
+
             shown = reason;
             sleep(RETRY_PAUSE).await;
         }
+
         Ok(true)
     }
 
@@ -123,6 +131,7 @@ impl Traffic<'_> {
             self.until_settled(command).await;
             return Ok(());
         };
+
         // An undo may have overtaken the report.
         timeout(OTHERS_LIMIT, self.until_settled(command)).await.map_err(|_| {
             say(&format!(
@@ -157,8 +166,10 @@ fn due(status: &CutoverStatus, role: Role) -> Vec<TrafficCommand> {
     if status.master_runs_commands || status.needs_decision {
         return Vec::new();
     }
+
     let commands =
         status.outstanding_commands.iter().filter_map(|name| TrafficCommand::parse(name));
+
     commands
         .filter(|command| *command != TrafficCommand::Pause || role == Role::Attendant)
         .collect()

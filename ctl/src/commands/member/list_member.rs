@@ -20,9 +20,11 @@ pub(crate) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOu
         names: args.name,
         why: args.why,
     };
+
     let response =
         ask_idempotent(globals, request, async |master, request| master.list_member(request).await)
             .await?;
     let json = CommandOutput::json(&response, "pb.ListMemberResponse", response.result)?;
+
     Ok(json.or_view(globals, || view::members::render(&response)))
 }

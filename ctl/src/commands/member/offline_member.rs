@@ -21,12 +21,14 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         (false, false) if args.proxy => "proxy",
         (false, false) => bail!("should give one of --master and --worker"),
     };
+
     let done = format!("Removed {kind} {} from the cluster.", args.name);
     let request = OfflineMemberRequest {
         r#type: kind.to_owned(),
         name: args.name,
         request_id: retry::request_id(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.offline_member(request).await
     })
@@ -38,5 +40,6 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         }
         bail!("offline member failed: {}", response.msg);
     }
+
     Ok(answer.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

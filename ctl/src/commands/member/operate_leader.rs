@@ -25,6 +25,7 @@ pub(crate) async fn run(globals: &Globals, command: OperateLeader) -> Result<Com
             (LeaderOp::CancelEvictLeaderOp, name, "may become the leader again")
         }
     };
+
     let done = name
         .as_ref()
         .map_or_else(|| format!("The master {effect}."), |name| format!("Master {name} {effect}."));
@@ -34,5 +35,6 @@ pub(crate) async fn run(globals: &Globals, command: OperateLeader) -> Result<Com
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.OperateLeaderResponse", response.result)?;
+
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

@@ -36,6 +36,7 @@ const NOTHING_COLLECTED: Code = Code::new(
     "Check --master-addr and your credentials. If all masters are down, \
      pass their logs with --log-file.",
 );
+
 const NOT_WRITTEN: Code = Code::new(
     61451,
     Class::Dmctl,
@@ -57,6 +58,7 @@ pub(crate) async fn run(
         Report::new(NOTHING_COLLECTED, Retry::Never, "nothing could be collected")
             .with_cause(missing.join("; "))
     );
+
     let path = output.unwrap_or_else(|| format!("{}.tar.gz", archive::name(created)).into());
     let file = path.display().to_string();
     let bytes = archive::pack(&bundle, created)?;
@@ -64,8 +66,10 @@ pub(crate) async fn run(
         Report::new(NOT_WRITTEN, Retry::Never, format!("cannot write {file}"))
             .with_cause(error.to_string())
     })?;
+
     let json = serde_json::json!({ "result": true, "msg": "", "file": file, "missing": missing });
     let done = format!("Support bundle written to {file} ({}).", human::bytes(bytes.len()));
+
     Ok(CommandOutput::text(format!("{json:#}"))
         .or_view(globals, || outcome::support_bundle(&done, &missing)))
 }
@@ -79,10 +83,12 @@ async fn gather(globals: &Globals, log_files: &[PathBuf]) -> Bundle {
         connect(&one).await
     };
     collect::cluster(&mut bundle, &globals.master_addrs, connect_to).await;
+
     for (number, path) in (1..).zip(log_files) {
         let name = format!("{number}-{}", path.file_name().unwrap_or_default().display());
         bundle.add(&["log-files", &name], tail(path).map(Content::Log));
     }
+
     bundle
 }
 
@@ -90,9 +96,11 @@ async fn gather(globals: &Globals, log_files: &[PathBuf]) -> Bundle {
 fn tail(path: &Path) -> Result<String> {
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();
+
     if let Some(start) = file.metadata()?.len().checked_sub(LOG_TAIL_BYTES) {
         file.seek(SeekFrom::Start(start))?;
     }
+
     file.read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -15,6 +15,7 @@ pub(crate) async fn run(globals: &Globals, name: String) -> Result<CommandOutput
     let response =
         ask(globals, request, async |master, request| master.transfer_leader(request).await)
             .await?;
+
     let done = format!(
         "Master {} is the leader (before: {}). Metadata writes paused for {:.0} ms.",
         response.new_leader, response.old_leader, response.write_gap_ms

@@ -35,6 +35,7 @@ pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Opt
             it.target == target
         }
     };
+
     // The servers are recorded with the checklist.
     let is_ours =
         |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
@@ -76,6 +77,7 @@ pub(super) fn only_shows(
             "has been cut over, so its checkpoint is no longer valid"
         }
     };
+
     Err(refusal(migration, state))
 }
 
@@ -103,6 +105,7 @@ impl CutoverNews {
                 .map_or_else(|| text.to_owned(), |it| format!("{dmctl} {it}"))
         };
         let mut lines = Vec::new();
+
         if !is_running(cutover) || cutover.needs_decision {
             let advice = cutover
                 .next_steps
@@ -116,6 +119,7 @@ impl CutoverNews {
                 .chain(advice.map(command))
                 .chain([report])
                 .collect();
+
             lines.push((
                 match (
                     cutover.is_rollback() || cutover.is_taken_back(),
@@ -129,10 +133,12 @@ impl CutoverNews {
                 text.join("\n"),
             ));
         }
+
         for it in &cutover.findings {
             let text = format!("{} (error {})\nFix: {}", it.msg, it.code, it.fix);
             lines.push((if it.blocks() { "Error" } else { "Warning" }, it.msg.clone(), text));
         }
+
         self.shown.retain(|(id, ..)| *id == cutover.id);
         let mut news = Vec::new();
         for (label, key, text) in lines {
@@ -142,6 +148,7 @@ impl CutoverNews {
                 news.push((label, printable(&text)));
             }
         }
+
         news
     }
 }
@@ -150,6 +157,7 @@ impl CutoverNews {
 pub(super) fn status_text(cutover: &CutoverStatus, dmctl: &str) -> String {
     let step = cutover.steps.iter().find(|step| step.state() == Some(StepState::Running));
     let status = format!("{dmctl} cutover status {}", shell_word(&cutover.task));
+
     printable(&match (cutover.outstanding_commands.first(), step) {
         _ if cutover.needs_decision => format!("needs a decision: {status}"),
         (Some(command), _) => format!("waits for the {command} command: {status}"),
@@ -170,6 +178,7 @@ mod tests {
         let urls = vec!["mysql://u@db1/shop".into(), "mysql://u@db2".into()];
         let request = Request { urls, ..Request::default() };
         let migration = Migration::new(&request).unwrap();
+
         let cutover = |task: &str, source: &str, target: &str, stage: CutoverStage| CutoverStatus {
             task: task.into(),
             sources: vec![CutoverSource {
@@ -180,10 +189,12 @@ mod tests {
             stage: stage.into(),
             ..Default::default()
         };
+
         let rollback = |stage| CutoverStatus {
             rollback: "reverse".into(),
             ..cutover("shop", "db2", "db1", stage)
         };
+
         // By default, with --take-over and with --start-over; `None` is a refusal.
         for (cutover, expected) in [
             (cutover("shop", "db1", "db2", CutoverStage::Blocking), [Some(true), None, None]),

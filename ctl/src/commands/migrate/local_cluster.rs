@@ -100,6 +100,7 @@ impl LocalCluster {
         let directory = directory.context("there is no home directory; use --state-dir")?;
         let lock = lock(&directory, task)?;
         let deadline = Instant::now() + PORT_TIMEOUT;
+
         for port in [port, port + 1] {
             while let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
                 if Instant::now() > deadline {
@@ -111,6 +112,7 @@ impl LocalCluster {
                 sleep(POLL_INTERVAL).await;
             }
         }
+
         Ok(Self {
             task: task.to_owned(),
             proxy_token: ProxyToken::new(&directory),
@@ -160,6 +162,7 @@ impl LocalCluster {
             .context("write to the state directory")?;
         let name = format!("migrate-{}", self.task);
         let addr = self.master_addr();
+
         // It has no peers, so any port will do for Raft.
         let flags = [
             "--name",
@@ -169,15 +172,18 @@ impl LocalCluster {
             "--peer-urls=127.0.0.1:0",
             "--data-dir=master",
         ];
+
         let ready = self.directory.join(READY_FILE);
         if ready.exists() {
             fs::remove_file(&ready).context("write to the state directory")?;
         }
         self.spawn("dm-master", &flags)?;
+
         // Somebody else may have taken the port since it was checked, and must not receive the
         // token.
         self.wait_until(async || ready.exists().then_some(())).await?;
         self.token_file = Some(self.share_token()?);
+
         // An unfinished cutover may be waiting for the proxies of an earlier run.
         self.proxy_token.share().context("write to the state directory")?;
         self.wait_until(async || {
@@ -194,12 +200,14 @@ impl LocalCluster {
         {
             return Ok(file);
         }
+
         let path = self.directory.join("token");
         out::complain(&format!(
             "Warning: no writable home directory; other dmctl commands need --token-file {}
 ",
             path.display()
         ));
+
         TokenFile::create(path, &self.admin_token).context("write to the state directory")
     }
 
@@ -207,6 +215,7 @@ impl LocalCluster {
     pub(super) async fn start_worker(&mut self, master: &mut Master) -> Result<()> {
         let addr = format!("127.0.0.1:{}", self.port + 1);
         self.spawn("dm-worker", &["--worker-addr", &addr, "--join", &self.master_addr()])?;
+
         let is_online = |member: &Member| {
             matches!(
                 member,
@@ -214,6 +223,7 @@ impl LocalCluster {
                     if list.workers.iter().any(|it| it.addr == addr && it.is_online())
             )
         };
+
         self.wait_until(async || members(master).await.iter().any(is_online).then_some(())).await
     }
 
@@ -253,6 +263,7 @@ impl LocalCluster {
                 .iter()
                 .any(|it| key.to_string_lossy().starts_with(it))
         });
+
         let mut child = Command::new(&path)
             .args(flags)
             .args(self.passwords.env.iter().map(|name| format!("--allowed-password-env={name}")))
@@ -283,7 +294,9 @@ impl LocalCluster {
             .map_err(|error| {
                 refusal(LOCAL_CLUSTER, format!("cannot start {}: {error}", path.display()))
             })?;
+
         self.children.push(Program { name, _stdin: child.stdin.take(), child, log });
+
         Ok(())
     }
 
@@ -301,6 +314,7 @@ impl LocalCluster {
                 sleep(POLL_INTERVAL).await;
             }
         };
+
         timeout(START_TIMEOUT, poll).await.map_err(|_| late)?
     }
 }
@@ -312,6 +326,7 @@ fn lock(directory: &Path, task: &str) -> Result<File> {
             .with_workaround("Choose another --state-dir.")
     };
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(unusable)?;
+
     let file =
         File::options().create(true).append(true).open(directory.join("lock")).map_err(unusable)?;
     file.try_lock().map_err(|error| match error {
@@ -320,10 +335,12 @@ fn lock(directory: &Path, task: &str) -> Result<File> {
         }
         TryLockError::Error(error) => unusable(error),
     })?;
+
     let owner = fs::read_to_string(directory.join(OWNER_FILE)).unwrap_or_default();
     if !owner.is_empty() && owner != task {
         bail!(refusal(STATE_IN_USE, format!("{shown} belongs to task {owner}")));
     }
+
     Ok(file)
 }
 

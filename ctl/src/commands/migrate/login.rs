@@ -42,9 +42,11 @@ pub(super) async fn connect(migration: &mut Migration) -> Result<Servers> {
         source.enable_gtid = server.facts().has_gtid();
         sources.push(server);
     }
+
     let config =
         TaskConfig::parse(&inline_tls(&files.task)?).map_err(invalid)?.0.target_database(None)?;
     let target = log_in("target", &mut migration.target, config, &[TARGET_PASSWORD_ENV]).await?;
+
     Ok(Servers { sources, target })
 }
 
@@ -58,10 +60,12 @@ async fn log_in(
     if url.external_password.is_some() {
         return Ok(Server::connect(title, config).await?);
     }
+
     url.password = url
         .password
         .take()
         .or_else(|| variables.iter().find_map(|it| std::env::var(it).ok()).map(Password));
+
     let terminal = Term::stderr();
     loop {
         config.password = url.password.clone().unwrap_or_default();
@@ -71,6 +75,7 @@ async fn log_in(
             Err(error) if can_ask && error.code == LOGIN_REFUSED.number => {}
             result => return Ok(result?),
         }
+
         terminal.write_str(&format!("Password for {}@{}: ", url.user, url.address()))?;
         url.password = Some(Password(terminal.read_secure_line()?));
     }

@@ -25,10 +25,12 @@ pub(super) async fn run(
         screen.print("Source", &format!("{product} at {address}, {}", amount(&tables, &others)));
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }
+
     screen.print(
         "Target",
         &format!("{} at {}", printable(&servers.target.product()), migration.target.address()),
     );
+
     let Passed { has_checkpoint, later_fixes } =
         dm_preflight::check(migration, servers, &selected, intent).await?;
     if !later_fixes.is_empty() {
@@ -36,6 +38,7 @@ pub(super) async fn run(
             format!("The copy can start, but later steps need these changes.\n{later_fixes}");
         screen.print("Missing", &printable(&text));
     }
+
     Ok(has_checkpoint)
 }
 

@@ -19,18 +19,21 @@ pub(super) fn run(migration: &Migration, directory: Option<&Path>) -> Result<Str
         .map(|source| format!("sources/{}.yaml", source.id))
         .zip(files.sources);
     let all = sources.chain([(format!("tasks/{}.yaml", migration.name), files.task)]);
+
     let Some(directory) = directory else {
         return Ok(all
             .map(|(name, text)| format!("--- # {name}\n{text}"))
             .collect::<Vec<_>>()
             .join("\n"));
     };
+
     let mut output = String::new();
     for (name, text) in all {
         let path = directory.join(name);
         create(&path, &text).with_context(|| format!("cannot create {}", path.display()))?;
         output += &format!("Wrote {}\n", path.display());
     }
+
     Ok(format!(
         "{output}Fill in the passwords, then run: dmctl config import -p {}",
         directory.display()

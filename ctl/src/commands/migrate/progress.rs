@@ -114,6 +114,7 @@ impl Progress {
         let mut phases = Vec::new();
         let mut syncs = Vec::new();
         let mut problems = Vec::new();
+
         for one in &status.sources {
             let source = one.source_status.as_ref().map_or("", |it| it.source.as_str());
             for subtask in &one.sub_task_status {
@@ -123,6 +124,7 @@ impl Progress {
                     (label, printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))))
                 };
                 problems.extend(problems_of(subtask).into_iter().map(named));
+
                 match &subtask.status {
                     Some(Status::Load(load)) => {
                         // The rows that a source has copied in earlier runs must not count towards
@@ -140,16 +142,19 @@ impl Progress {
                 }
             }
         }
+
         let phase = phases.into_iter().min().unwrap_or(Phase::Waiting);
         let mut news: Vec<Line> =
             problems.iter().filter(|it| !self.problems.contains(it)).cloned().collect();
         self.problems = problems;
         self.is_copying |= matches!(phase, Phase::Copying | Phase::Indexing);
+
         if phase == Phase::Replicating {
             news.extend(self.milestones(&syncs, elapsed));
             let report = self.command("validation report");
             news.extend(self.validated.news(status, &report));
         }
+
         let text = match phase {
             Phase::Failed => {
                 format!("by an error. When it is fixed: {}", self.command("resume-task"))
@@ -170,6 +175,7 @@ impl Progress {
                     .to_owned()
             }
         };
+
         Update {
             news,
             phase,
@@ -182,12 +188,14 @@ impl Progress {
         let mut lines = Vec::from_iter(
             std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))),
         );
+
         if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up())
         {
             self.was_in_sync = true;
             let [prepare, mirror, check, cutover, rollback] =
                 ["prepare", "mirror", "check-statements", "cutover", "rollback"]
                     .map(|name| self.command(name));
+
             // Only a task that can have a proxy can be mirrored.
             let trial = match self.proxy_hint {
                 Some(_) => format!("{mirror}    # with the proxy below; without it:\n{check}"),
@@ -202,9 +210,11 @@ impl Progress {
                      {cutover} --dry-run\n{cutover}\nTo move it back: {rollback}"
                 )
             };
+
             lines.push(("In sync", text));
             lines.extend(self.proxy_hint.take().map(|hint| ("Optional", hint)));
         }
+
         lines
     }
 
@@ -229,6 +239,7 @@ impl Progress {
         if self.copies.values().all(LoadStatus::is_complete) {
             return "complete, running the final checks".to_owned();
         }
+
         let n_rows = self.sum(|it| it.finished_rows);
         let mut parts = vec![format!("{}%", self.percent()), human::plural(n_rows, "row")];
         let mut left = longest(self.copies.values().map(|it| it.eta_seconds));
@@ -239,6 +250,7 @@ impl Progress {
             let n_left = (self.sum(|it| it.estimate_total_rows) - n_rows) as f64;
             left = left.or((rate > 0.0).then(|| (n_left / rate).ceil() as u64));
         }
+
         self.samples.push_front((elapsed, n_rows));
         self.samples.truncate(RATE_SAMPLES);
         parts.extend(
@@ -246,6 +258,7 @@ impl Progress {
                 .map(|seconds| format!("{} left", human::seconds(seconds))),
         );
         parts.extend(self.lag_text());
+
         parts.join(", ")
     }
 
@@ -265,6 +278,7 @@ impl Progress {
         let n_done: i64 = all().map(|it| it.completed_tables).sum();
         let n_tables: i64 = all().map(|it| it.total_tables).sum();
         let mut parts = vec![format!("{n_done} of {}", human::plural(n_tables, "table"))];
+
         if let Some(build) = all().flat_map(|it| &it.running).max_by_key(|it| it.elapsed_seconds) {
             parts.push(format!(
                 "{} for {}",
@@ -276,6 +290,7 @@ impl Progress {
                 build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")),
             );
         }
+
         parts.extend(self.lag_text());
         printable(&parts.join(", "))
     }
@@ -293,6 +308,7 @@ impl Progress {
                 name: printable(&it.table.replace('`', "")),
                 percent: percent(it.finished_rows, it.estimate_total_rows),
             });
+
         std::iter::once(Bar { name, percent: self.percent() })
             .chain(running.take(MAX_TABLE_BARS))
             .collect()
@@ -304,6 +320,7 @@ fn complete(load: &mut LoadStatus) {
         (load.finished_rows, load.total_tables, 0);
     load.tables.clear();
     load.replication = None;
+
     if let Some(indexes) = &mut load.indexes {
         indexes.completed_tables = indexes.total_tables;
         indexes.running.clear();
@@ -332,6 +349,7 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
             .map(|it| field(it).max(0).unsigned_abs())
             .sum::<u64>()
     };
+
     let lag = longest(syncs.iter().map(|it| it.lag_seconds()));
     let mut parts = vec![
         format!("lag {}", lag.map_or_else(|| "unknown".to_owned(), human::seconds)),
@@ -340,6 +358,7 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
     if lag > Some(1) {
         parts.push(format!("{} of binlog left", human::bytes(sum(|it| it.remaining_bytes))));
     }
+
     for (count, noun) in [
         (sum(|it| it.detached_table_count), "lagging table"),
         (sum(|it| it.diverged_rows), "diverged row"),
@@ -347,6 +366,7 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
     ] {
         parts.extend((count > 0).then(|| human::plural(count, noun)));
     }
+
     parts.join(", ")
 }
 
@@ -356,6 +376,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     for it in subtask.result.iter().flat_map(|result| &result.errors) {
         lines.push(("Error", view::error::of_parts(it)));
     }
+
     // Without the remaining time, so that the line is printed once.
     if let Some(it) =
         subtask.binlog_retention.as_ref().filter(|it| it.state() == Some(Risk::Expiring))
@@ -365,18 +386,21 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
             format!("the source may purge binlogs that are still needed\n{}", it.advice),
         ));
     }
+
     if subtask.copy_blocked_on.is_some() {
         lines.push((
             "Warning",
             "the snapshot waits for other sessions or a replica; see query-status".to_owned(),
         ));
     }
+
     for it in subtask.throttle.iter().filter(|it| it.limiting && !it.is_rate_limit()) {
         lines.push((
             "Throttled",
             format!("the copy is backing off because of --{}; explain has the details", it.key),
         ));
     }
+
     lines.extend(
         subtask
             .copy_restarts
@@ -384,12 +408,14 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
             .flat_map(|it| it.lines())
             .map(|line| ("Warning", line.to_owned())),
     );
+
     for it in &subtask.duplicate_rows {
         lines.push((
             "Warning",
             format!("the copy of {} has replaced rows with duplicate keys", it.table),
         ));
     }
+
     if let Some(sync) = subtask.replication() {
         for it in &sync.detached_tables {
             lines.push((
@@ -398,6 +424,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
             ));
         }
     }
+
     lines
 }
 
@@ -418,6 +445,7 @@ mod tests {
             caught_up,
             ..Default::default()
         };
+
         SubTaskStatus { state: Some(state), status: Some(status), ..Default::default() }
     }
 
@@ -433,12 +461,14 @@ mod tests {
             percent: 40,
             ..Default::default()
         };
+
         let indexes = DeferredIndexes {
             completed_tables: 1,
             total_tables: 2,
             is_current_stage: true,
             running: vec![build],
         };
+
         subtask(
             State::Indexing,
             -1,
@@ -470,6 +500,7 @@ mod tests {
             result,
             ..subtask(State::Error, 0, Status::Sync(SyncStatus::default()))
         };
+
         let paused = "by an error. When it is fixed: dmctl resume-task shop";
         let steps = [
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
@@ -486,6 +517,7 @@ mod tests {
             ([lagging(0), failed], "", paused),
             ([lagging(0), lagging(0)], "", "lag 0 s, 0 rows/s"),
         ];
+
         let mut progress = Progress::new("shop", "dmctl".to_owned(), Start::Copy);
         for (second, (subtasks, news, text)) in (0..).zip(steps) {
             let sources =
@@ -497,6 +529,7 @@ mod tests {
                     sub_task_status: vec![subtask],
                     ..Default::default()
                 });
+
             let status =
                 QueryStatusListResponse { sources: sources.collect(), ..Default::default() };
             let update = progress.update(&status, Duration::from_secs(second));

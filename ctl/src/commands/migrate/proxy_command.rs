@@ -55,27 +55,33 @@ pub(super) async fn hint(
                     application's writes.";
         return Ok(Some(text.to_owned()));
     }
+
     let task = shell_word(&migration.name);
     let command = |masters: &str, files: String| {
         format!("dm-proxy {masters} --task {task} --listen 127.0.0.1:6033 {files}")
     };
+
     let masters = format!("--master-addr {}", shell_word(&globals.master_addrs.join(",")));
     let mut lines =
         vec!["For a cutover without errors, first point the application at this proxy:".to_owned()];
     let mut passwords = PASSWORD_FILE.to_owned();
+
     if let Some(local) = local {
         local.proxy_token.issue(master, &migration.name).await?;
         let path = local.proxy_token.path().with_file_name(PASSWORD_FILE);
         create_password_file(&path).context("write to the state directory")?;
         passwords = shell_word(&path.display().to_string());
+
         let token = shell_word(&local.proxy_token.path().display().to_string());
         lines.push(command(&masters, format!("--token-file {token} --password-file {passwords}")));
+
         if let Some(port) = &local.proxy_port {
             let masters = format!(
                 "--master-addr {} --master-fingerprint {}",
                 shell_word(&port.addr),
                 port.fingerprint
             );
+
             lines.push(
                 "On another host, copy these two files into a private directory, and run there:"
                     .to_owned(),
@@ -96,12 +102,14 @@ pub(super) async fn hint(
         lines.push(command(&masters, format!("--password-file {PASSWORD_FILE}")));
         lines.extend(credential(migration, globals));
     }
+
     if outlook.needs_passwords {
         lines.push(format!(
             "The target lacks mysql_native_password. The sessions of accounts that use it can move \
              only if you add a line USER:PASSWORD for each to {passwords}"
         ));
     }
+
     Ok(Some(lines.join("\n")))
 }
 
@@ -121,6 +129,7 @@ pub(super) fn without_cluster(proxy: &ProxyInfo) -> String {
             "is silent. If it is running, it continues as before.".to_owned()
         }
     };
+
     format!("dm-proxy {name} {fate}")
 }
 
@@ -131,6 +140,7 @@ fn credential(migration: &Migration, globals: &Globals) -> Option<String> {
     let name = shell_word(&format!("proxy-{}", migration.name));
     let tls =
         if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
+
     (globals.tls.is_some() || globals.token.is_some()).then(|| {
         format!(
             "It needs {tls}this token in DM_PROXY_TOKEN:\n\

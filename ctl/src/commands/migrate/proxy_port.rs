@@ -37,6 +37,7 @@ impl ProxyPort {
         let bad = |message: String, fix: &str| {
             refusal(BAD_OPTION, message).with_workaround(fix.to_owned())
         };
+
         let has_port = addr
             .rsplit_once(':')
             .is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0));
@@ -52,6 +53,7 @@ impl ProxyPort {
                 ));
             }
         };
+
         let urls = migration.sources.iter().map(|source| &source.url).chain([&migration.target]);
         let local_server = urls.map(|url| url.address()).find(|server| is_loopback(server));
         if let Some(server) = local_server.filter(|_| !listen_addr.ip().is_loopback()) {
@@ -61,6 +63,7 @@ impl ProxyPort {
                  If the migration has begun, also add --take-over."
             ));
         }
+
         let addr = if listen_addr.ip().is_unspecified() {
             let host =
                 fs::read_to_string("/proc/sys/kernel/hostname").context("read this host's name")?;
@@ -68,10 +71,12 @@ impl ProxyPort {
         } else {
             addr.to_owned()
         };
+
         let path = directory.join(CERTIFICATE_FILE);
         if !path.exists() {
             create_certificate(&path).with_context(|| format!("create {}", path.display()))?;
         }
+
         Ok(Self { listen_addr, addr, fingerprint: Fingerprint::of_file(&path.to_string_lossy())? })
     }
 }

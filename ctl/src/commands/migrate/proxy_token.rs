@@ -58,15 +58,18 @@ impl ProxyToken {
     pub(super) async fn issue(&mut self, master: &mut Master, task: &str) -> Result<()> {
         let listed = rpc(master.list_access(ListAccessRequest {}).await)?;
         accepted(listed.result, &listed.msg)?;
+
         let has_rule = listed.rules.iter().any(|rule| rule.name == RULE);
         if has_rule && self.read().is_some() {
             return Ok(());
         }
+
         // After an interruption, a revoked token must not be taken for that of the new rule.
         let _absent = fs::remove_file(&self.stored);
         if has_rule {
             change(master, AccessOp::RevokeAccess, ChangeAccessRequest::default()).await?;
         }
+
         let grant = ChangeAccessRequest {
             role: Role::Proxy.to_string(),
             proxy_task: task.to_owned(),
@@ -74,6 +77,7 @@ impl ProxyToken {
         };
         let token = change(master, AccessOp::CreateToken, grant).await?;
         local_token::write(&self.stored, &token)?;
+
         Ok(self.share()?)
     }
 

@@ -99,6 +99,7 @@ fn wrap(line: &str, width: usize) -> String {
     {
         return line.to_owned();
     }
+
     let indent = line.len() - text.len();
     line[..indent].to_owned()
         + &layout::wrap(text, width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))

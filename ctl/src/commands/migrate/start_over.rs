@@ -19,12 +19,14 @@ fn command(words: &[String]) -> Option<String> {
     if !words.iter().any(|word| word == "migrate") {
         return None;
     }
+
     let mut line = vec!["dmctl".to_owned()];
     for word in
         words.iter().filter(|word| !["--start-over", "--take-over"].contains(&word.as_str()))
     {
         line.push(shell_word(&without_password(word)));
     }
+
     Some(line.join(" ") + " --start-over")
 }
 

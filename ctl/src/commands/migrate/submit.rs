@@ -54,6 +54,7 @@ pub(super) async fn stored_files(
     if all_sources(master).await.is_some_and(|sources| sources.is_empty()) {
         return Ok(ListConfigsResponse::default());
     }
+
     let request = ListConfigsRequest {};
     let response = ask_idempotent(globals, request, async |master, request| {
         master.list_configs(request).await
@@ -81,12 +82,14 @@ pub(super) async fn remove(
             request_id: retry::request_id(),
             ..Default::default()
         };
+
         let response = ask_idempotent(globals, request, async |master, request| {
             master.operate_task(request).await
         })
         .await?;
         accepted(response.result, &response.msg)?;
     }
+
     let is_ours =
         |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
     let source_id: Vec<String> =
@@ -94,6 +97,7 @@ pub(super) async fn remove(
     if source_id.is_empty() {
         return Ok(());
     }
+
     operate_sources(
         globals,
         SourceOp::StopSource,
@@ -122,12 +126,15 @@ pub(super) async fn create(
         request_id: retry::request_id(),
         ..StartTaskRequest::default()
     };
+
     let sources = OperateSourceRequest { config: sources, ..Default::default() };
     operate_sources(globals, SourceOp::StartSource, sources.clone()).await?;
+
     let response = Box::pin(start_task(globals, &migration.name, request, screen)).await?;
     if !response.check_result.is_empty() {
         screen.print("Checks", &view::precheck::findings(&response.check_result));
     }
+
     if !response.result {
         // If this fails, the next attempt removes them.
         let _left = operate_sources(globals, SourceOp::StopSource, sources).await;
@@ -137,9 +144,11 @@ pub(super) async fn create(
              Fix the problems above, then run the same command."
         );
     }
+
     if !response.msg.is_empty() {
         screen.print("Note", &printable(&response.msg));
     }
+
     Ok(())
 }
 
@@ -153,6 +162,7 @@ async fn start_task(
 ) -> Result<StartTaskResponse> {
     const CLUSTER_VERSION_TOO_LOW: u32 = 60418;
     const N_RETRIES: u32 = 20;
+
     let show = |progress: CheckProgressResponse| {
         screen.steps("Checking", progress.finished_steps, progress.known_steps)
     };
@@ -162,6 +172,7 @@ async fn start_task(
         })
         .await
     };
+
     for _ in 0..N_RETRIES {
         let response = send().await?;
         if error_text::code(&response.msg) != Some(CLUSTER_VERSION_TOO_LOW) {
@@ -169,6 +180,7 @@ async fn start_task(
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+
     send().await
 }
 
@@ -183,6 +195,7 @@ pub(super) async fn update_logins(
     let updated = |stored: Option<&String>, fresh: &str| {
         inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh))
     };
+
     for (source, fresh) in migration.sources.iter().zip(&files.sources) {
         let stored = stored.sources.get(&source.id);
         let with_replica = stored.and_then(|file| with_read_replica_of(file, source));
@@ -191,9 +204,11 @@ pub(super) async fn update_logins(
             operate_sources(globals, SourceOp::UpdateSource, source).await?;
         }
     }
+
     let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else {
         return Ok(None);
     };
+
     update_task(globals, task.clone()).await?;
     Ok(Some(task))
 }
@@ -231,6 +246,7 @@ async fn operate_sources(
         master.operate_source(request).await
     })
     .await?;
+
     accepted(response.result, &response.msg)
 }
 

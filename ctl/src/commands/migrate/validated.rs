@@ -47,6 +47,7 @@ impl Validated {
         } else {
             return None;
         };
+
         (std::mem::replace(&mut self.label, label) != label).then_some((label, text))
     }
 }
@@ -63,20 +64,24 @@ pub(super) async fn of_copy(globals: &Globals, task: &str) -> Result<String> {
     })
     .await?;
     ensure!(status.result, "{}", view::error::render(&status.msg));
+
     let text = summary(&status.validators);
     if is_valid(&status.validators) {
         return Ok(labelled("Validated", &text));
     }
+
     let request = ValidationReportRequest { task_name: task.to_owned() };
     let report = ask_idempotent(globals, request, async |master, request| {
         master.validation_report(request).await
     })
     .await?;
+
     out::line(&view::report::text(&report));
     ensure!(
         report.verdict() != Some(ShownVerdict::Different),
         "the copy is complete, but differs from the source"
     );
+
     Ok(labelled("Incomplete", &text))
 }
 

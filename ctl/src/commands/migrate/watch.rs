@@ -40,6 +40,7 @@ impl MigrationRun {
         let dmctl = self.globals.dmctl();
         let began = Instant::now();
         let mut progress = Progress::new(&name, dmctl.clone(), start);
+
         // The migration needs no proxy, so it goes on without a token for one.
         match proxy_command::hint(
             &self.migration,
@@ -55,6 +56,7 @@ impl MigrationRun {
                 .screen
                 .print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
         }
+
         let mut news = CutoverNews::default();
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
@@ -62,12 +64,15 @@ impl MigrationRun {
             let status = timeout(STATUS_TIMEOUT, master.query_status(request)).await.map(rpc);
             let is_refused = matches!(&status, Ok(Ok(status)) if !status.result);
             let others = if is_refused { submit::task_names(&mut master).await } else { None };
+
             // Asked last, so that it includes a cutover that has just paused or removed the task.
             let is_current =
                 matches!(status, Ok(Ok(_))) && self.refresh_cutover(&mut master).await.is_ok();
+
             for (label, text) in self.cutover.iter().flat_map(|it| news.update(it, &dmctl)) {
                 self.screen.print(label, &text);
             }
+
             let running = self.cutover.as_ref().filter(|it| cutovers::is_running(it));
             let running = running.filter(|it| is_refused || it.stage() != CutoverStage::Preparing);
             match (status, others, running) {
@@ -77,6 +82,7 @@ impl MigrationRun {
                 (Ok(Ok(status)), ..) if is_current && status.result => {
                     let update = progress.update(&status, began.elapsed());
                     update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
+
                     match update.phase {
                         Phase::Finished => {
                             self.screen.print(update.phase.label(), &update.text);
@@ -101,6 +107,7 @@ impl MigrationRun {
                             "Reversed",
                             &format!("task {name} replicates in the other direction"),
                         );
+
                         progress = if name == self.migration.name {
                             Progress::new(&name, dmctl.clone(), Start::Resume)
                         } else {
@@ -108,6 +115,7 @@ impl MigrationRun {
                         };
                         continue;
                     }
+
                     if let Some(last_line) = self.show_without_task(&mut master, &name).await? {
                         return Ok(last_line);
                     }
@@ -117,6 +125,7 @@ impl MigrationRun {
                     master = connect(&self.globals).await.unwrap_or(master);
                 }
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -137,18 +146,22 @@ impl MigrationRun {
                     &format!("no task replicates any more\n{again}"),
                 )));
             }
+
             let text = format!("The console and dmctl work until you press Ctrl-C.\n{again}");
             self.screen.conclude("Finished", &text);
             return Ok(None);
         }
+
         ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
         let removed = format!("task {name} was removed");
         let Some(others) = submit::task_names(master).await else { return Ok(None) };
         if self.local.is_none() || others.is_empty() {
             return Ok(Some(labelled("Stopped", &removed)));
         }
+
         let others = printable(&Vec::from_iter(others).join(", "));
         self.screen.status("Running", &format!("for other tasks: {others}; {removed}"), &[]);
+
         Ok(None)
     }
 
@@ -175,6 +188,7 @@ impl MigrationRun {
                 lines.extend(list.proxies.iter().map(proxy_command::without_cluster));
             }
         }
+
         if !lines.is_empty() {
             lines.push(
                 "A cutover or rollback needs the same command again. \
@@ -183,6 +197,7 @@ impl MigrationRun {
             );
             self.screen.print("Proxies", &printable(&lines.join("\n")));
         }
+
         Ok(())
     }
 
@@ -192,25 +207,31 @@ impl MigrationRun {
         let is_active = |it: &&CutoverStatus| cutovers::is_running(it) && !it.needs_decision;
         let mut master = connect(&self.globals).await?;
         self.refresh_cutover(&mut master).await?;
+
         let Some(CutoverStatus { task, id, .. }) = self.cutover.as_ref().filter(is_active) else {
             return Ok(());
         };
+
         self.screen.print(
             "Stopping",
             "after the running cutover is undone or finished. Another Ctrl-C stops at once.",
         );
+
         let op = CutoverOp::AbortCutover.into();
         let abort = OperateCutoverRequest { task: task.clone(), op, id: *id, ..Default::default() };
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let _refused_after_the_commit_point =
             timeout(STATUS_TIMEOUT, master.operate_cutover(abort)).await;
+
         while self.cutover.as_ref().filter(is_active).is_some() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             self.refresh_cutover(&mut master).await?;
         }
         self.cutover.iter().for_each(|it| self.screen.print("Cutover", &printable(&it.summary)));
+
         // The dmctl that follows the cutover still fetches its report.
         sleep(POLL_INTERVAL).await;
+
         Ok(())
     }
 }

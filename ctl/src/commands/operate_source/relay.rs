@@ -22,16 +22,19 @@ pub(crate) async fn switch(
         worker,
         ..Default::default()
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.operate_relay(request).await
     })
     .await?;
+
     let done = if op == RelayOpV2::StartRelayV2 {
         "Relay log enabled."
     } else {
         "Relay log disabled. Its files are kept."
     };
     let json = CommandOutput::json(&response, "pb.OperateRelayResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::per_source(response.result, &response.msg, &response.sources, done)
     }))
@@ -44,6 +47,7 @@ pub(crate) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOut
         master.operate_worker_relay_task(request).await
     })
     .await?;
+
     let done = if op == RelayOp::PauseRelay { "Relay log paused." } else { "Relay log resumed." };
     let json = CommandOutput::json(&response, "pb.OperateWorkerRelayResponse", response.result)?;
     Ok(json.or_view(globals, || {
@@ -61,11 +65,13 @@ pub(crate) async fn purge(
         filename,
         sub_dir: sub_dir.unwrap_or_default(),
     };
+
     let response = ask_idempotent(globals, request, async |master, request| {
         master.purge_worker_relay(request).await
     })
     .await?;
     let json = CommandOutput::json(&response, "pb.PurgeWorkerRelayResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::per_source(response.result, &response.msg, &response.sources, "Relay log purged.")
     }))

@@ -42,6 +42,7 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
         globals.sources.is_empty(),
         "check-statements takes no -s: it checks all sources of a task"
     );
+
     let task = files::task_name(&args.task)?;
     let mut master = connect(globals).await?;
     let log = args
@@ -57,6 +58,7 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
             .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1)),
         cancel: 0,
     };
+
     let mut response = rpc(master.check_statements(request).await)?;
     if let Some(id) = response.check.as_ref().map(|it| it.id) {
         response = tokio::select! {
@@ -74,6 +76,7 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
             ended = follow(&mut master, &task, id) => ended?,
         };
     }
+
     conclude(globals, &task, response)
 }
 
@@ -87,6 +90,7 @@ fn read_log(path: &Path) -> Result<Workload> {
         reader.feed(input.buffer());
         input.consume(input.buffer().len());
     }
+
     reader.finish().context(
         "it has no entry of a general or slow query log. To record one in the source: \
          SET GLOBAL log_output = 'FILE', GLOBAL general_log = ON",
@@ -154,6 +158,7 @@ fn conclude(
             || (check.findings.is_empty() && check.compared.is_some_and(|it| it.kinds > 0));
         response.msg.clone_from(&check.summary);
     }
+
     let mut output = CommandOutput::json(&response, "pb.StatementCheckResponse", response.result)?;
     if globals.output.is_table() {
         let Some(check) =
@@ -163,11 +168,14 @@ fn conclude(
         };
         output.text = view::statements::render(&Page::new(globals.dmctl(), task), &check);
     }
+
     if output.ok {
         return Ok(output);
     }
+
     out::line(&output.text);
     let is_shown = globals.output.is_table() && io::stdout().is_terminal();
+
     Err(if is_shown {
         Reported.into()
     } else {
@@ -190,6 +198,7 @@ mod tests {
                 format!("\t\t     7 Query\tSELECT c{idx} FROM t WHERE v = '{value}'\n").as_bytes(),
             );
         }
+
         let bytes = encode(reader.finish().unwrap()).unwrap();
         let sent: Workload =
             serde_json::from_reader(BufReader::new(flate2::read::GzDecoder::new(&bytes[..])))

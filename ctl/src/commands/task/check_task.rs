@@ -37,14 +37,17 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
         discard_load: args.discard_load,
     };
     files::refuse_conflicting_shard_keys(&request.task)?;
+
     let file = args.config_file.as_str();
     let response = ask_idempotent(globals, request, async |master, request| {
         with_progress(master.clone(), file, master.check_task(request)).await
     })
     .await?;
+
     if globals.output.is_table() {
         return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }
+
     Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?
         .with_report(globals, &response.msg))
 }
@@ -61,6 +64,7 @@ pub(crate) async fn with_progress<T>(
     let style = ProgressStyle::with_template("checking tables {wide_bar} step {pos} of {len}");
     let bar =
         ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+
     let is_terminal = std::io::stderr().is_terminal();
     let mut next_line = Instant::now() + FIRST_LINE;
     let show = |CheckProgressResponse { finished_steps, known_steps }| {
@@ -72,6 +76,7 @@ pub(crate) async fn with_progress<T>(
             next_line = Instant::now() + LINE_PERIOD;
         }
     };
+
     let answer = follow_precheck(master, &task, request, show).await;
     bar.finish_and_clear();
     answer
@@ -93,6 +98,7 @@ pub(crate) async fn follow_precheck<T>(
                 .await
                 .map(tonic::Response::into_inner)
         };
+
         tokio::select! {
             biased;
             answer = &mut request => return answer,

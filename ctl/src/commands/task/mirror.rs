@@ -39,16 +39,19 @@ pub(crate) async fn run(globals: &Globals, args: &MirrorArgs) -> Result<CommandO
         percent: args.percent.unwrap_or(0),
         stop: args.stop,
     };
+
     let response = rpc(master.mirror(request).await)?;
     let Some(id) = response.mirror.as_ref().map(|mirror| mirror.id) else {
         return conclude(globals, &task, response);
     };
+
     if !args.stop {
         out::complain(
             "The proxies try the application's statements in the target. \
              Ctrl-C ends this with a report.\n",
         );
     }
+
     let mut ended = Box::pin(follow(&mut master, &task, id)).await?;
     if ended.is_none() {
         let stopped = rpc(master
@@ -58,6 +61,7 @@ pub(crate) async fn run(globals: &Globals, args: &MirrorArgs) -> Result<CommandO
         out::complain("Waiting for the proxies' last results\n");
         ended = Box::pin(follow(&mut master, &task, id)).await?;
     }
+
     let Some(response) = ended else {
         bail!(
             "interrupted; `{} mirror {} --stop` prints the report",
@@ -65,6 +69,7 @@ pub(crate) async fn run(globals: &Globals, args: &MirrorArgs) -> Result<CommandO
             shell_word(&task)
         )
     };
+
     conclude(globals, &task, response)
 }
 
@@ -92,6 +97,7 @@ async fn poll(
         let response = rpc(master
             .get_mirror(GetMirrorRequest { task: task.to_owned(), with_statements: true })
             .await)?;
+
         match &response.mirror {
             Some(mirror) if mirror.id != id => {
                 bail!("another mirror of this task has replaced this one")
@@ -112,6 +118,7 @@ async fn poll(
                 bail!("the master that ran the mirror is no longer the leader; repeat the command")
             }
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -122,6 +129,7 @@ fn conclude(globals: &Globals, task: &str, mut response: MirrorResponse) -> Resu
         response.result = mirror.findings.is_empty() && mirror.tried_calls > 0;
         response.msg.clone_from(&mirror.summary);
     }
+
     let mut output = CommandOutput::json(&response, "pb.MirrorResponse", response.result)?;
     if globals.output.is_table() {
         let Some(mirror) =
@@ -131,11 +139,14 @@ fn conclude(globals: &Globals, task: &str, mut response: MirrorResponse) -> Resu
         };
         output.text = view::statements::mirror::render(&Page::new(globals.dmctl(), task), &mirror);
     }
+
     if output.ok {
         return Ok(output);
     }
+
     out::line(&output.text);
     let is_shown = globals.output.is_table() && io::stdout().is_terminal();
+
     Err(if is_shown {
         Reported.into()
     } else {

@@ -60,6 +60,7 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
         }
         _ => format!("Task {task} stopped on {sources}. Its data and any checkpoint are kept."),
     };
+
     outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }
 
@@ -135,6 +136,7 @@ async fn of_source(
             OfSource { result: false, msg: status.msg.clone(), tasks: Vec::new() }.answer()?;
         return Ok(json.or_view(globals, || error::failure(&status.msg)));
     }
+
     let names: BTreeSet<String> = status
         .sources
         .iter()
@@ -145,6 +147,7 @@ async fn of_source(
     let names: Vec<String> = names.into_iter().collect();
     let mut tasks = Vec::new();
     let mut views = Vec::new();
+
     for batch in names.chunks(batch_size) {
         let answers = join_all(batch.iter().map(|task| operate(globals, op, task, force))).await;
         for (task, answer) in batch.iter().cloned().zip(answers) {
@@ -159,8 +162,10 @@ async fn of_source(
             });
         }
     }
+
     let result = tasks.iter().all(|task| task.result);
     let json = OfSource { result, msg: String::new(), tasks }.answer()?;
+
     Ok(json.or_view(globals, || {
         if views.is_empty() { format!("Source {source} has no tasks.") } else { views.join("\n") }
     }))

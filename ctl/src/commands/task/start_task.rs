@@ -24,6 +24,7 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
     let Some(file) = args.config_file.filter(|_| !args.print_sample_config) else {
         return Ok(CommandOutput::text(SAMPLE.trim_end()));
     };
+
     let request = StartTaskRequest {
         task: files::read_task(&file)?,
         sources: globals.sources.clone(),
@@ -34,6 +35,7 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
         take_over: args.take_over,
         ..Default::default()
     };
+
     let response = start(globals, &file, request.clone()).await?;
     output(globals, &request.task, &response)
 }
@@ -70,14 +72,17 @@ pub(crate) async fn start(
         })
         .await
     };
+
     let response = send(String::new()).await?;
     if error_text::code(&response.msg) != Some(PLAN_NOT_SHOWN) {
         return Ok(response);
     }
+
     out::complain(&format!(
         "Taking over from DM. Nothing is written yet.\n{}",
         response.check_result
     ));
+
     send(response.check_result).await
 }
 

@@ -20,6 +20,7 @@ pub(crate) async fn run(
     let task = files::task_name(task)?;
     let sources = globals.sources.clone();
     let request = ThrottleRequest { task, sources, dry_run: settings.is_empty(), settings };
+
     let response =
         ask_idempotent(globals, request, async |master, request| master.throttle(request).await)
             .await?;

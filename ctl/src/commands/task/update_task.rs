@@ -19,12 +19,14 @@ pub(crate) async fn run(globals: &Globals, args: UpdateTaskArgs) -> Result<Comma
     let response =
         ask_idempotent(globals, request, async |master, request| master.update_task(request).await)
             .await?;
+
     let done = match (args.dry_run, response.changes.is_empty()) {
         (true, _) => outcome::DRY_RUN,
         (false, true) => "The task is up to date.",
         (false, false) => "Task updated.",
     };
     let json = CommandOutput::json(&response, "pb.UpdateTaskResponse", response.result)?;
+
     Ok(json.or_view(globals, || {
         outcome::with_changes(response.result, &response.msg, &response.changes, done)
     }))

@@ -25,10 +25,12 @@ impl Page {
             CutoverStage::Undone => status.is_taken_back(),
             CutoverStage::Preparing | CutoverStage::Blocking | CutoverStage::Undoing => false,
         };
+
         let is_open = status.needs_decision || !status.outstanding_commands.is_empty();
         if !has_moved || is_open || status.all_findings().any(CutoverFinding::blocks) {
             return None;
         }
+
         // A discard undoes the cutover, whose checklist and block are then history.
         let checklist = status.checklist.as_ref().filter(|_| !status.is_taken_back());
         let mut lines = Vec::from_iter(
@@ -36,6 +38,7 @@ impl Page {
         );
         let mut rest = Vec::from_iter(block(status).filter(|_| !status.is_taken_back()));
         rest.extend((!paths.is_empty()).then(|| one_line(format!("Files: {}", paths.join(" ")))));
+
         for advice in &status.next_steps {
             let command = self.commands(0, &advice.command).join("; ");
             rest.push(format!("{} {command}", self.line(&advice.msg)).trim_end().to_owned());
@@ -50,6 +53,7 @@ impl Page {
             .all_findings()
             .chain(of_checklist.filter(|finding| finding.severity == warning))
             .collect();
+
         // The pointer to the full report, an empty line and the summary follow.
         let n_free = MAX_LINES.saturating_sub(lines.len() + rest.len() + 3);
         for finding in warnings.iter().take(n_free) {
@@ -60,6 +64,7 @@ impl Page {
                 finding.code
             ));
         }
+
         lines.extend(rest);
         let more = match warnings.len().saturating_sub(n_free) {
             0 => String::new(),
@@ -70,6 +75,7 @@ impl Page {
             self.dmctl,
             shell_word(&self.task)
         ));
+
         Some(page([lines.join("\n"), good(self.line(&status.summary))]))
     }
 }
@@ -80,6 +86,7 @@ fn block(status: &CutoverStatus) -> Option<String> {
         status.sources.iter().flat_map(|source| &source.restrictions).collect();
     restrictions.sort();
     restrictions.dedup();
+
     let restrictions = human::short_list(restrictions);
     (!restrictions.is_empty())
         .then(|| one_line(format!("Writes to {} stay blocked: {restrictions}", status.source_side)))

@@ -32,6 +32,7 @@ impl Page {
                 lines.iter().map(|line| format!("  {}", one_line(line))),
             )
         };
+
         page([
             statements(&format!("{remaining} of accounts"), &plan.account_changes),
             statements(&format!("{remaining} of views and routines"), &plan.object_changes),
@@ -49,6 +50,7 @@ impl Page {
         let dmctl = &self.dmctl;
         let task = shell_word(&self.task);
         let lacks_login = plan.needs_administrator && !plan.account_changes.is_empty();
+
         match moment {
             Moment::Before => String::new(),
             Moment::DryRun | Moment::After if plan.complete => {

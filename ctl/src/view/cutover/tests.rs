@@ -28,6 +28,7 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
         id: "7-0123456789".into(),
         accept_command: "dmctl cutover --dry-run shop --accept 7-0123456789".into(),
     };
+
     let items = vec![
         item("Data", "ok", "3 tables with 1,200 rows are equal, and replication has caught up."),
         CutoverItem {
@@ -38,6 +39,7 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
     ];
     let verdict = "Not ready. What remains: Accounts.".into();
     let checklist = Some(CutoverChecklist { items, verdict, ..Default::default() });
+
     let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)].map(
         |(table, result)| ComparedTable {
             table: table.into(),
@@ -82,6 +84,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         in_outage,
         ..Default::default()
     };
+
     let status = CutoverStatus {
         stage: CutoverStage::Committed.into(),
         summary: "The primary is now db2:3306/shop.".into(),
@@ -108,6 +111,7 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         target_side: "db2:3306/shop".into(),
         ..Default::default()
     };
+
     let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
     check(
         |page| page.report(&status, &commands, &[]),
@@ -143,11 +147,13 @@ fn one_command_accepts_the_listed_findings_of_an_item() {
         id: id.into(),
         ..Default::default()
     };
+
     let item = CutoverItem {
         findings: vec![finding(""), finding("7-a"), finding("7-b")],
         accept_command: "dmctl cutover --dry-run shop --accept 7-a,7-b".into(),
         ..item("Schema", "blocks", "")
     };
+
     check(
         |page| page.item(&item).lines().skip(4).map(str::trim).collect::<Vec<_>>().join(" "),
         &expect![
@@ -165,10 +171,12 @@ fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
         msg: "odd".into(),
         ..Default::default()
     };
+
     let items = vec![CutoverItem {
         findings: (2..9).map(warning).collect(),
         ..item("Data", "warning", "")
     }];
+
     let source =
         CutoverSource { restrictions: vec!["account app@% locked".into()], ..Default::default() };
     let advice =
@@ -186,6 +194,7 @@ fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
         ],
         ..Default::default()
     };
+
     let paths = ["./shop-objects.sql".to_owned(), "./shop-validation.html".to_owned()];
     check(
         |page| page.brief(&status, &paths).unwrap(),
@@ -203,6 +212,7 @@ fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
 
         The primary is now db2:3306/shop."#]],
     );
+
     let stray_write = CutoverFinding { severity: "blocks".into(), ..warning(1) };
     for unfinished in [
         CutoverStatus { findings: vec![stray_write], ..status.clone() },

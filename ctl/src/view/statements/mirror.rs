@@ -24,12 +24,14 @@ pub(crate) fn render(layout: &Page, report: &MirrorReport) -> String {
         ranking +=
             &format!("\n… and {}; --output json has all.", human::plural(n_more, "more digest"));
     }
+
     let plans = report
         .worst_digests()
         .into_iter()
         .take(MAX_PLANS)
         .map(|(rank, digest)| plans(layout, rank, digest));
     let groups = report.findings.iter().chain(&report.gaps).map(|finding| group(layout, finding));
+
     page([ranking].into_iter().chain(plans).chain(groups).chain([verdict(
         layout,
         report.state(),
@@ -44,6 +46,7 @@ fn row(rank: usize, digest: &MirroredDigest) -> [String; 8] {
         }
         None => human::UNKNOWN.to_owned(),
     };
+
     [
         rank.to_string(),
         if digest.target.is_some() {
@@ -67,6 +70,7 @@ fn plans(layout: &Page, rank: usize, digest: &MirroredDigest) -> String {
         bold(&format!("Plans of #{rank}:")),
         layout.prose(2, &shortened(&digest.text))
     )];
+
     for (label, side) in [("  Source", &digest.source), ("  Target", &digest.target)] {
         let plan = side
             .as_ref()
@@ -81,6 +85,7 @@ fn plans(layout: &Page, rank: usize, digest: &MirroredDigest) -> String {
             ));
         }
     }
+
     lines.join("\n")
 }
 
@@ -101,9 +106,11 @@ mod tests {
             target: side("type=ALL\nrows=9"),
             ..Default::default()
         };
+
         let report = MirrorReport { digests: (0..40).map(digest).collect(), ..Default::default() };
         let text = render(&Page::new("dmctl".into(), "t"), &report);
         assert_eq!(text.matches("slower").count(), 10, "{text}");
+
         assert!(
             text.contains("20 more digests")
                 && text.contains("Plans of #31:")

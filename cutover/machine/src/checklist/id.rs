@@ -26,11 +26,13 @@ impl FindingId {
         for value in values {
             hasher.update(format!("{}:{value}", value.len()));
         }
+
         let digest = hasher.finalize();
         let hash = digest
             .iter()
             .take(N_HASH_DIGITS / 2)
             .fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
+
         Self(format!("{code}-{hash:0N_HASH_DIGITS$x}"))
     }
 

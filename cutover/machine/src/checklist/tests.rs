@@ -40,9 +40,11 @@ fn an_id_depends_on_the_values_and_not_on_their_order_or_the_text() {
     assert_eq!(about("5 calls", &["a", "b"]).to_string(), "7-facdde7abf");
     assert_eq!(about("5 calls", &["a", "b"]), about("9 calls", &["b", "a", "b"]));
     assert_ne!(about("5 calls", &["a", "b"]), about("5 calls", &["ab"]));
+
     let long = "x".repeat(MAX_TEXT_BYTES + 1);
     assert_ne!(id(&format!("{long}1")), id(&format!("{long}2")));
     assert_eq!(FindingId::parse(&id("a").to_string()), Some(id("a")));
+
     for text in
         ["", "settings", "way-back", "7", "7-", "-0123456789", "7-012345678", "7-012345678G"]
     {
@@ -53,6 +55,7 @@ fn an_id_depends_on_the_values_and_not_on_their_order_or_the_text() {
 #[test]
 fn only_a_blocking_finding_can_be_accepted() {
     use Severity::*;
+
     for (severity, accepted, verdict, may_start) in [
         (Warning, "", "Ready.", true),
         (NotChecked, "x", "Ready. Not checked: Settings.", true),
@@ -67,6 +70,7 @@ fn only_a_blocking_finding_can_be_accepted() {
         assert_eq!((list.verdict().as_str(), list.may_start()), (verdict, may_start));
         assert_eq!(list.is_ready(), verdict.starts_with("Ready"));
     }
+
     assert_eq!(finding(Fatal, "x").about(["y"]).id, None);
     assert!(!Checklist::default().is_ready());
 }
@@ -77,6 +81,7 @@ fn an_acceptance_passes_neither_another_finding_nor_other_values() {
         settings(vec![finding(Severity::Blocks, "sql_mode"), finding(Severity::Blocks, zone)])
     };
     assert!(!checklist(&item("+01:00"), &[id("sql_mode")].into()).may_start());
+
     let both = [id("sql_mode"), id("+01:00")].into();
     assert!(checklist(&item("+01:00"), &both).is_ready());
     assert!(!checklist(&item("+02:00"), &both).may_start());

@@ -25,10 +25,12 @@ pub fn application_hashes(
             || account.user == target_user
             || lines(account, source).iter().any(administers)
     };
+
     let (privileged, ordinary): (Vec<&Account>, Vec<&Account>) =
         source.accounts.iter().partition(is_privileged);
     let withheld: BTreeSet<String> = privileged.into_iter().filter_map(native_hash).collect();
     let is_migrated = |line: &Line| databases.iter().any(|database| grants_in(line, database));
+
     ordinary
         .into_iter()
         .filter(|account| lines(account, source).iter().any(is_migrated))
@@ -65,6 +67,7 @@ fn administers(line: &Line) -> bool {
 fn grants_in(line: &Line, database: &str) -> bool {
     let Line::Privileges(grant) = line else { return false };
     let database = database.to_lowercase();
+
     !grant.is_revoked
         && match &grant.level {
             Level::Global => false,
@@ -94,6 +97,7 @@ mod tests {
     #[test]
     fn only_accounts_of_the_application_that_administer_nothing_have_their_hash_handed_out() {
         const SHOP: &str = "ALL PRIVILEGES ON `shop`.*";
+
         let all = [
             account("app", "1", &[SHOP]),
             account("report", "2", &["SELECT ON `shop`.`orders`"]),
@@ -107,6 +111,7 @@ mod tests {
             account("impostor", "A", &[SHOP, "PROXY ON `root`@`%`"]),
             account("same_password", "6", &[SHOP]),
         ];
+
         let expected = [("app", "1"), ("report", "2"), ("by_role", "3")];
         let expected =
             expected.map(|(user, digit)| (user.to_owned(), format!("*{}", digit.repeat(40))));

@@ -41,6 +41,7 @@ impl<'a> Login<'a> {
     pub(super) fn parse(sql: &'a str) -> Self {
         let tokens = Tokens::new(sql);
         let after = |words: &[&str]| tokens.find(0, words).map(|idx| idx + words.len());
+
         // Of several plugins, the first with a hash counts.
         let with_hash = tokens.find(0, &["USING"]).and_then(|idx| idx.checked_sub(1));
         let plugin_idx =
@@ -51,18 +52,21 @@ impl<'a> Login<'a> {
             }
             None => after(&["IDENTIFIED", "BY", "PASSWORD"]),
         };
+
         let clause = |start: usize| {
             let is_next = |idx: &usize| {
                 tokens.kind(*idx) == Some(TokenKind::Word) && CLAUSES.contains(&tokens.text(*idx))
             };
             tokens.slice(start..(start + 1..tokens.len()).find(is_next).unwrap_or(tokens.len()))
         };
+
         let needs_tls =
             |idx: &usize| !tokens.is(idx + 1, &["NONE"]) && !tokens.is(idx + 1, &["CURRENT"]);
         let has_policy =
             |idx: &usize| ["DEFAULT", "NEVER", "INTERVAL"].contains(&tokens.text(idx + 2));
         let is_limit =
             |idx: &usize| tokens.is(*idx, &["WITH"]) && tokens.text(idx + 1).starts_with("MAX_");
+
         let expiry_idx = tokens.find(0, &["PASSWORD", "EXPIRE"]);
         let via = tokens.find(0, &["IDENTIFIED", "VIA"]).map_or("", clause);
         let tls = tokens.find(0, &["REQUIRE"]).filter(needs_tls).map_or("", clause);
@@ -70,6 +74,7 @@ impl<'a> Login<'a> {
         let limits = limits.map(|start| start.map_or("", clause));
         let is_plain =
             |text: &&str| !text.contains(|c: char| c == ';' || c == '\\' || c.is_control());
+
         Self {
             is_understood: tokens.is(0, &["CREATE"])
                 && [via, tls].iter().chain(&limits).all(is_plain),
@@ -127,6 +132,7 @@ fn decode(literal: &str) -> Vec<u8> {
     if let Some(bytes) = literal.strip_prefix("0x").and_then(|digits| hex::decode(digits).ok()) {
         return bytes;
     }
+
     let inner =
         literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(literal);
     let mut bytes = Vec::new();
@@ -144,5 +150,6 @@ fn decode(literal: &str) -> Vec<u8> {
             plain => plain,
         });
     }
+
     bytes
 }

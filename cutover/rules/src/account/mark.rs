@@ -38,10 +38,12 @@ impl Mark {
                 name.strip_prefix(&own)?.split(':').skip(1).map(str::to_owned).collect();
             Some(Self { task: own.clone(), fingerprints })
         };
+
         let marks = account.privileges().filter_map(|grant| match &grant.level {
             Level::Database(name) if grant.includes("SHOW VIEW") => parse(name),
             Level::Database(_) | Level::Global | Level::Object { .. } => None,
         });
+
         marks.collect()
     }
 

@@ -28,6 +28,7 @@ pub(super) fn matches(plugin: &str, hash: &[u8], password: &[u8]) -> Option<bool
         SHA256 => (DEFAULT_ROUNDS, hash.strip_prefix(b"$5$")?),
         _ => return None,
     };
+
     let (salt, digest) = salted.split_at_checked(SALT_BYTES)?;
     let digest = digest.strip_prefix(b"$").unwrap_or(digest);
     Some(
@@ -53,12 +54,14 @@ fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
         input.extend_from_slice(if bits & 1 == 1 { alternate.as_slice() } else { password });
         bits >>= 1;
     }
+
     let mut state = digest(&[input.as_slice()]);
     let of_password = repeated(digest(&vec![password; password.len()]), password.len());
     let of_salt = repeated(digest(&vec![salt; 16 + usize::from(state[0])]), salt.len());
     let of_password = of_password.as_slice();
     let of_salt = of_salt.as_slice();
     let nothing = b"".as_slice();
+
     for round in 0..n_rounds {
         let previous = state.as_slice();
         let (first, last) =
@@ -67,6 +70,7 @@ fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
         let third = if round.is_multiple_of(7) { nothing } else { of_password };
         state = digest(&[first, second, third, last]);
     }
+
     state
 }
 
@@ -78,6 +82,7 @@ fn encode(digest: &[u8; 32]) -> Vec<u8> {
     };
     let groups = (0..10).map(|group_idx: usize| (triple(group_idx * 21 % 30), 4_usize));
     let groups = groups.chain([((byte(31) << 8) | byte(30), 3)]);
+
     groups
         .flat_map(|(bits, n_digits)| {
             (0..n_digits).map(move |idx| ALPHABET[(bits >> (6 * idx)) & 63])
@@ -104,6 +109,7 @@ mod tests {
             assert_eq!(matches(plugin, &hash, b"secret"), Some(true), "{plugin}");
             assert_eq!(matches(plugin, &hash, b"Secret"), Some(false), "{plugin}");
         }
+
         assert_eq!(matches("ed25519", b"x", b"secret"), None);
         assert_eq!(matches(CACHING_SHA2, b"$A$005$short", b"secret"), None);
     }

@@ -160,6 +160,7 @@ impl Plan {
                 .objects
                 .extend(routes.objects.values().map(|name| (name.clone(), name.clone())));
         }
+
         Planner::new(sources, target, &own_names, request).run()
     }
 
@@ -177,6 +178,7 @@ impl Plan {
                     "fill in the password, and then run all skipped statements of this account",
                 ),
             };
+
             let statements = vec![change.sql.clone()];
             Section {
                 title: change.account.clone(),
@@ -184,6 +186,7 @@ impl Plan {
                 refusal: refusal.map(str::to_owned),
             }
         };
+
         self.changes.iter().map(section).collect()
     }
 }

@@ -34,6 +34,7 @@ const ON_TABLES: [&str; 13] = [
     "UPDATE",
     GRANT_OPTION,
 ];
+
 const ON_ROUTINES: [&str; 3] = ["ALTER ROUTINE", "EXECUTE", GRANT_OPTION];
 const ONLY_ON_DATABASES: [&str; 4] =
     ["CREATE ROUTINE", "CREATE TEMPORARY TABLES", "EVENT", "LOCK TABLES"];
@@ -160,6 +161,7 @@ impl Reader<'_> {
                 (place, if kind.is_empty() { self.on_tables() } else { ON_ROUTINES.to_vec() })
             }
         };
+
         let Some(place) = place else { return Rights::default() };
         let mut rights = Rights::default();
         for privilege in privileges {
@@ -167,6 +169,7 @@ impl Reader<'_> {
                 .privileges
                 .iter()
                 .filter(|held| held.name == privilege && held.column.is_some());
+
             let columns = on_columns
                 .map(|held| held.column.clone())
                 .chain(grant.includes(privilege).then_some(None));
@@ -176,6 +179,7 @@ impl Reader<'_> {
                 column,
             }));
         }
+
         rights
     }
 
@@ -191,6 +195,7 @@ impl Reader<'_> {
                 self.on_databases().into_iter().filter(|privilege| grant.includes(privilege));
             found.extend(held.map(|privilege| format!("{privilege} ON {}", grant.level)));
         }
+
         found
     }
 
@@ -201,9 +206,11 @@ impl Reader<'_> {
             .into_iter()
             .flat_map(Account::privileges)
             .filter(|grant| grant.level == Level::Global);
+
         let on_data = self.on_databases();
         let names = global.flat_map(|grant| grant.privileges).map(|privilege| privilege.name);
         let names = names.filter(|name| name != "USAGE" && !on_data.contains(&name.as_str()));
+
         names
             .map(
                 |name| if name == ALL { format!("the administrative part of {ALL}") } else { name },
@@ -225,6 +232,7 @@ impl Reader<'_> {
             } else {
                 grants
             };
+
             let mut add = |database: &str, place: Place, mut privileges: Vec<&'static str>| {
                 let database = if self.catalog.ignores_case {
                     database.to_lowercase()
@@ -232,12 +240,15 @@ impl Reader<'_> {
                     database.to_owned()
                 };
                 privileges.retain(|privilege| grants.has_on_database(privilege, &database));
+
                 let right = |privilege| Right { place: place.clone(), privilege, column: None };
                 rights.0.extend(privileges.into_iter().map(right));
             };
+
             for (from, to) in &self.routes.databases {
                 add(from, Place::Database(to.clone()), self.on_databases());
             }
+
             // A table that is routed out of its database keeps the privileges that it had through
             // the database.
             for (from, to) in &self.routes.objects {
@@ -249,10 +260,12 @@ impl Reader<'_> {
                     );
                 }
             }
+
             let on_objects =
                 holder.privileges().filter(|grant| matches!(grant.level, Level::Object { .. }));
             rights.0.extend(on_objects.flat_map(|grant| self.of_exact(&grant).0));
         }
+
         // Beside administrative privileges alone, GRANT OPTION allows nothing in a database.
         if rights.0.iter().all(|right| right.privilege == GRANT_OPTION) {
             Rights::default()

@@ -84,6 +84,7 @@ impl Case {
         let databases =
             self.databases.iter().map(|name| ((*name).to_owned(), "my_shop".to_owned())).collect();
         let routes = Routes { databases, objects: objects.into() };
+
         let plugins = if self.target.platform.product == Product::MySql { 2 } else { 1 };
         let target = Destination {
             catalog: self.target.clone(),
@@ -99,6 +100,7 @@ impl Case {
             refused: BTreeSet::new(),
             own_locks: &self.own_locks,
         };
+
         let nobody = &BTreeSet::new();
         let Self { is_return, adopts, .. } = self;
         let task = if *is_return { "shop-back" } else { "shop" };
@@ -110,12 +112,14 @@ impl Case {
             adopts: *adopts,
             verified: nobody,
         };
+
         let source = Origin {
             catalog: self.source.clone(),
             routes: &routes,
             own_locks: &[],
             strangers: &self.strangers,
         };
+
         Plan::new(&[source], &target, request)
     }
 
@@ -142,6 +146,7 @@ fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
         account("repl", NATIVE, &["REPLICATION SLAVE, GRANT OPTION ON *.*"]),
         account("tenant", NATIVE, &["SELECT ON `crm`.*"]),
     ];
+
     let case = Case::new(
         mysql(&[&[app(&["SELECT, INSERT, PROCESS ON *.*"])][..], &others].concat()),
         mysql(&[]),
@@ -154,6 +159,7 @@ fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
         ]
     );
     assert_eq!(case.plan().administrative["`app`@`%`"], "PROCESS");
+
     let Plan { narrowed, writers, .. } = case.plan();
     assert_eq!([Vec::from_iter(narrowed), Vec::from_iter(writers)], [["`app`@`%`"], ["`app`@`%`"]]);
 
@@ -233,13 +239,16 @@ fn somebody_elses_account_is_used_only_if_it_is_equal_and_changed_only_if_it_is_
         |grants: &[&str]| Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[app(grants)]));
     let with_crm = ["SELECT ON `my_shop`.*", "SELECT ON `crm`.*"];
     assert!(case(&with_crm).faults().is_empty());
+
     let tenant = Case { target: mysql(&[account("app", SHA2, &with_crm)]), ..case(&[]) };
     assert_eq!(tenant.faults(), ["Uncompared", "Taken"]);
+
     for grants in [&["SELECT ON `crm`.*"][..], &["SELECT ON *.*"], &["SELECT, DROP ON `my_shop`.*"]]
     {
         assert_eq!(case(grants).faults(), ["Taken"], "{grants:?}");
         assert!(case(grants).plan().changes.is_empty());
     }
+
     assert_eq!(
         Case { adopts: true, ..case(&[]) }.statements(),
         [r"GRANT SELECT ON `my\_shop`.* TO `app`"]
@@ -258,11 +267,13 @@ fn roles_that_a_setting_activates_become_default_roles_or_in_mariadb_own_privile
         let statements = Case::new(source.clone(), catalog(product, &[])).statements();
         Vec::from_iter(statements.into_iter().filter(|sql| sql.ends_with("`app`")))
     };
+
     let memberships = ["GRANT `r` TO `app`", "GRANT `w` TO `app`"];
     assert_eq!(
         of_app(Product::MySql),
         [&memberships[..], &["SET DEFAULT ROLE `r`, `w` TO `app`"]].concat()
     );
+
     let flattened = "GRANT INSERT, SELECT ON `my_shop`.`t` TO `app`";
     assert_eq!(of_app(Product::MariaDb), [&memberships[..], &[flattened]].concat());
 
@@ -278,11 +289,13 @@ fn an_account_whose_hash_is_unusable_stays_locked_until_it_has_its_password() {
     );
     let plan = case.plan();
     assert_eq!(plan.changes[0].shown, "CREATE USER `app`@`%` ACCOUNT LOCK");
+
     let mark = &plan.changes[1].shown;
     assert!(
         mark.starts_with("GRANT SHOW VIEW ON `dm:") && mark.contains(":<fingerprint>`.* TO `app`"),
         "{mark}"
     );
+
     let waiting = plan.changes.iter().filter(|change| change.condition == Condition::Password);
     assert_eq!(
         Vec::from_iter(waiting.map(|change| change.to_sql("'x'"))),
@@ -326,6 +339,7 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
         }
     };
     assert!(case(&["SELECT ON `shop`.*"]).faults().is_empty());
+
     let extended = case(&["SELECT, INSERT ON `shop`.*"]);
     assert_eq!(extended.statements(), [r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]);
     assert_eq!(Case { source: mysql(&[]), ..extended }.faults(), ["Taken"]);
@@ -340,6 +354,7 @@ fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
         is_return: true,
         ..Case::new(monitor(grant), mysql(&[]))
     };
+
     assert!(back("SELECT ON *.*").faults().is_empty());
     assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Missing"]);
     assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Missing"]);
@@ -373,6 +388,7 @@ fn in_mysql_an_account_waits_for_its_password_with_a_hash_that_no_policy_refuses
     let creation = Case::new(source.clone(), mysql(&[])).plan().changes[0].to_sql("");
     let options = creation.strip_prefix("CREATE USER `app`@`%` ").unwrap();
     assert!(options.starts_with("IDENTIFIED WITH caching_sha2_password AS '$A$005$"), "{options}");
+
     let waiting = marked(account("app", options, &["SELECT ON `my_shop`.*"]), &[curve]);
     assert_eq!(Case::new(source, mysql(&[waiting])).faults(), ["Differs", "NeedsPassword"]);
 }
@@ -413,6 +429,7 @@ fn a_privilege_on_only_some_shards_of_a_merge_is_reported() {
             .map(|(_, fault)| fault)
     };
     assert!(faults(&["SELECT ON `shop%`.*"]).all(|fault| fault == Fault::Missing));
+
     let gain = Fault::GainsByMerge("DELETE ON `my_shop`.*".to_owned());
     assert!(
         faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain)

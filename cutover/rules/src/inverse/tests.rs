@@ -31,6 +31,7 @@ fn routes(words: &str) -> Vec<route::Rule> {
         let (from, to) = word.split_once('=').unwrap();
         let (schema_pattern, table_pattern) = split(from);
         let (target_schema, target_table) = split(to);
+
         route::Rule {
             schema_pattern,
             table_pattern,
@@ -39,6 +40,7 @@ fn routes(words: &str) -> Vec<route::Rule> {
             ..route::Rule::default()
         }
     };
+
     words.split_whitespace().map(route).collect()
 }
 
@@ -69,6 +71,7 @@ fn images(coverage: &Coverage) -> BTreeMap<TableName, TableName> {
     let (list, router) = coverage.compile().unwrap();
     let world =
         DATABASES.iter().flat_map(|schema| TABLES.map(|table| TableName::new(*schema, table)));
+
     world
         .filter(|it| list.allows_table(it))
         .map(|it| (it.clone(), router.route_table(&it, "").unwrap().table))
@@ -95,6 +98,7 @@ fn all_lists() -> Vec<block_allow::Rule> {
             }
         }
     }
+
     lists
 }
 
@@ -114,6 +118,7 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
         "app.t=app2.fresh",
         "app=moved app.t=moved.fresh",
     ];
+
     let source = listed("app.t app.u app.history app2.t other.t");
     for route_words in ROUTES {
         let mut n_inverted = 0;
@@ -128,7 +133,9 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
                     continue;
                 }
             };
+
             n_inverted += 1;
+
             // A name that a route has taken over leads back to the routed one.
             let (list, router) = task.compile().unwrap();
             let is_renamed_to = |to: &str| {
@@ -136,6 +143,7 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
                     *it != to && list.allows_schema(it) && router.route_schema(it).unwrap() == to
                 })
             };
+
             let has_table_route =
                 |it: &TableName| route_words.contains(&format!("{}.{}=", it.schema, it.table));
             let is_shadowed = |from: &TableName, to: &TableName| {
@@ -144,6 +152,7 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
                 !has_table_route(from)
                     && (is_taken || (from.schema == to.schema && is_renamed_to(&to.schema)))
             };
+
             let kept = || there.iter().filter(|(from, to)| !is_shadowed(from, to));
             let expected: BTreeMap<_, _> =
                 kept().map(|(from, to)| (to.clone(), from.clone())).collect();
@@ -162,6 +171,7 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
                 "{task:?}\n{inverse:?}"
             );
         }
+
         assert!(n_inverted > 0, "{route_words}");
     }
 }
@@ -176,6 +186,7 @@ fn an_excluded_table_stays_out_and_protects_its_database() {
     .unwrap();
     assert_eq!(inverse.coverage, task("moved", "*.history", "moved=app"));
     assert_eq!(inverse.partial_databases, ["moved"]);
+
     let whole = invert(&task("app", "", ""), &listed("app.t other.t"), &listed("app.t")).unwrap();
     assert!(whole.partial_databases.is_empty());
 }
@@ -186,6 +197,7 @@ fn foreign_objects_stay_out_and_new_ones_are_covered() {
         invert(&task("app*", "", ""), &listed("app.t"), &listed("app.t app.u app2.t other.t"))
             .unwrap();
     assert_eq!(inverse.foreign, ["`app2`", "`app`.`u`"]);
+
     let (list, _) = inverse.coverage.compile().unwrap();
     assert!(!list.allows_schema("app2") && !list.allows_table(&name("app.u")));
     assert!(list.allows_table(&name("app_new.t")) && list.allows_table(&name("app.fresh")));
@@ -216,6 +228,7 @@ fn merges_and_open_routes_have_no_inverse() {
             .unwrap_err()
             .to_string()
     };
+
     assert!(error("app", "app.t=app.u").ends_with("into `app`.`u`"));
     assert!(error("app app2", "app*=moved").ends_with("into `moved`"));
     assert!(error("app*", "~^app$=moved").contains("`~^app$`"));

@@ -86,6 +86,7 @@ impl Baseline {
                 is_managed: true,
             },
         ));
+
         Self { entries }
     }
 
@@ -149,8 +150,10 @@ mod tests {
         assert_eq!(standing(&created, "s2", Some("t1")), Standing::Stale);
         assert_eq!(standing(&created, "s2", Some("by hand")), Standing::Unmanaged);
         assert_eq!(standing(&created, "s1", None), Standing::Unmanaged);
+
         let found = Baseline::new(entry(Some("s1"), "t1", false), Vec::new());
         assert_eq!(standing(&found, "s2", Some("t1")), Standing::Unmanaged);
+
         let interrupted = Baseline::new(entry(Some(""), "", true), Vec::new());
         assert_eq!(standing(&interrupted, "s1", Some("a stub")), Standing::Stale);
     }
@@ -161,8 +164,10 @@ mod tests {
         assert_eq!(standing(&adapted, "t1", Some("s1")), Standing::Current);
         assert_eq!(standing(&adapted, "t2", Some("s1")), Standing::Stale);
         assert_eq!(standing(&adapted, "t2", Some("s2")), Standing::Unmanaged);
+
         let foreign = Baseline::new(Vec::new(), entry(None, "t1", false));
         assert_eq!(standing(&foreign, "t1", None), Standing::Current);
+
         let interrupted = Baseline::new(Vec::new(), entry(Some(""), "", true));
         assert_eq!(standing(&interrupted, "t1", Some("s1")), Standing::Unmanaged);
     }

@@ -49,13 +49,16 @@ impl Name {
         let mut level = Level { expects_table: false, is_in_list: false, is_query: true };
         let mut outer = Vec::new();
         let mut names = BTreeSet::new();
+
         for idx in 0..tokens.len() {
             let follows =
                 |words: &[&str]| idx > 0 && words.iter().any(|word| tokens.is(idx - 1, &[*word]));
             let is_table = std::mem::take(&mut level.expects_table);
+
             if follows(&[".", "@"]) {
                 continue;
             }
+
             match tokens.text(idx).to_ascii_uppercase().as_str() {
                 "(" => {
                     outer.push(level);
@@ -96,6 +99,7 @@ impl Name {
                 _ => {}
             }
         }
+
         names
     }
 }

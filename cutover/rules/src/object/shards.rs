@@ -22,6 +22,7 @@ pub fn merge_triggers(
         }
         return all;
     }
+
     let chosen_idx =
         shards.iter().position(|triggers| triggers.iter().any(&is_in_target)).unwrap_or(0);
     shards.get_mut(chosen_idx).map(std::mem::take).unwrap_or_default()
@@ -38,12 +39,15 @@ fn behaviour(triggers: &[Creation]) -> Vec<Vec<String>> {
         };
         let start = words.windows(2).position(is_start).unwrap_or(0);
         words.drain(..start);
+
         // Routes qualify only the names that they change.
         let database = name.schema.to_lowercase();
         words.retain(|word| word != "." && *word != database);
         words.push(definition.sql_mode.clone());
+
         words
     };
+
     let mut all = Vec::from_iter(triggers.iter().map(of_trigger));
     all.sort_by(|one, other| one.iter().take(2).cmp(other.iter().take(2)));
     all
@@ -71,6 +75,7 @@ mod tests {
                 objects: [(table.clone(), TableName::new("s", "t0"))].into(),
                 ..Routes::default()
             };
+
             let name = TableName::new("s", name);
             let table = Some(table);
             let object = Object {
@@ -80,14 +85,17 @@ mod tests {
                 definer: String::new(),
                 is_active: true,
             };
+
             Creation::new(object, Definition { sql, ..Definition::default() }, &routes)
         };
+
         let shards = shards.iter().enumerate().map(|(shard_idx, bodies)| {
             Vec::from_iter(
                 bodies.iter().enumerate().map(|(idx, body)| trigger(shard_idx, idx, body)),
             )
         });
         let merged = merge_triggers(shards.collect(), |trigger| trigger.name.table == in_target);
+
         merged
             .into_iter()
             .filter(|trigger| trigger.refusal.is_none())

@@ -16,13 +16,16 @@ pub(super) enum Order {
 /// The source's columns that the target lacks or defines differently.
 pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<SchemaDifference> {
     let source = &shard.table.def;
+
     // The target's order of the source's columns, after the repairs so far.
     let mut positions: Vec<usize> =
         target.def.columns.iter().filter_map(|it| Some(source.column(&it.name)?.0)).collect();
     let mut found = Vec::new();
+
     for (idx, column) in source.columns.iter().enumerate() {
         let name = quote_identifier(&column.name);
         let mut faults = faults(shard, column, target);
+
         // A repair helps unless the translation has all the same faults.
         let helps = |it: &&ShownTable| {
             let left = self::faults(shard, column, it);
@@ -31,6 +34,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
         let sql =
             shard.translation.as_ref().filter(helps).and_then(|it| it.column_sql(&column.name));
         let mut position = String::new();
+
         if order == Order::Kept && positions.get(idx) != Some(&idx) {
             positions.retain(|it| *it != idx);
             positions.insert(idx, idx);
@@ -39,16 +43,19 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
                 .map_or(" FIRST".to_owned(), |it| format!(" AFTER {}", quote_identifier(&it.name)));
             faults.iter_mut().for_each(|it| it.push("at another position".to_owned()));
         }
+
         let (text, verb) = match faults {
             None => (lacks_column(&name), "ADD"),
             Some(faults) if faults.is_empty() => continue,
             Some(faults) => (format!("has {name} {}", faults.join(" and ")), "MODIFY"),
         };
+
         found.push(SchemaDifference {
             text,
             repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))),
         });
     }
+
     found
 }
 
@@ -57,11 +64,13 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
     let is_required = |it: &&Column| {
         !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it)
     };
+
     let added = target.def.columns.iter().filter(|it| shard.table.def.column(&it.name).is_none());
     let difference = |column: &Column| {
         let is_in_key =
             target.def.primary_key().is_some_and(|key| super::keys::uses(key, &column.name));
         let optional = print::column(&Column { nullable: true, ..column.clone() });
+
         SchemaDifference {
             text: format!(
                 "has a column {} that is NOT NULL and has no default",
@@ -70,6 +79,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
             repair: Vec::from_iter((!is_in_key).then(|| format!("MODIFY {optional}"))),
         }
     };
+
     added.filter(is_required).map(difference).collect()
 }
 
@@ -82,6 +92,7 @@ fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>
         .and_then(|it| it.def.column(&own.name))
         .map(|(_, column)| column);
     let mut faults = Vec::new();
+
     // A BLOB has the bytes of a geometry or vector, but none of its functions.
     let is_substitute =
         translated.is_some_and(|it| it.data_type == column.data_type && !it.data_type.is_blob());
@@ -89,12 +100,14 @@ fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>
     if !(holds(own, column) || is_substitute) || own.zerofill != column.zerofill {
         faults.push(format!("as {} instead of {}", type_sql(column), type_sql(own)));
     }
+
     if let (Some(from), Some(to)) = (&own.collation, &column.collation) {
         let is_substitute = translated.is_some_and(|it| it.collation == column.collation);
         if from != to && !(is_substitute && from.ends_with("_ci") == to.ends_with("_ci")) {
             faults.push(format!("with the collation {to} instead of {from}"));
         }
     }
+
     let is_generated_alike = match (&own.generated, &column.generated) {
         (Some(one), Some(other)) => shard.dialects.agree(&one.expression, &other.expression),
         (one, other) => one.is_none() && other.is_none(),
@@ -112,6 +125,7 @@ fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>
         (own.invisible && !column.invisible, "without INVISIBLE"),
         (!own.invisible && column.invisible, "with INVISIBLE"),
     ];
+
     faults.extend(others.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));
     Some(faults)
 }
@@ -126,10 +140,12 @@ fn type_sql(column: &Column) -> String {
 /// Whether the type of `other` takes all values of `own`, and returns them alike.
 fn holds(own: &Column, other: &Column) -> bool {
     use DataType::{Decimal, Enum, Json, LongText, Set};
+
     if let (Some(from), Some(to)) = (own.data_type.integer_bytes(), other.data_type.integer_bytes())
     {
         return if own.unsigned == other.unsigned { from <= to } else { own.unsigned && from < to };
     }
+
     let is_wider = match (&own.data_type, &other.data_type) {
         (Json, LongText) | (LongText, Json) => true,
         (Decimal { precision, scale }, Decimal { precision: wider, scale: same }) => {
@@ -144,6 +160,7 @@ fn holds(own: &Column, other: &Column) -> bool {
                 && capacity(from).zip(capacity(to)).is_some_and(|(a, b)| a <= b)
         }
     };
+
     is_wider && (own.unsigned || !other.unsigned)
 }
 
@@ -179,6 +196,7 @@ fn is_same_constant(one: &str, other: &str) -> bool {
     let is_garbled = |it: &str| it.starts_with("0x") || it.starts_with("x'") || it.contains('?');
     let [one, other] = [one, other]
         .map(|it| if it.starts_with('_') { it.trim_start_matches(|c| c != '\'') } else { it });
+
     // Servers differ in the padding of BINARY, and in the notation of floating-point numbers.
     let [text, other_text] = [one, other].map(|it| it.trim_matches('\'').trim_end_matches('\0'));
     let is_same_number = text.parse::<f64>().is_ok_and(|it| other_text.parse() == Ok(it));

@@ -11,6 +11,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
     let source = &shard.table;
     let translation = shard.translation.as_ref();
     let mut found = Vec::new();
+
     for index in source.def.indexes.iter().filter(|it| !has_index(shard, it, target)) {
         let sql =
             translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));
@@ -21,6 +22,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
         let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
         found.push(SchemaDifference { text, repair });
     }
+
     for key in
         source.def.foreign_keys.iter().filter(|it| find_foreign_key(shard, it, target).is_none())
     {
@@ -33,6 +35,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
             Vec::from_iter(translation.and_then(|it| find_foreign_key(shard, key, it)).map(add));
         found.push(SchemaDifference { text: format!("lacks {}", print::foreign_key(key)), repair });
     }
+
     for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
         let translated = translation.and_then(|it| find_check(shard, check, it));
         let is_free =
@@ -43,10 +46,12 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
             .filter(is_free)
             .map(|it| format!("CONSTRAINT {it} "))
             .unwrap_or_default();
+
         let repair =
             Vec::from_iter(translated.map(|it| format!("ADD {name}CHECK ({})", it.condition)));
         found.push(SchemaDifference { text: format!("lacks CHECK ({})", check.condition), repair });
     }
+
     found
 }
 
@@ -57,11 +62,13 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
         IndexOn::Column(name) => source.def.column(name).is_some(),
         IndexOn::Expression(_) => true,
     };
+
     let is_implied =
         |key: &Index| source.def.unique_keys().any(|own| implies(shard, &own.parts, &key.parts));
     let unique =
         target.def.unique_keys().filter(|key| key.parts.iter().all(is_shared) && !is_implied(key));
     let unique = unique.map(|key| (print::index(key), Some(drop_index(key))));
+
     let foreign = target
         .def
         .foreign_keys
@@ -73,6 +80,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
                 key.name.as_deref().map(|it| format!("DROP FOREIGN KEY {}", quote_identifier(it))),
             )
         });
+
     let checks =
         target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(
             |check| {
@@ -82,10 +90,12 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
                 )
             },
         );
+
     let difference = |(sql, drop)| SchemaDifference {
         text: format!("has an additional {sql}"),
         repair: Vec::from_iter(drop),
     };
+
     unique.chain(foreign).chain(checks).map(difference).collect()
 }
 
@@ -103,6 +113,7 @@ fn has_index(shard: &Shard, own: &Index, other: &ShownTable) -> bool {
             .cloned()
             .collect()
     };
+
     let is_special = |index: &Index| matches!(index.kind, IndexKind::Fulltext | IndexKind::Spatial);
     let serves = |index: &Index| {
         let parts = parts(index);
@@ -112,8 +123,10 @@ fn has_index(shard: &Shard, own: &Index, other: &ShownTable) -> bool {
             true => own.kind == index.kind && parts.len() == own.parts.len(),
             false => parts.len() >= own.parts.len(),
         };
+
         begins_alike && is_usable && !index.invisible
     };
+
     let is_unique = matches!(own.kind, IndexKind::Primary | IndexKind::Unique);
     (own.invisible || other.def.indexes.iter().any(serves))
         && (!is_unique

@@ -50,10 +50,12 @@ impl ShownTable {
                 (None, _) => charset.and_then(|charset| server.charsets.get(&charset).cloned()),
             };
         }
+
         for key in &mut def.foreign_keys {
             let TableName { schema, table } = parent(key.parent(name));
             (key.parent_schema, key.parent_table) = (Some(schema), table);
         }
+
         let text = dm_ddl::lexer::without_comments(sql, &dm_ddl::ParseContext::default())?;
         let tokens = Tokens::new(&text);
         let elements: Vec<String> =
@@ -63,11 +65,13 @@ impl ShownTable {
             .filter(|it| it.contains("CHECK"))
             .filter_map(|it| Check::parse(it))
             .collect();
+
         // TiDB prints it in a comment of its own, which `text` lacks.
         let shown = Tokens::new(if sql.contains("AUTO_RANDOM") { sql } else { "" });
         let random_idx = element_runs(&shown)
             .into_iter()
             .position(|mut run| run.any(|idx| shown.is(idx, &["AUTO_RANDOM"])));
+
         Ok(Self { def, checks, elements, random_idx })
     }
 
@@ -95,10 +99,12 @@ impl ShownTable {
                 .column(name)
                 .is_some_and(|(_, column)| column.data_type == DataType::LongText)
         };
+
         let is_json = |element: &str| {
             Tokens::new(element).find(0, &["CHECK", "(", "json_valid", "("]).is_some()
         };
         let columns = self.def.columns.iter().zip(&self.elements);
+
         columns
             .filter(move |(column, element)| is_text(&column.name) && is_json(element))
             .map(|(column, _)| column.name.as_str())
@@ -112,11 +118,13 @@ impl ShownTable {
         let type_end = if tokens.is(2, &["("]) { tokens.group_end(3) + 1 } else { 2 };
         let is_named = tokens.is(type_end, &["CHARACTER"]) || tokens.is(type_end, &["COLLATE"]);
         let collation = column.collation.as_ref().filter(|_| !is_named);
+
         // Older servers know utf8mb3 only as utf8.
         let collate = collation
             .map(|it| format!("COLLATE {}", it.replace("utf8mb3", "utf8")))
             .unwrap_or_default();
         let parts = [tokens.slice(0..type_end), &collate, tokens.slice(type_end..tokens.len())];
+
         Some(parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" "))
     }
 
@@ -155,6 +163,7 @@ impl Check {
         let tokens = Tokens::new(element);
         let start = tokens.find(0, &["CHECK", "("])? + 2;
         let end = tokens.group_end(start);
+
         // That is how MariaDB spells the type JSON.
         let is_json = tokens.is(start, &["json_valid", "("]) && end == start + 4;
         let name = (tokens.is(0, &["CONSTRAINT"]) && start == 4).then(|| tokens.text(1).to_owned());

@@ -80,8 +80,10 @@ impl GrantTables {
                     open.extend(roles.get(next).into_iter().flatten());
                 }
             }
+
             let held: Vec<&Privilege> =
                 reached.iter().filter_map(|it| privileges.get(it)).flatten().copied().collect();
+
             Login {
                 account: account.clone(),
                 class: Class::of(&account.user, held.contains(&&Privilege::Administer), own_users),
@@ -95,6 +97,7 @@ impl GrantTables {
                 is_protected: held.contains(&&Privilege::SystemUser),
             }
         };
+
         self.accounts.iter().map(login).collect()
     }
 }

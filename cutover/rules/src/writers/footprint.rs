@@ -60,6 +60,7 @@ impl Footprint {
             .iter()
             .map(|it| (it.kind, lower_case(&it.name), Names::find(&it.body, &it.name.schema)))
             .collect();
+
         while let Some(idx) = open.iter().position(|(kind, _, names)| match kind {
             CodeKind::View => names.all.iter().any(|it| this.tables.contains(it)),
             CodeKind::Routine | CodeKind::Trigger => this.is_written_by(names),
@@ -69,11 +70,13 @@ impl Footprint {
                 (CodeKind::Trigger | CodeKind::View, name, _) => this.tables.insert(name),
             };
         }
+
         open.retain(|(kind, ..)| *kind == CodeKind::Routine);
         this.harmless_routines = open.iter().map(|(_, name, _)| name.clone()).collect();
         while let Some(idx) = open.iter().position(|(.., names)| this.is_opaque(names)) {
             this.harmless_routines.remove(&open.swap_remove(idx).1);
         }
+
         this
     }
 
@@ -136,6 +139,7 @@ mod tests {
             name: TableName::new("ops", name),
             body: body.to_owned(),
         };
+
         let code = [
             code(CodeKind::Routine, "outer", "BEGIN DO inner_one(); CALL outer; END"),
             code(CodeKind::Routine, "inner_one", "INSERT INTO inbox VALUES (1)"),
@@ -146,6 +150,7 @@ mod tests {
             code(CodeKind::Routine, "rotate", "PREPARE s FROM @text"),
         ];
         let footprint = Footprint::new(&[TableName::new("Shop", "t")], &code);
+
         for (sql, effect) in [
             ("CALL outer", Effect::MayWrite),
             ("CALL report", Effect::Harmless),

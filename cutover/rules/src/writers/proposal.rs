@@ -68,6 +68,7 @@ impl<'a> Situation<'a> {
             BlockKind::Server => true,
             BlockKind::External => return Proposal::default(),
         };
+
         let is_selected = |it: &Login| match it.class {
             Class::Application => {
                 self.is_named(it) || (it.writes && (is_read_only || self.named.is_empty()))
@@ -75,11 +76,13 @@ impl<'a> Situation<'a> {
             Class::Administrator => self.is_named(it),
             Class::Own | Class::System => false,
         };
+
         // Only a lock survives a restart of the server, and a rollback switches `super_read_only`
         // off.
         let needs_lock = |it: &Login| {
             is_selected(it) && (self.has_account_locks || !is_read_only || it.passes_read_only)
         };
+
         // The privileges with which DM imposes the block let its own account pass `read_only`.
         let is_stopped = |it: &Login| {
             is_selected(it)
@@ -87,9 +90,11 @@ impl<'a> Situation<'a> {
                     && (self.keeps_super_read_only
                         || !(it.passes_read_only || it.class == Class::Own)))
         };
+
         let active = || {
             self.logins.iter().filter(|it| !it.is_locked && it.writes && it.class != Class::System)
         };
+
         let has_application =
             self.logins.iter().any(|it| is_selected(it) && (!it.is_locked || self.is_named(it)));
         let seen: Vec<(&ServerSession, &Login)> = self.seen().collect();
@@ -98,6 +103,7 @@ impl<'a> Situation<'a> {
                 || (login.class == Class::Own
                     && (self.is_named(login) || (login.writes && !has_application)))
         };
+
         let locks: Vec<&Login> =
             self.logins.iter().filter(|it| needs_lock(it) && !it.is_locked).collect();
         let writers =
@@ -105,11 +111,13 @@ impl<'a> Situation<'a> {
         let is_undecided = |it: &&Login| {
             self.named.is_empty() && it.class == Class::Administrator && !is_stopped(it)
         };
+
         let may_be_application = |it: &Login| {
             is_selected(it)
                 || is_suspected(it)
                 || (self.named.is_empty() && it.class == Class::Administrator && !it.is_built_in())
         };
+
         // The privileges of a dropped account are unknown, so it may pass `read_only`.
         let stops_all = is_read_only && self.keeps_super_read_only;
         let mut proposal = Proposal {
@@ -136,6 +144,7 @@ impl<'a> Situation<'a> {
             undecided: active().filter(is_undecided).collect(),
             may_be_root: false,
         };
+
         proposal.may_be_root = proposal.undecided.iter().any(|it| it.is_built_in())
             && !proposal.ends_any(self.sessions, self.logins);
         proposal
@@ -165,6 +174,7 @@ impl<'a> Situation<'a> {
             elsewhere.flat_map(|session| session.candidates(self.logins, |it| &it.account));
         let busy: BTreeSet<_> = logins.map(|it| &it.account).collect();
         let shared = locks.iter().filter(|it| it.uses_others || busy.contains(&it.account));
+
         shared
             .map(|it| format!("account {}, which also has access to other databases", it.account))
             .collect()
@@ -182,6 +192,7 @@ mod tests {
         let (user, host) = name.split_once('@').unwrap();
         let account = Account { user: user.into(), host: host.into() };
         let passes_read_only = class != Class::Application;
+
         Login {
             account,
             class,
@@ -196,6 +207,7 @@ mod tests {
     fn session(user: &str, schema: &str) -> ServerSession {
         let user = user.to_owned();
         let schema = schema.to_owned();
+
         ServerSession {
             user,
             schema,
@@ -232,10 +244,12 @@ mod tests {
             login("dm@%", Class::Own),
             login("rdsadmin@%", Class::System),
         ]);
+
         let own = [session("dm", "")];
         let pooled = [session("app", "")];
         let named = ["app".to_owned()];
         let idle = situation(&footprint, &logins, &own);
+
         let check = |situation: Situation<'_>, kind| {
             let Proposal { undecided, may_be_root, .. } = situation.propose(kind);
             (
@@ -247,6 +261,7 @@ mod tests {
                 may_be_root,
             )
         };
+
         let admin = || "admin@%".to_owned();
         let nobody = String::new;
         for kind in [BlockKind::Accounts, BlockKind::Server] {
@@ -254,6 +269,7 @@ mod tests {
             assert_eq!(check(Situation { sessions: &pooled, ..idle }, kind), (admin(), false));
             assert_eq!(check(Situation { named: &named, ..idle }, kind), (nobody(), false));
         }
+
         assert_eq!(
             check(Situation { keeps_super_read_only: true, ..idle }, BlockKind::Server),
             (nobody(), false)
@@ -265,6 +281,7 @@ mod tests {
         let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
         let reader = |name| Login { writes: false, ..login(name, Class::Application) };
         let logins = [login("app@%", Class::Application), reader("report@%"), reader("@%")];
+
         let sessions = [
             ("old", "shop"),
             ("gone", "crm"),
@@ -279,6 +296,7 @@ mod tests {
                     .propose(kind);
             found.orphans.iter().map(|it| it.user.as_str()).collect::<String>()
         };
+
         assert_eq!(orphans(&logins[..2], true, BlockKind::Accounts), "old");
         assert_eq!(orphans(&logins, false, BlockKind::Server), "old");
         assert_eq!(orphans(&logins, true, BlockKind::Server), "");
@@ -293,6 +311,7 @@ mod tests {
             login("admin@%", Class::Administrator),
             login("root@%", Class::Administrator),
         ];
+
         let of_root = [session("root", "shop")];
         let named = ["app".to_owned()];
         let idle = Situation { keeps_super_read_only: true, ..situation(&footprint, &logins, &[]) };
@@ -305,6 +324,7 @@ mod tests {
                 .collect::<String>()
         };
         assert_eq!(unlocked(idle), "admin");
+
         let decided = Situation { named: &named, ..idle };
         assert_eq!(unlocked(decided), "");
         assert_eq!(unlocked(Situation { sessions: &of_root, ..decided }), "root");
@@ -329,6 +349,7 @@ mod tests {
                 keeps_super_read_only,
                 is_server,
             ] = std::array::from_fn(|idx| bits >> idx & 1 == 1);
+
             let account = Account { user: "u".into(), host: "%".into() };
             let logins = [Login {
                 account,
@@ -339,6 +360,7 @@ mod tests {
                 passes_read_only,
                 is_protected: false,
             }];
+
             let schema = if is_seen { "shop" } else { "" }.to_owned();
             let sessions = [ServerSession {
                 user: "u".into(),
@@ -346,10 +368,12 @@ mod tests {
                 command: "Sleep".into(),
                 ..ServerSession::default()
             }];
+
             let named = Vec::from_iter(is_named.then(|| "u@%".to_owned()));
             let others = ["crm".to_owned()];
             let footprint = &footprint;
             let logins = &logins;
+
             let sessions = &sessions;
             let others = &others;
             let named = &named;
@@ -362,6 +386,7 @@ mod tests {
                 keeps_super_read_only,
                 has_account_locks: true,
             };
+
             let found =
                 situation.propose(if is_server { BlockKind::Server } else { BlockKind::Accounts });
 
@@ -371,6 +396,7 @@ mod tests {
             let may_lock = (class == Class::Application && (writes || is_named))
                 || (class == Class::Administrator && is_named);
             assert!(!locks || (may_lock && !is_locked && ends), "{case:?}");
+
             let is_read_only =
                 is_server && (keeps_super_read_only || (!passes_read_only && class != Class::Own));
             let is_stopped = ends && (locks || is_locked || is_read_only);
@@ -380,6 +406,7 @@ mod tests {
                 is_writer && is_seen && !is_stopped,
                 "{case:?}"
             );
+
             assert_eq!(
                 found.stops_nobody,
                 is_writer && !is_locked && !locks && !is_read_only,
@@ -387,6 +414,7 @@ mod tests {
             );
             assert!(class != Class::Application || !writes || is_stopped, "{case:?}");
             assert!(class != Class::Application || !writes || locks || is_locked, "{case:?}");
+
             let is_reported = !found.unlocked.is_empty() || !found.intruders.is_empty();
             assert!(!(is_writer && is_seen) || locks || is_locked || is_reported, "{case:?}");
             assert!(class != Class::Administrator || is_seen || is_named || !ends, "{case:?}");

@@ -96,6 +96,7 @@ impl ServerSession {
         let matched: Vec<_> = named
             .map(|it| (it, specificity(account(it)), host_matches(account(it), &host)))
             .collect();
+
         let best = matched
             .iter()
             .filter(|(.., matches)| *matches == Some(true))
@@ -104,6 +105,7 @@ impl ServerSession {
         let remains = |(_, rank, matches): &(&T, _, Option<bool>)| {
             *matches != Some(false) && Some(*rank) >= best
         };
+
         matched.into_iter().filter(remains).map(|(it, ..)| it).collect()
     }
 
@@ -152,6 +154,7 @@ impl Transaction {
             is_prepared: state.starts_with(" (PREPARED)"),
             ..Self::default()
         };
+
         for line in lines.take_while(|line| !line.starts_with("---")) {
             if let Some(rest) =
                 line.strip_prefix("MySQL thread id ").or(line.strip_prefix("MariaDB thread id "))
@@ -160,9 +163,11 @@ impl Transaction {
                 // The client's statement follows.
                 break;
             }
+
             this.has_changes |= line.contains("undo log entries");
             this.waits_for_lock |= line.starts_with("LOCK WAIT");
         }
+
         Some(this)
     }
 }
@@ -183,6 +188,7 @@ fn host_matches(account: &Account, host: &str) -> Option<bool> {
     if pattern.is_empty() || matches_pattern(&pattern, host) {
         return Some(true);
     }
+
     let is_name = pattern.contains(char::is_alphabetic) && !pattern.contains(':');
     let is_comparable = !pattern.contains('/') && (is_name || host.parse::<IpAddr>().is_ok());
     is_comparable.then_some(false)
@@ -230,6 +236,7 @@ mod tests {
                       ---TRANSACTION 66, ACTIVE (PREPARED) 1 sec recovered trx\n\
                       1 lock struct(s), undo log entries 1\n\
                       --------\nFILE I/O\n";
+
         let of =
             |id: &str, session| Transaction { id: id.into(), session, ..Transaction::default() };
         let expected = vec![
@@ -237,6 +244,7 @@ mod tests {
             Transaction { has_changes: true, ..of("69", Some(49)) },
             Transaction { has_changes: true, is_prepared: true, ..of("66", None) },
         ];
+
         assert_eq!(Transaction::parse_all(status), Some(expected));
         assert_eq!(
             Transaction::parse_all(&status.replace("mysql tables", "... truncated...\n")),

@@ -45,10 +45,12 @@ impl Names {
             Some(Token::Word(text) | Token::Quoted(text)) => Some(text.as_str()),
             Some(Token::Symbol(_)) | None => None,
         };
+
         let is = |idx: usize, symbol| tokens.get(idx) == Some(&Token::Symbol(symbol));
         let mut names = Self::default();
         let mut clause = Clause::Other;
         let mut depth = 0_usize;
+
         for (idx, token) in
             tokens.iter().enumerate().filter(|(idx, _)| *idx == 0 || !is(idx - 1, '.'))
         {
@@ -56,6 +58,7 @@ impl Names {
                 Token::Word(word) if !is(idx + 1, '.') => word.as_str(),
                 Token::Word(_) | Token::Quoted(_) | Token::Symbol(_) => "",
             };
+
             match (token, keyword) {
                 (Token::Symbol('('), _) => depth += 1,
                 (Token::Symbol(')'), _) => depth = depth.saturating_sub(1),
@@ -84,11 +87,13 @@ impl Names {
                         Some(second) => TableName::new(first, second),
                         None => TableName::new(&schema, first),
                     };
+
                     match clause {
                         Clause::Other => {}
                         Clause::Call => names.called.push(name.clone()),
                         Clause::Insert | Clause::Targets(_) => names.written.push(name.clone()),
                     }
+
                     if matches!(clause, Clause::Call | Clause::Insert) {
                         clause = Clause::Other;
                     }
@@ -96,6 +101,7 @@ impl Names {
                 }
             }
         }
+
         names
     }
 }
@@ -121,6 +127,7 @@ fn tokens(sql: &str) -> Vec<Token> {
             tokens.push(Token::Symbol(first));
         }
     }
+
     tokens
 }
 

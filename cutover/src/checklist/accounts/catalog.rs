@@ -23,6 +23,7 @@ pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catal
     let has_partial_revokes = server.is_on("partial_revokes").await?;
     let activates_all_roles = is_mysql && server.is_on("activate_all_roles_on_login").await?;
     let accounts = accounts(server).await?;
+
     Ok(Catalog {
         platform: server.facts().platform(),
         accounts,
@@ -44,6 +45,7 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
     if product == Product::MySql && server.facts().version_number >= (8, 0, 17) {
         server.execute("SET print_identified_with_as_hex = ON").await?;
     }
+
     let mut accounts = Vec::new();
     for (user, host) in server
         .query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host")
@@ -55,7 +57,9 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         {
             continue;
         }
+
         let is_role = product == Product::MariaDb && host.is_empty();
+
         // Elsewhere an empty host means any.
         let host = if host.is_empty() && !is_role { "%".to_owned() } else { host };
         let mut account = Account { user, host, create_sql: String::new(), grants: Vec::new() };
@@ -65,6 +69,7 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
             outcome => accounts.push(outcome.map(|()| account)?),
         }
     }
+
     Ok(accounts)
 }
 
@@ -81,6 +86,7 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
             .take(1)
             .collect(),
     };
+
     account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
     if account.host.is_empty() {
         // MariaDB adds the grants of the roles that a role contains.
@@ -91,6 +97,7 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
             grantees.iter().any(|grantee| line.ends_with(grantee.as_str()))
         });
     }
+
     if server.facts().is_tidb {
         let row =
             format!("user = {} AND host = {}", literal(&account.user), literal(&account.host));
@@ -98,6 +105,7 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
             format!("SELECT IFNULL(HEX(authentication_string), '') FROM mysql.user WHERE {row}");
         let digits = server.query::<String>(&sql).await?.concat();
         account.create_sql = with_hex_hash(&account.create_sql, &digits);
+
         // Neither statement shows them. MariaDB has this line among the grants.
         let sql = format!(
             "SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}"
@@ -108,6 +116,7 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
             account.grants.push(format!("SET DEFAULT ROLE {user}@{host} FOR {name}"));
         }
     }
+
     Ok(())
 }
 
@@ -118,12 +127,14 @@ pub(super) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> 
                    WHERE plugin_type = 'AUTHENTICATION' AND plugin_status = 'ACTIVE'";
         return Ok(server.query::<String>(sql).await?.into_iter().collect());
     }
+
     // TiDB has no RSA key exchange, so a client sends its password only over TLS.
     let mut plugins = vec!["mysql_native_password", "auth_socket"];
     if has_tls(server).await? {
         plugins.extend(["caching_sha2_password", "tidb_sm3_password", "tidb_auth_token"]);
         plugins.extend(["authentication_ldap_simple", "authentication_ldap_sasl"]);
     }
+
     Ok(plugins.into_iter().map(str::to_owned).collect())
 }
 

@@ -109,6 +109,7 @@ impl Coded for AccountProblem {
                  `dmctl prepare`. If its clients move to the target's host, accept this finding.",
             ),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

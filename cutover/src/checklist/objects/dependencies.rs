@@ -39,9 +39,11 @@ impl Catalog {
         for entry in server.table_names().await? {
             catalog.add(Kind::View, &entry.name);
         }
+
         for object in stored {
             catalog.add(object.kind, &object.name);
         }
+
         Ok(catalog)
     }
 
@@ -67,6 +69,7 @@ impl Catalog {
         let fold =
             |text: &str, folds: bool| if folds { text.to_lowercase() } else { text.to_owned() };
         let folds_name = self.ignores_case || namespace == Namespace::Routine;
+
         (
             namespace,
             TableName::new(fold(&name.schema, self.ignores_case), fold(&name.table, folds_name)),
@@ -92,6 +95,7 @@ impl Dependencies {
             if !is_object || is_system(&from.schema) {
                 continue;
             }
+
             match target.has(used.namespace, &to) {
                 Some(true) => {}
                 Some(false) => lacking.push(to.to_string()),
@@ -103,6 +107,7 @@ impl Dependencies {
                 }
             }
         }
+
         if !lacking.is_empty() {
             self.lacking.entry(creation.title()).or_default().extend(lacking);
         }
@@ -116,6 +121,7 @@ fn ignored_columns(creation: &Creation, inventory: &Inventory) -> Vec<String> {
     if creation.object.kind == Kind::View || inventory.ignored_columns.is_empty() {
         return lacking;
     }
+
     for table in inventory.tables.values().filter(|table| creation.needs(&table.name)) {
         let create_sql = table.create_sql.as_deref().unwrap_or_default();
         for prefix in table.shards.iter().map(|shard| format!("{}.`", shard.name)) {
@@ -128,6 +134,7 @@ fn ignored_columns(creation: &Creation, inventory: &Inventory) -> Vec<String> {
             lacking.extend(used.map(|column| format!("{}.`{column}`", table.name)));
         }
     }
+
     lacking
 }
 

@@ -62,15 +62,18 @@ impl Functions {
             all: functions(wanted).chain(functions(current)).cloned().collect(),
             ..Self::default()
         };
+
         if !is_mariadb || wanted.is_empty() {
             return Ok(this);
         }
+
         let grants = target.grants().await?;
         let is_automatic = target.is_on("automatic_sp_privileges").await?;
         for idx in 0..wanted.len() {
             if wanted[idx].object.kind != Kind::View || wanted[idx].refusal.is_some() {
                 continue;
             }
+
             let view = wanted[idx].clone();
             let called = called(target, &view, wanted, stored).await?;
             for name in called {
@@ -79,6 +82,7 @@ impl Functions {
                 if grants.can_call_in(&name.schema) || (old.is_none() && new.is_none()) {
                     continue;
                 }
+
                 if !is_automatic {
                     wanted[idx].refusal = Some(format!(
                         "it calls {name}, and DM's user gets no EXECUTE on that while \
@@ -106,6 +110,7 @@ impl Functions {
                 }
             }
         }
+
         for function in wanted.iter_mut().filter(|creation| creation.object.kind == Kind::Function)
         {
             if !grants.can_call_in(&function.name.schema) {
@@ -116,7 +121,9 @@ impl Functions {
                 function.refusal.get_or_insert_with(|| RUNS_AS_DM.to_owned());
             }
         }
+
         this.account = current_user(target).await?;
+
         Ok(this)
     }
 
@@ -126,9 +133,11 @@ impl Functions {
         for function in self.all.iter().filter(|function| view.needs(function)) {
             missing.merge(user.to_call(function));
         }
+
         for function in self.borrowed.get(&view.name).into_iter().flatten() {
             missing.merge(user.to_create(function));
         }
+
         missing
     }
 
@@ -145,6 +154,7 @@ impl Functions {
             steps.push(defined(function, &function.definition.to_stub().unless_it_exists()));
             after_views.push(self.revocation(function));
         }
+
         for &(creation, found) in passive {
             let is_function = creation.object.kind == Kind::Function;
             let is_stubbed = is_function && self.stubbed.contains(&creation.name);
@@ -153,6 +163,7 @@ impl Functions {
             } else {
                 creation.definition.clone()
             };
+
             match found {
                 Some(_) if self.is_mariadb || creation.object.kind == Kind::View => {
                     steps.push(defined(creation, &first.to_replacement()));
@@ -163,6 +174,7 @@ impl Functions {
                 ]),
                 None => steps.push(defined(creation, &first)),
             }
+
             if is_stubbed {
                 after_views.extend([
                     defined(creation, &creation.definition.to_replacement()),
@@ -176,6 +188,7 @@ impl Functions {
                 then.push(self.revocation(creation));
             }
         }
+
         steps.extend(after_views);
         steps
     }
@@ -194,6 +207,7 @@ impl Functions {
                  REVOKE EXECUTE ON FUNCTION {function} FROM {account}; END"
             ),
         ];
+
         Step::Create(Program { create, ..program(Role::Passive, creation) })
     }
 }
@@ -208,6 +222,7 @@ async fn called(
     let mut pending = vec![(view.name.schema.clone(), view.definition.clone())];
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::new();
+
     while let Some((database, definition)) = pending.pop() {
         for used in Name::all_in(&definition) {
             let name = used.resolve(&database);
@@ -224,6 +239,7 @@ async fn called(
             }
         }
     }
+
     Ok(names)
 }
 

@@ -48,6 +48,7 @@ impl Comparison {
         for (creation, dialects) in distinct(sources, target.facts()) {
             let kind = creation.object.kind;
             let source = Version::of(creation.object.name.clone(), &creation.original);
+
             let Some(found) = unmatched.remove(&(kind, inventory.key(&creation.name))) else {
                 // An object that the former source already lacked at the cutover did not come from
                 // there.
@@ -56,10 +57,12 @@ impl Comparison {
                 }
                 continue;
             };
+
             if creation.original.sql.is_empty() && !creation.original.is_inconvertible {
                 this.unmanaged.push(Existing { creation, found, differs: false });
                 continue;
             }
+
             let definition = definitions::definition(target, &found).await?;
             let version = Version::of(found.name.clone(), &definition);
             match baseline.standing(kind, &source, Some(&version)) {
@@ -79,11 +82,13 @@ impl Comparison {
                         target: Some(version),
                         is_managed: false,
                     });
+
                     let differs = creation.differs_from(definition, dialects);
                     this.unmanaged.push(Existing { creation, found, differs });
                 }
             }
         }
+
         for found in unmatched.into_values() {
             let version =
                 Version::of(found.name.clone(), &definitions::definition(target, &found).await?);
@@ -98,7 +103,9 @@ impl Comparison {
                 }),
             }
         }
+
         this.observed.retain(|entry| !baseline.contains(entry));
+
         Ok(this)
     }
 }
@@ -115,6 +122,7 @@ fn in_migrated_databases(
     let migrated = stored
         .iter()
         .filter(|found| found.kind.is_passive() && databases.contains(&key(&found.name.schema)));
+
     migrated.map(|found| ((found.kind, inventory.key(&found.name)), found.clone())).collect()
 }
 
@@ -133,6 +141,7 @@ fn distinct(sources: &[SourceObjects], target: &ServerFacts) -> Vec<(Creation, D
             }
         }
     }
+
     all
 }
 

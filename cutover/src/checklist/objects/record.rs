@@ -41,6 +41,7 @@ pub(super) async fn read(migration: &Migration, target: &mut Inspector) -> Resul
         )
         .await?;
     }
+
     Ok(Baseline::new(own, opposite))
 }
 
@@ -63,6 +64,7 @@ pub(super) async fn store(
         }
         unless_denied(stored)?;
     }
+
     Ok(())
 }
 
@@ -106,6 +108,7 @@ fn entry(
     let source_name =
         source_schema.zip(source_name).map(|(schema, name)| TableName::new(schema, name));
     let source = source_name.zip(source_hash).map(|(name, hash)| Version { name, hash });
+
     Some(Entry {
         kind,
         source,
@@ -120,6 +123,7 @@ fn row(migration: &Migration, entry: &Entry) -> Option<String> {
             .map(|side| [side.name.schema.as_str(), side.name.table.as_str(), side.hash.as_str()]);
         texts.map_or([None; 3], |texts| texts.map(Some)).map(literal_or_null).join(", ")
     };
+
     let target = columns(Some(entry.target.as_ref()?));
     let source = columns(entry.source.as_ref());
     let task = literal(migration.task.as_str());
@@ -147,6 +151,7 @@ async fn create_table_and_execute(
         }
         created => created?,
     }
+
     target.execute(sql).await
 }
 

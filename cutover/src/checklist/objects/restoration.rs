@@ -23,6 +23,7 @@ impl Restoration {
                 format!("the source answers with error {number}: {message}")
             });
         }
+
         Ok(Self(creation))
     }
 

@@ -47,10 +47,12 @@ impl SourceObjects {
             Vec::from_iter(stored.iter().filter(|object| is_migrated(source, object)).cloned());
         let catalog =
             if listed.is_empty() { None } else { Some(Catalog::read(&mut server, &stored).await?) };
+
         let routes = routes(source_idx, source, inventory, &listed);
         let mut kinds = BTreeSet::new();
         let mut needs = Missing::default();
         let mut irreversible = Vec::new();
+
         for schema in routes.databases.keys() {
             // Views are listed for anybody who may select from them.
             let has_views =
@@ -64,6 +66,7 @@ impl SourceObjects {
                 needs.merge(lacking);
             }
         }
+
         let mut hidden = None;
         if !kinds.is_empty() {
             let names: Vec<String> =
@@ -72,18 +75,21 @@ impl SourceObjects {
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
             hidden = Some(problem.blocks_until(&source.address(), user.grants.statements(&needs)));
         }
+
         let runs_events = server.is_on("event_scheduler").await?;
         let mut creations = Vec::new();
         for object in listed {
             let definition = definitions::definition(&mut server, &object).await?;
             creations.push(Creation::new(object, definition, &routes));
         }
+
         // A trigger is dropped only by a user who can create it again.
         let mut needs = Missing::default();
         creations
             .iter()
             .filter(|it| it.object.kind == Kind::Trigger)
             .for_each(|it| needs.merge(user.to_restore(&it.in_source())));
+
         if !needs.is_empty() {
             let grants = user.grants.statements(&needs).join(" ");
             irreversible.push(format!(
@@ -91,13 +97,16 @@ impl SourceObjects {
                 source.side()
             ));
         }
+
         // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();
         for creation in creations.iter().filter(|it| it.object.is_active) {
             restorations.push(Restoration::check(&mut server, creation).await?);
         }
+
         irreversible.extend(restorations.iter().filter_map(Restoration::obstacle));
         let listed = stored.into_iter().map(|object| (object.kind, object.name)).collect();
+
         Ok(Self {
             facts: server.facts().clone(),
             creations,
@@ -128,23 +137,28 @@ fn routes(source_idx: usize, source: &Source, inventory: &Inventory, objects: &[
         let shards = table.shards.iter().filter(|shard| shard.source_idx == source_idx);
         routes.objects.extend(shards.map(|shard| (shard.name.clone(), table.name.clone())));
     }
+
     // A database without a route of its own follows its tables, if they all go to the same one.
     let route = |name: &str| {
         let routed = source.rules.router.route_schema(name).unwrap_or_else(|_| name.to_owned());
         let mut homes =
             routes.objects.iter().filter(|(from, _)| from.schema == name).map(|(_, to)| &to.schema);
+
         homes
             .next()
             .filter(|first| routed == name && homes.all(|it| it == *first))
             .cloned()
             .unwrap_or(routed)
     };
+
     let names = routes.objects.keys().chain(objects.iter().map(|it| &it.name));
     let databases: BTreeSet<&str> = names.map(|name| name.schema.as_str()).collect();
     routes.databases = databases.into_iter().map(|name| (name.to_owned(), route(name))).collect();
+
     for Object { name, .. } in objects {
         let routed = TableName::new(routes.databases[&name.schema].as_str(), name.table.as_str());
         routes.objects.entry(name.clone()).or_insert(routed);
     }
+
     routes
 }

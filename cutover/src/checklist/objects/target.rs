@@ -44,6 +44,7 @@ pub(super) async fn with_refusals(
             let objection =
                 definitions::check_object(target, &creation.name.schema, &creation.definition)
                     .await?;
+
             // An "unknown object" error is expected if the object depends on another that is yet to
             // be created or replaced.
             let is_early = creation.needs_any(&names);
@@ -54,11 +55,13 @@ pub(super) async fn with_refusals(
                 (is_early && UNKNOWN_OBJECT.contains(&number)) || lacks_execute(number)
             };
             let objection = objection.filter(|(number, _)| !is_expected(*number));
+
             objection.map(|(number, message)| {
                 format!("the target answers with error {number}: {message}")
             })
         };
     }
+
     Ok(in_dependency_order(objects))
 }
 
@@ -81,16 +84,19 @@ pub(super) async fn creatable(
     let mut creatable = Vec::new();
     let mut withheld = BTreeSet::new();
     let mut needs = Missing::default();
+
     for &creation in missing {
         if let Some(reason) = &creation.refusal {
             refused.entry(reason).or_default().push(creation);
             continue;
         }
+
         let definer = &creation.object.definer;
         let mut lacking = user.to_create(creation);
         if creation.object.kind == Kind::View {
             lacking.merge(functions.privileges(&user, creation));
         }
+
         let obstacles = [
             (&mut orphaned, occasion != Occasion::Preview && user.is_orphan(definer)),
             (&mut denied, !lacking.is_empty()),
@@ -101,6 +107,7 @@ pub(super) async fn creatable(
             objects.push(creation);
             is_withheld = true;
         }
+
         needs.merge(lacking);
         if is_withheld {
             withheld.insert(creation.name.clone());
@@ -108,6 +115,7 @@ pub(super) async fn creatable(
             creatable.push(creation.clone());
         }
     }
+
     let mut findings = Vec::new();
     if !refused.is_empty() {
         let all = Vec::from_iter(refused.values().flatten().map(|creation| creation.title()));
@@ -116,6 +124,7 @@ pub(super) async fn creatable(
         );
         findings.push(ChecklistProblem::Refused { objects }.blocks([]).about(all));
     }
+
     if !orphaned.is_empty() {
         let definers = short_list(
             orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(),
@@ -126,6 +135,7 @@ pub(super) async fn creatable(
         let problem = ChecklistProblem::MissingDefiner { definers, objects: titles(orphaned) };
         findings.push(problem.blocks([prepare_command(migration)]).about(all));
     }
+
     if !denied.is_empty() {
         let all = Vec::from_iter(denied.iter().map(|creation| creation.title()));
         let finding = match target.facts().provider.filter(|_| needs.has_global()) {
@@ -137,6 +147,7 @@ pub(super) async fn creatable(
         };
         findings.push(finding.about(all));
     }
+
     if !untrusted.is_empty() {
         let command = set_globally(target.facts(), "log_bin_trust_function_creators = ON");
         let all = Vec::from_iter(untrusted.iter().map(|creation| creation.title()));
@@ -146,6 +157,7 @@ pub(super) async fn creatable(
                 .about(all),
         );
     }
+
     Ok((creatable, findings))
 }
 
@@ -157,11 +169,13 @@ pub(super) async fn granted_routines(target: &mut Inspector) -> Result<BTreeSet<
     {
         return Ok(BTreeSet::new());
     }
+
     let own = current_user(target).await?;
     let rows = target.query("SELECT user, host, db, routine_name FROM mysql.procs_priv").await;
     let mut rows: Vec<(String, String, String, String)> =
         definitions::unless_denied(rows)?.unwrap_or_default();
     rows.retain(|(user, host, ..)| account_identifier(user, host) != own);
+
     Ok(rows
         .into_iter()
         .map(|(.., database, name)| TableName::new(database.to_lowercase(), name.to_lowercase()))

@@ -86,12 +86,14 @@ impl ObjectUpdate {
         if self.changes.is_empty() && self.observed.is_empty() {
             return Ok(());
         }
+
         // Not `session`: SHOW CREATE VIEW prints names differently once a default database is set.
         let mut target = migration.connect_target().await?;
         let entries = Vec::from_iter(
             self.changes.iter().filter_map(Change::announcement).chain(self.observed.clone()),
         );
         record::store(migration, &mut target, &entries).await?;
+
         let mut failed = BTreeSet::new();
         let mut findings = Vec::new();
         for step in &self.steps {
@@ -100,10 +102,12 @@ impl ObjectUpdate {
                 format!("the metadata lock to change {}", program.title),
                 Blockers::Target,
             );
+
             let outcome = match step {
                 Step::Create(program) => create(session, program).await,
                 Step::Drop(program) => remove(session, program).await,
             };
+
             if let Err(Failure(causes)) = outcome {
                 // A new function may be a stub by now. Whatever the drop leaves is recorded as
                 // stale below.
@@ -115,6 +119,7 @@ impl ObjectUpdate {
                 }
             }
         }
+
         let recorded = self.record(migration, inventory, &mut target, &failed).await;
         Failure::unless_empty(findings).and(recorded)
     }
@@ -139,6 +144,7 @@ impl ObjectUpdate {
             stored.into_iter().map(|found| ((found.kind, inventory.key(&found.name)), found)),
         );
         let mut entries = Vec::new();
+
         for change in &self.changes {
             match (stored.get(&(change.kind, inventory.key(&change.name))), &change.source) {
                 (Some(found), Some(source)) => {
@@ -152,6 +158,7 @@ impl ObjectUpdate {
                     } else {
                         source.clone()
                     };
+
                     entries.push(Entry {
                         kind: change.kind,
                         source: Some(source),
@@ -163,6 +170,7 @@ impl ObjectUpdate {
                 (None, _) => record::forget(migration, target, change.kind, &change.name).await?,
             }
         }
+
         Ok(record::store(migration, target, &entries).await?)
     }
 }
@@ -187,6 +195,7 @@ impl Change {
             create: Vec::new(),
             drop,
         });
+
         (change, step)
     }
 

@@ -35,6 +35,7 @@ impl User {
         let sql =
             "SELECT CONCAT(user, '@', host) FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
         let has_system_users = !Duty::ActOnSystemUsers.needs(server.facts().platform()).is_empty();
+
         Ok(Self {
             name: current_user(server).await?,
             grants: server.grants().await?,
@@ -84,9 +85,11 @@ impl User {
             Kind::Event => Duty::CreateEvents,
         }];
         duties.extend((object.kind == Kind::Function).then_some(Duty::RevokeExecute));
+
         if self.distrusts_programs && matches!(object.kind, Kind::Function | Kind::Trigger) {
             duties.push(Duty::CreateLoggedPrograms);
         }
+
         if object.quoted_definer() != self.name {
             let is_system_user = match &self.system_users {
                 Some(accounts) => accounts.contains(&object.definer),
@@ -95,6 +98,7 @@ impl User {
             duties.push(Duty::KeepDefiners);
             duties.extend(is_system_user.then_some(Duty::ActOnSystemUsers));
         }
+
         self.missing(&duties, &name.schema)
     }
 

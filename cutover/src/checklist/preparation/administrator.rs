@@ -34,11 +34,13 @@ impl Administrator {
         if login.is_some() && !changes_accounts {
             return Err(AccountProblem::NoAdministrator { user: config.user, server }.into());
         }
+
         // Otherwise a GRANT for an account that somebody has just dropped would create it without a
         // password.
         if session.facts().product() != Product::MySql || !session.facts().is_at_least(8, 0) {
             session.execute("SET sql_mode = 'NO_AUTO_CREATE_USER'").await?;
         }
+
         Ok(Self { session, server, changes_accounts })
     }
 
@@ -49,11 +51,13 @@ impl Administrator {
         else {
             return Ok(());
         };
+
         let message = if number == SYNTAX_ERROR {
             "the server does not know this syntax"
         } else {
             message.as_str()
         };
+
         let server = self.server.clone();
         let statement = shown.to_owned();
         Err(AccountProblem::Refused { server, statement, reason: format!("{message} ({number})") }

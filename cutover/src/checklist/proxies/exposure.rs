@@ -36,20 +36,24 @@ pub(super) async fn review(
             ips.extend(census.exposed_ips.iter().filter_map(|ip| ip.parse::<IpAddr>().ok()));
         }
     }
+
     let mut findings = Vec::new();
     if ips.is_empty() {
         return Ok(findings);
     }
+
     let servers = [
         ("the source", source.connect().await?),
         ("the target", migration.connect_target().await?),
     ];
+
     for (server, mut session) in servers {
         let mut accounts = account_names(&mut session).await?.unwrap_or_default();
         let mut clients: Vec<String> = ips.iter().map(IpAddr::to_string).collect();
         if ips.iter().any(IpAddr::is_loopback) && !session.is_on("skip_name_resolve").await? {
             clients.push("localhost".to_owned());
         }
+
         let admits = |host: &str| {
             clients.iter().any(|client| matches_pattern(&host.to_lowercase(), client))
                 || ips.iter().any(|ip| is_in_network(*ip, host) == Some(true))
@@ -57,6 +61,7 @@ pub(super) async fn review(
         accounts.retain(|(user, host)| {
             host != "%" && admits(host) && !INTERNAL.contains(&user.as_str())
         });
+
         if !accounts.is_empty() {
             let accounts =
                 first_of(MAX_NAMED, accounts.iter().map(|(user, host)| format!("{user}@{host}")));
@@ -64,6 +69,7 @@ pub(super) async fn review(
             findings.push(Finding::new(Severity::Warning, &problem));
         }
     }
+
     Ok(findings)
 }
 

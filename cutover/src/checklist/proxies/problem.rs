@@ -127,6 +127,7 @@ impl Coded for ProxyProblem {
             ),
             Self::Sessions { obstacle, .. } => obstacle.code(),
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }

@@ -21,6 +21,7 @@ impl Remainder {
         let mut server = source.connect().await?;
         let ignores_case = server.facts().lower_case_table_names != 0;
         let mut this = Self { databases: BTreeSet::new(), tables: BTreeSet::new(), ignores_case };
+
         let mut databases = Vec::new();
         let name = |it: &&[u8]| String::from_utf8_lossy(it).into_owned();
         server
@@ -28,11 +29,13 @@ impl Remainder {
             .await?;
         databases.retain(|it| !is_system_schema(it) && !source.has_schema(it));
         this.databases = databases.iter().map(|it| this.key(it)).collect();
+
         let mut tables = server.table_names().await?;
         tables.retain(|it| {
             it.is_table() && source.has_schema(&it.name.schema) && !source.has_table(&it.name)
         });
         this.tables = tables.iter().map(|it| this.table(&it.name.schema, &it.name.table)).collect();
+
         Ok(this)
     }
 
@@ -44,6 +47,7 @@ impl Remainder {
             databases.map(|it| format!("database {}", quote_identifier(&it))).collect();
         let tables = session.tables.iter().map(|it| self.table(&it.database, &it.name));
         names.extend(tables.filter(|it| self.tables.contains(it)).map(|it| format!("table {it}")));
+
         // The list is complete, because the finding's id stands for it.
         (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
     }

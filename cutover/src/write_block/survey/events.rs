@@ -46,6 +46,7 @@ impl Events {
             definer: event.definer.clone(),
             is_migrated,
         };
+
         let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
         let mut this =
             Self { restrictions, findings: Vec::new(), duties: Vec::new(), may_write: false };
@@ -55,6 +56,7 @@ impl Events {
             });
             return Ok(this);
         }
+
         let side = || source.side();
         let with = |effect| {
             let found = foreign
@@ -62,9 +64,11 @@ impl Events {
                 .filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
             found.copied().collect::<Vec<_>>()
         };
+
         let writing = with(Effect::MayWrite);
         let opaque = with(Effect::Unknown);
         this.may_write = !(migrated.is_empty() && writing.is_empty() && opaque.is_empty());
+
         if migration.options.stops_others {
             this.restrictions.extend(writing.iter().map(|it| disable(it, false)));
         } else if !writing.is_empty() {
@@ -75,6 +79,7 @@ impl Events {
                     it.name
                 )
             };
+
             let problem = BlockProblem::ForeignEvents {
                 side: side(),
                 events: short_list(writing.iter().map(|it| &it.name)),
@@ -82,8 +87,10 @@ impl Events {
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
+
         this.duties.extend((!are_all).then_some(Duty::ListAllEvents));
         this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
+
         if !opaque.is_empty() {
             let problem = BlockProblem::OpaqueEvents {
                 side: side(),
@@ -92,6 +99,7 @@ impl Events {
             let events = opaque.iter().map(|it| format!("{} {} {}", side(), it.name, it.body));
             this.findings.push(problem.to_finding(Severity::Blocks).about(events));
         }
+
         Ok(this)
     }
 }

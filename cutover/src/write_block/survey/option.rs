@@ -32,11 +32,13 @@ impl<'a> BlockOption<'a> {
         let mut restrictions = site.events.restrictions.clone();
         restrictions
             .extend(proposal.locks.iter().map(|it| Restriction::LockedAccount(it.account.clone())));
+
         if kind == BlockKind::Server {
             let variables = [Restriction::ReadOnly, Restriction::SuperReadOnly];
             restrictions
                 .extend(variables.into_iter().filter(|it| site.state.needs(Change::Impose, it)));
         }
+
         let writers = proposal.writers.iter().map(|it| it.account.clone()).collect();
         let block = WriteBlock { source: site.source.id().clone(), kind, restrictions, writers };
         let mut this = Self { block, findings: Vec::new(), proposal, is_unfit: false };
@@ -46,6 +48,7 @@ impl<'a> BlockOption<'a> {
             this.check_others(site);
             this.check_restart(site);
         }
+
         this.check_privileges(site);
         this
     }
@@ -81,11 +84,13 @@ impl<'a> BlockOption<'a> {
             (_, 1) => Some(format!("{} (1 session)", it.account)),
             (_, n_sessions) => Some(format!("{} ({n_sessions} sessions)", it.account)),
         }));
+
         let mut effects: Vec<String> = block.restrictions.iter().rev().map(describe).collect();
         if block.kind == BlockKind::External {
             let quiet = dm_model::human::millis(site.migration.options.quiet_ms);
             effects.insert(0, format!("DM waits for {quiet} without a write"));
         }
+
         let choice =
             if site.migration.options.block.is_none() { "recommended block" } else { "block" };
         let parts = [
@@ -102,10 +107,12 @@ impl<'a> BlockOption<'a> {
                 ),
             ),
         ];
+
         let parts = parts
             .iter()
             .filter(|(_, text)| !text.is_empty())
             .map(|(label, text)| format!("{label}: {text}"));
+
         format!("In {}, {}.", site.source.side(), parts.collect::<Vec<_>>().join("; "))
     }
 
@@ -117,26 +124,31 @@ impl<'a> BlockOption<'a> {
         if site.has_other_primary {
             return add(BlockProblem::Replica { side: side() });
         }
+
         if site.census.is_target && self.block.kind == BlockKind::Server {
             add(BlockProblem::IsTarget { side: side() });
         }
         if site.user.facts.is_tidb && self.block.kind == BlockKind::Server {
             add(BlockProblem::IgnoresReadOnly);
         }
+
         if !site.situation.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = short_list(self.proposal.locks.iter().map(|it| &it.account));
             add(BlockProblem::NoLocks { side: side(), accounts });
         }
+
         let named = passing.iter().filter(|it| site.situation.is_named(it));
         let shared =
             intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
             add(BlockProblem::SharedAccount { side: side(), account: login.account.to_string() });
         }
+
         let mut sessions: Vec<_> =
             intruders.iter().filter(|(_, it)| it.class != Class::Own).map(|(it, _)| *it).collect();
         sessions.extend(orphans);
         sessions.dedup_by_key(|it| it.id);
+
         if !sessions.is_empty() {
             self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
@@ -150,10 +162,12 @@ impl<'a> BlockOption<'a> {
     fn check_others(&mut self, site: &Site<'_>) {
         let side = || site.source.side();
         let Proposal { stopped_others, passing, .. } = &self.proposal;
+
         // A server that is read-only already stops nobody anew.
         let is_new = self.block.kind == BlockKind::Accounts
             || !site.state.is_read_only
             || locked_accounts(&self.block.restrictions).next().is_some();
+
         if is_new && !stopped_others.is_empty() && !site.migration.options.stops_others {
             let problem = BlockProblem::StopsOthers {
                 side: side(),
@@ -162,6 +176,7 @@ impl<'a> BlockOption<'a> {
             };
             self.findings.push(problem.to_finding(Severity::Fatal));
         }
+
         let accounts = short_list(
             passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account),
         );
@@ -192,6 +207,7 @@ impl<'a> BlockOption<'a> {
             .iter()
             .any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
         duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));
+
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
             let hidden = |what| BlockProblem::Hidden { side: site.source.side(), what };
@@ -213,6 +229,7 @@ impl<'a> BlockOption<'a> {
                 Duty::ListSessions,
                 Duty::KillSessions,
             ]);
+
             // So that one GRANT is enough, although the accounts are not known yet.
             duties.extend(census.logins.is_none().then_some(Duty::LockAccounts));
             duties.extend(
@@ -223,6 +240,7 @@ impl<'a> BlockOption<'a> {
                     .then_some(Duty::ActOnSystemUsers),
             );
         }
+
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
             optional.push((
                 vec![Duty::SkipBinlog],
@@ -230,9 +248,11 @@ impl<'a> BlockOption<'a> {
                 BlockProblem::Logged { side: site.source.side() },
             ));
         }
+
         let purpose = format!("impose the block `{}`", kind.as_str());
         let mut missing = user.missing_for(restrictions, census.logins());
         missing.merge(user.missing(&duties));
+
         match user.finding(&missing, site.source.side().to_string(), purpose) {
             Some(finding) => self.findings.push(finding),
             // The server hides the accounts in spite of the privilege. Such a block would stop
@@ -244,6 +264,7 @@ impl<'a> BlockOption<'a> {
             }
             None => {}
         }
+
         for (duties, severity, problem) in optional {
             let missing = user.missing(&duties);
             self.findings.extend(

@@ -51,14 +51,18 @@ impl Suspects {
         if option.is_unfit {
             return Ok(None);
         }
+
         let mut write = None;
+
         // An event writes without a session of the application.
         if option.proposal.may_be_root && !site.events.may_write && server.facts().log_bin {
             write = unexplained_write(site, option, server).await?;
         }
+
         let suspects =
             option.proposal.undecided.iter().filter(|it| write.is_some() || !it.is_built_in());
         let accounts: Vec<Account> = suspects.map(|it| it.account.clone()).collect();
+
         Ok((!accounts.is_empty()).then(|| Self { side: site.source.side(), accounts, write }))
     }
 
@@ -77,6 +81,7 @@ impl Suspects {
             .filter(is_application)
             .map(|it| &it.account)
             .collect();
+
         let with_suspects =
             all.iter().flat_map(|it| &it.accounts).chain(others.iter().copied()).collect();
         let repeat = migration.command();
@@ -90,6 +95,7 @@ impl Suspects {
                 shell_word(&names)
             ))
         };
+
         let cases = [("uses them", with_suspects), ("does not use them", others)];
         let commands = cases.into_iter().filter_map(command).collect::<Vec<_>>().join("\n");
         let finding = |Self { side, accounts, write }| {
@@ -100,6 +106,7 @@ impl Suspects {
             };
             problem.to_finding(Severity::Fatal).with_command(&commands)
         };
+
         all.into_iter().map(finding).collect()
     }
 }
@@ -114,18 +121,22 @@ async fn unexplained_write(
     let Site { migration, source, census, .. } = site;
     let mut cursor = Cursor::at_end(source, server).await?;
     let start = Instant::now();
+
     let Some(age) = age_of_last_write(site, server).await? else { return Ok(None) };
     let wait = Duration::from_millis(migration.options.quiet_ms).saturating_sub(age);
     migration.say(format!("a session of the application, or a quiet time, in {}", source.side()));
+
     loop {
         let is_over = start.elapsed() >= wait;
         let write = cursor.look(source, server).await??;
+
         if option.proposal.ends_any(&activity::sessions(server).await?, census.logins()) {
             return Ok(None);
         }
         if write.is_some() || is_over {
             return Ok(write.map(|it| it.what));
         }
+
         sleep(QUIET_POLL).await;
     }
 }
@@ -135,12 +146,14 @@ async fn age_of_last_write(site: &Site<'_>, server: &mut Inspector) -> Result<Op
         // Otherwise UPDATE_TIME is cached for a day.
         server.execute("SET information_schema_stats_expiry = 0").await?;
     }
+
     let age = |[schema, table, seconds]: [String; 3]| {
         let is_migrated = site.census.footprint.has_schema(&schema);
         // It is negative if the clock was set back.
         (is_migrated && site.source.has_table(&TableName::new(schema, table)))
             .then(|| seconds.parse().unwrap_or(0))
     };
+
     Ok(rows(server, RECENT_WRITES)
         .await?
         .into_iter()

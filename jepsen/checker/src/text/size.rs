@@ -13,6 +13,7 @@ pub(super) fn of_value(comment: &[u8], value: &[u8]) -> u64 {
     if comment.contains("is_null=1") || value == b"NULL" {
         return 0;
     }
+
     let meta = comment.split("meta=").nth(1).and_then(number).unwrap_or_default();
     let kind = comment.split(" meta=").next().unwrap_or_default();
     let (name, rest) = kind.split_at(kind.find('(').unwrap_or(kind.len()));
@@ -20,6 +21,7 @@ pub(super) fn of_value(comment: &[u8], value: &[u8]) -> u64 {
     let second =
         rest.split(',').nth(1).and_then(|rest| number(rest.trim_start())).unwrap_or_default();
     let length = || unquote(value).map_or(value.len(), |bytes| bytes.len()) as u64;
+
     match name {
         "TINYINT" | "YEAR" => 1,
         "SHORTINT" => 2,
@@ -66,6 +68,7 @@ mod tests {
         check(" VARSTRING(160) meta=160 nullable=1 is_null=0 ", "'abc\\x0a'", 5);
         check(" VARSTRING(1020) meta=1020 nullable=1 is_null=0 ", "'abc'", 5);
         check(" STRING(144) meta=65168 nullable=0 is_null=0 ", "'c'", 2);
+
         check(" MEDIUMBLOB/MEDIUMTEXT meta=3 nullable=1 is_null=0 ", "'abc'", 6);
         check(" ENUM(1 byte) meta=63233 nullable=1 is_null=0 ", "2", 1);
         check(" DECIMAL(30,10) meta=7690 nullable=1 is_null=0 ", "1.5", 14);

@@ -19,12 +19,14 @@ pub(super) fn push(image: &mut Vec<u8>, value: &[u8], is_mysql: bool) {
         image.extend_from_slice(value);
         return;
     }
+
     let mut bytes = value.iter();
     while let Some(byte) = bytes.next() {
         if *byte != b'\\' {
             image.push(*byte);
             continue;
         }
+
         match bytes.next() {
             Some(b'n') => image.extend_from_slice(b"\\x0a"),
             Some(b'r') => image.extend_from_slice(b"\\x0d"),
@@ -57,9 +59,11 @@ pub(crate) fn unquote(value: &[u8]) -> Option<Vec<u8>> {
             rest = after;
             continue;
         }
+
         bytes.push(*first);
         rest = after;
     }
+
     Some(bytes)
 }
 
@@ -111,6 +115,7 @@ mod tests {
                 0..0x20 => hex.clone(),
                 _ => vec![byte],
             };
+
             let mariadb = if byte < 0x20 { hex } else { vec![byte] };
             for (text, is_mysql) in [(mysql, true), (mariadb, false)] {
                 let quoted = [b"'a", text.as_slice(), b"b'"].concat();

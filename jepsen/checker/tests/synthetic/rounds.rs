@@ -29,6 +29,7 @@ enum Part {
     /// The default database, and the statement.
     Ddl(&'static str, &'static str),
 }
+
 use Part::{Ddl, Delete, Done, Fence, Insert, Planned, Progress, Stale, Table};
 
 const HISTORY: [[Part; 2]; 5] = [
@@ -78,6 +79,7 @@ impl Run {
             vec![Fence(COPY), Insert([2, 22]), Done(1, 3)],
             vec![Progress(1, 3, &[4]), Delete([1, 11]), Insert([1, 12])],
         ]);
+
         run
     }
 
@@ -104,6 +106,7 @@ impl Run {
             [&[Progress(MAIN, 4, &[6])][..], &change].concat(),
             vec![Progress(MAIN, 6, &[])],
         ]);
+
         run
     }
 
@@ -112,6 +115,7 @@ impl Run {
         let range = if chunk == 0 { format!("NULL {bound}") } else { format!("{bound} NULL") };
         let state =
             view.map_or("1 0 0 '' 0".to_owned(), |n| format!("3 1 0 '{SOURCE}' {}", 100 + 10 * n));
+
         of_table(&format!(
             "{chunk} 1 {range} NULL {state} NULL '' 0 0 {}",
             u8::from(self.is_replicated)
@@ -127,6 +131,7 @@ impl Run {
             for n in above {
                 done.insert(SequenceNumber(*n));
             }
+
             let mut row = applier(
                 *versions.entry(stream).and_modify(|n| *n += 1).or_insert(1),
                 low_watermark,
@@ -135,6 +140,7 @@ impl Run {
             row[2] = number(stream);
             ("dm_applier_progress", stream, row)
         };
+
         for (n, parts) in (0..).zip(transactions) {
             if let [Ddl(database, sql)] = parts[..] {
                 text.event(text.end + 1, "GTID 0-1-1 ddl");
@@ -142,6 +148,7 @@ impl Run {
                 text.bytes.extend(format!("use `{database}`/*!*/;\n{sql}\n/*!*/;\n").bytes());
                 continue;
             }
+
             text.begin();
             for part in parts {
                 let (meta, key, row) = match *part {
@@ -173,6 +180,7 @@ impl Run {
                         ("dm_snapshot_chunk", chunk, row)
                     }
                 };
+
                 match stored.insert((meta, key), row.clone()) {
                     Some(before) => text.row(
                         &format!("UPDATE `dm_meta`.`{meta}`"),
@@ -181,8 +189,10 @@ impl Run {
                     None => text.row(&format!("INSERT INTO `dm_meta`.`{meta}`"), &[("SET", row)]),
                 }
             }
+
             text.event(100 + 10 * n, "Xid = 1");
         }
+
         log(text)
     }
 
@@ -200,6 +210,7 @@ impl Run {
             tail: if self.later.is_empty() { Tail::Settled } else { Tail::Open },
             is_safe: false,
         };
+
         check(config, self.log("`there`.`m`", &self.target)).unwrap()
     }
 
@@ -240,6 +251,7 @@ fn the_stored_progress_is_the_position_of_the_view() {
     for wrong in [Progress(MAIN, 1, &[]), Progress(MAIN, 3, &[]), Progress(MAIN, 2, &[3])] {
         Run::first_copy().notices("not the stored progress", |log| log[5] = vec![wrong]);
     }
+
     Run::first_copy().notices("replication starts at", |log| log[3] = vec![Progress(MAIN, 1, &[])]);
     Run::first_copy().notices("a stream extends", |log| log[4].push(Done(1, 1)));
     Run::table_copy().notices("not the stored progress", |log| log.swap(13, 14));
@@ -256,6 +268,7 @@ fn exactly_the_covered_changes_are_applied() {
         Run { has_text_key, ..Run::first_copy() }
             .notices("does not change it", |log| log[4].truncate(1));
     }
+
     let uncovered = [Progress(MAIN, 1, &[2]), Insert([2, 21])];
     Run::first_copy().notices("in a covered range", |log| log.insert(5, uncovered.to_vec()));
     Run::table_copy().notices("was never committed", |log| log[10].truncate(2));
@@ -271,6 +284,7 @@ fn a_change_waits_only_for_ddls_of_its_own_table() {
         assert!(verdict.is_proven(), "{verdict}");
         Run::overtaking(ddl).notices("does not change it", |log| log[7].truncate(1));
     }
+
     for ddl in [
         Ddl("app", "ALTER TABLE s1 DROP PRIMARY KEY"),
         Ddl("other", "ALTER TABLE app.s1 DROP PRIMARY KEY"),
@@ -292,10 +306,13 @@ fn a_finished_chunk_may_become_a_restart_marker() {
                 vec![Fence(COPY), Insert([1, 11]), Done(0, 2)],
             ],
         );
+
         run
     };
+
     let verdict = restarting().check();
     assert!(verdict.is_proven(), "{verdict}");
+
     restarting().notices("commits no transaction", |log| log[6].push(Insert([0, 0])));
     restarting().notices("commits no transaction", |log| log.swap(6, 7));
 }
@@ -311,6 +328,7 @@ fn a_copy_removes_no_covered_row() {
     Run::first_copy().notices("a chunk removes row (1)", |log| log[6].push(Delete([1, 11])));
     Run::overwriting().notices("a chunk removes row (2)", |log| log[4].push(Delete([2, 22])));
     Run { is_replicated: false, ..Run::overwriting() }.notices("a chunk removes row (1)", |_| ());
+
     for stream in [PREPARES, COPY] {
         Run::first_copy().notices("commits no transaction", |log| {
             log.insert(6, vec![Fence(stream), Delete([1, 11])])

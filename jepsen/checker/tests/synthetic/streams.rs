@@ -23,6 +23,7 @@ enum Part {
     Intent(u64, &'static str),
     Ddl(&'static str),
 }
+
 use Part::{Ddl, Intent, Progress, Row, Table};
 
 const FENCE: Part = Progress(CONTROL, 0, &[]);
@@ -80,6 +81,7 @@ fn source_log() -> Log {
     let mut text = Text::new();
     text.ddl(95, "CREATE TABLE s1 (id INT, u INT)");
     text.ddl(100, "CREATE TABLE s2 (id INT, u INT)");
+
     for (n, first) in [(1, &[11, 1][..]), (3, &[13, 7, 3]), (4, &[14, 7, 4])] {
         if n == 3 {
             text.ddl(120, "ALTER TABLE s1 ADD COLUMN w INT AFTER id");
@@ -89,12 +91,14 @@ fn source_log() -> Log {
         text.insert("`app`.`s2`", &[20 + n, n]);
         text.event(100 + 10 * n, "Xid = 1");
     }
+
     log(text)
 }
 
 fn target_log(script: &Script) -> Log {
     let mut text = Text::new();
     text.ddl(100, "CREATE TABLE there.m (id INT, u INT)");
+
     let mut rows: BTreeMap<u64, (u64, Vec<Vec<u8>>)> = BTreeMap::new();
     for (_, parts) in script {
         text.begin();
@@ -103,6 +107,7 @@ fn target_log(script: &Script) -> Log {
                 Progress(stream, low, above) => {
                     let mut done = CommittedAbove::new();
                     above.iter().for_each(|it| done.insert(SequenceNumber(*it)));
+
                     let version = rows.get(&stream).map_or(1, |it| it.0 + 1);
                     let mut row = applier(
                         version,
@@ -110,6 +115,7 @@ fn target_log(script: &Script) -> Log {
                         &done,
                     );
                     row[2] = number(stream);
+
                     let table = "`dm_meta`.`dm_applier_progress`";
                     match rows.insert(stream, (version, row.clone())) {
                         Some((_, before)) => {
@@ -132,8 +138,10 @@ fn target_log(script: &Script) -> Log {
                 Ddl(sql) => text.ddl(text.end + 10, sql),
             }
         }
+
         text.event(text.end + 100, "Xid = 1");
     }
+
     log(text)
 }
 
@@ -144,6 +152,7 @@ fn prove(script: &Script, tail: Tail) -> [ProofResult; 2] {
         let subtasks =
             vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: source_log() }];
         let tables = BTreeMap::from([(TableName::new("there", "m"), TableFacts { key })]);
+
         check(
             Config { meta_schema: "dm_meta".into(), subtasks, tables, tail, is_safe: false },
             target_log(script),
@@ -199,6 +208,7 @@ fn a_change_that_two_streams_apply_is_found() {
         &with([("main", both)]),
         "row (13) of `there`.`m` changes under transactions 3 that do not",
     );
+
     let too_early = vec![FENCE, Progress(1, 0, &[]), Table(Some(1), 1)];
     let again = vec![Progress(1, 0, &[1, 3]), Row(&[11, 0, 1]), Row(&[13, 7, 3])];
     rejected(&with([("reset", too_early), ("catch up", again)]), "row (11)");
@@ -210,6 +220,7 @@ fn a_change_that_no_stream_applies_is_found() {
     let instead = |parts| with([("catch up", parts), ("close", vec![])]);
     rejected(&instead(vec![Progress(1, 2, &[3])]), "the target does not change it");
     rejected(&instead(vec![Progress(1, 3, &[])]), "low_watermark covers it");
+
     let moved = "its table moves to a place after it";
     rejected(&instead(vec![]), moved);
     rejected(&with([("reset", vec![FENCE, Table(Some(MAIN), 3)])]), moved);
@@ -248,6 +259,7 @@ fn values_are_compared_by_the_names_of_their_columns() {
         &with([("catch up", vec![Progress(1, 2, &[3]), Row(&[13, 0, 3])])]),
         "@2 is 7 at the source, 0 in",
     );
+
     let rename = "ALTER TABLE `there`.`m` RENAME COLUMN u TO v";
     let mut script = correct();
     script.splice(

@@ -132,6 +132,7 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     };
+
     // Clients and samplers that still run keep the `Environment` alive. Processes and networks end
     // with the last of them.
     runtime.shutdown_timeout(Duration::from_secs(20));
@@ -151,6 +152,7 @@ async fn run(command: Command) -> Result<bool> {
         }
         Command::Check { folder } => return campaign::check_again(&folder, &say),
     };
+
     let Common { out, loopback } = common;
     let request = Request { what, out, loopback };
     Box::pin(campaign::play(&request, &say)).await

@@ -22,9 +22,11 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
         *counts.entry(row).or_default() += 1;
         n_target += 1;
     }
+
     let mut violations = Vec::new();
     let mut n_certain = 0;
     let mut n_open = 0;
+
     for operation in history {
         let Asked::Append { source, writer, n } = operation.asked else { continue };
         let row = (source, writer, n);
@@ -51,11 +53,13 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
             }
         }
     }
+
     violations.extend(
         counts.iter().map(|(row, found)| {
             format!("row {row:?} was never appended and is there {found} times")
         }),
     );
+
     let looked_at =
         format!("{n_certain} rows appended, {n_open} perhaps, {n_target} in the target");
     Finding::new(NAME, n_certain, looked_at, violations)

@@ -38,6 +38,7 @@ pub fn check(expected: &Total, totals: &[Total], sources: &Accounts, target: &Ac
             expected.money
         ));
     }
+
     let end: i64 = target.values().map(|(balance, _)| balance).sum();
     if end != expected.money {
         violations.push(format!(
@@ -45,6 +46,7 @@ pub fn check(expected: &Total, totals: &[Total], sources: &Accounts, target: &Ac
             expected.money
         ));
     }
+
     for account in
         sources.keys().chain(target.keys().filter(|account| !sources.contains_key(account)))
     {
@@ -56,12 +58,14 @@ pub fn check(expected: &Total, totals: &[Total], sources: &Accounts, target: &Ac
             ));
         }
     }
+
     let n_changes: u64 = sources.values().map(|(_, n_changes)| n_changes).sum();
     let looked_at = format!(
         "{} accounts, {n_changes} changes, total read {} times while changes flowed",
         sources.len(),
         totals.len()
     );
+
     // If no account changed, nothing is proven.
     Finding::new(
         NAME,
@@ -82,6 +86,7 @@ mod tests {
         let sources: Accounts = [(1, (90, 3)), (2, (110, 3))].into();
         let verdict =
             |totals: &[Total], target: &Accounts| check(&begin, totals, &sources, target).verdict;
+
         assert_eq!(verdict(&[begin], &sources), CheckOutcome::Pass);
         assert_eq!(verdict(&[begin, Total { money: 190, ..begin }], &sources), CheckOutcome::Fail);
         assert_eq!(verdict(&[Total { n_accounts: 1, ..begin }], &sources), CheckOutcome::Fail);

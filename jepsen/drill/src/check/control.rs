@@ -42,10 +42,12 @@ pub struct EpochSample {
 /// The samples of each master and of each source must be in the order of their times.
 pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
     let mut violations = Vec::new();
+
     // who led in which term, and whether this leader was replaced
     let mut leaders: BTreeMap<(u64, &str, u32), bool> = BTreeMap::new();
     let mut terms: BTreeMap<(&str, u32), u64> = BTreeMap::new();
     let mut indexes: BTreeMap<(&str, u32), (u64, u64)> = BTreeMap::new();
+
     for sample in masters {
         let MasterSample {
             at_ms,
@@ -58,11 +60,13 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
             applied,
             n_differing,
         } = sample;
+
         if *n_differing > 0 {
             violations.push(format!(
                 "at {at_ms} ms {master} tells of {n_differing} masters with another state"
             ));
         }
+
         if *is_leader {
             let still_leads = leaders.entry((*term, master, *pid)).or_insert(true);
             if !*still_leads {
@@ -73,12 +77,14 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
         } else if let Some(still_leads) = leaders.get_mut(&(*term, master.as_str(), *pid)) {
             *still_leads = false;
         }
+
         // a term must not go back, even if the process is restarted
         let newest = terms.entry((master, *disk)).or_default();
         if term < newest {
             violations.push(format!("at {at_ms} ms {master} is in term {term}, after {newest}"));
         }
         *newest = (*newest).max(*term);
+
         let (old_committed, old_applied) = indexes.entry((master, *pid)).or_default();
         if committed < old_committed || applied < old_applied {
             violations.push(format!(
@@ -86,9 +92,11 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
                  after {old_committed} and {old_applied}"
             ));
         }
+
         *old_committed = (*old_committed).max(*committed);
         *old_applied = (*old_applied).max(*applied);
     }
+
     let mut owners: BTreeMap<&str, u64> = BTreeMap::new();
     for EpochSample { at_ms, source, epoch } in epochs {
         let newest = owners.entry(source).or_default();
@@ -99,6 +107,7 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
         }
         *newest = (*newest).max(*epoch);
     }
+
     let looked_at = format!(
         "{} answers of masters, {} leaders, {} looks at epochs",
         masters.len(),
@@ -143,11 +152,13 @@ mod tests {
             sample("m1", 1, true, 1, 5),
         ];
         assert_eq!(verdict(&good, &[epoch(1), epoch(2)]), CheckOutcome::Pass);
+
         // a restarted process applies its log again
         assert_eq!(
             verdict(&[good[0].clone(), sample("m1", 9, false, 1, 0)], &[epoch(1)]),
             CheckOutcome::Pass
         );
+
         // two leaders in one term, one after the other
         let deposed = [
             sample("m1", 1, true, 2, 5),
@@ -155,6 +166,7 @@ mod tests {
             sample("m1", 1, false, 2, 5),
         ];
         assert_eq!(verdict(&deposed, &[epoch(1)]), CheckOutcome::Pass);
+
         let back = [deposed.as_slice(), &[sample("m1", 1, true, 2, 6)]].concat();
         assert_eq!(verdict(&back, &[epoch(1)]), CheckOutcome::Fail);
         assert_eq!(
@@ -165,11 +177,13 @@ mod tests {
             verdict(&[sample("m1", 1, true, 2, 5), sample("m1", 1, true, 2, 4)], &[epoch(1)]),
             CheckOutcome::Fail
         );
+
         let differing = MasterSample { n_differing: 1, ..good[0].clone() };
         assert_eq!(verdict(&[differing], &[epoch(1)]), CheckOutcome::Fail);
         assert_eq!(verdict(&good, &[epoch(2), epoch(1)]), CheckOutcome::Fail);
         assert_eq!(verdict(&good, &[]), CheckOutcome::Unknown);
         assert_eq!(verdict(&[sample("m1", 1, false, 1, 5)], &[epoch(1)]), CheckOutcome::Unknown);
+
         // the same name with another disk
         let fresh = MasterSample { disk: 1, ..sample("m1", 9, false, 1, 0) };
         assert_eq!(verdict(&[sample("m1", 1, true, 2, 5), fresh], &[epoch(1)]), CheckOutcome::Pass);

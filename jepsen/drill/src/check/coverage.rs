@@ -20,12 +20,14 @@ pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {
             Effect::Skipped(why) => violations.push(format!("{}: was not done: {why}", fault.what)),
         }
     }
+
     if happened.len() < n_planned {
         violations.push(format!(
             "{} of {n_planned} planned faults were not reached",
             n_planned - happened.len()
         ));
     }
+
     let n_proven =
         happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_))).count();
     let looked_at = format!("{n_proven} of {n_planned} planned faults took effect");
@@ -34,6 +36,7 @@ pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {
         // the test program failed, not the product
         finding.verdict = CheckOutcome::Unknown;
     }
+
     finding
 }
 
@@ -43,6 +46,7 @@ pub fn check_soak_effects(happened: &[Happened]) -> Finding {
         happened.iter().map(|fault| (fault.step, fault.clone())).collect();
     let steps: Vec<Happened> = last_attempts.into_values().collect();
     let finding = check_effects(steps.len(), &steps);
+
     Finding {
         looked_at: format!("{}, in {} attempts", finding.looked_at, happened.len()),
         ..finding
@@ -88,6 +92,7 @@ pub fn check_shards(n_alters: usize, proof: &ProofResult) -> Finding {
     } else {
         n_alters
     };
+
     Finding::new("coverage: shards are altered and catch up", n_seen, looked_at, Vec::new())
 }
 
@@ -113,10 +118,12 @@ pub fn check_recovery(happened: &[Happened]) -> Finding {
                 .map(|trouble| format!("{} ({}): {trouble}", fault.what, fault.whom))
         })
         .collect();
+
     let looked_at = format!(
         "{} faults, each until writes and rows of every source flowed again",
         happened.len()
     );
+
     Finding::new("liveness: recovery after each fault", happened.len(), looked_at, violations)
 }
 
@@ -170,6 +177,7 @@ mod tests {
         assert_eq!(check_effects(1, std::slice::from_ref(&proven)).verdict, CheckOutcome::Pass);
         assert_eq!(check_effects(2, std::slice::from_ref(&proven)).verdict, CheckOutcome::Unknown);
         assert_eq!(check_effects(0, &[]).verdict, CheckOutcome::Unknown);
+
         for effect in [Effect::NotSeen(String::new()), Effect::Skipped(String::new())] {
             assert_eq!(
                 check_effects(2, &[proven.clone(), happened(effect)]).verdict,

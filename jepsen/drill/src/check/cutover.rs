@@ -92,6 +92,7 @@ pub fn check_merged(attempts: &[Attempt]) -> Finding {
             (!it.has_recovered).then_some("replication did not resume")
         }
     };
+
     let violations =
         attempts.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
     let is_covered = (attempts.iter().any(|it| it.was_hit)
@@ -99,6 +100,7 @@ pub fn check_merged(attempts: &[Attempt]) -> Finding {
         && attempts.iter().any(|it| it.end == End::Committed);
     let looked_at: Vec<_> =
         attempts.iter().map(|it| describe(it.fault.as_ref(), it.was_hit, &it.end)).collect();
+
     Finding::new(
         MERGED,
         if is_covered { attempts.len() } else { 0 },
@@ -119,12 +121,14 @@ pub fn check_round_trips(planned: &[Strike], moves: &[Move]) -> Finding {
             (!it.is_writable).then_some("the application cannot write")
         }
     };
+
     let violations =
         moves.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
     let has_hit = |strike| moves.iter().any(|it| it.was_hit && it.strike.as_ref() == Some(strike));
     let is_covered = planned.iter().all(has_hit) && n_commits(moves) >= MIN_COMMITS;
     let looked_at: Vec<_> =
         moves.iter().map(|it| describe(it.strike.as_ref(), it.was_hit, &it.end)).collect();
+
     Finding::new(
         ROUND_TRIPS,
         if is_covered { moves.len() } else { 0 },
@@ -143,6 +147,7 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
     });
     let acknowledged: Vec<_> = acknowledged.collect();
     let n_acknowledged = acknowledged.len();
+
     let n_changes = n_changes(acknowledged);
     let mut violations = Vec::from_iter(
         (n_changes > n_commits)
@@ -152,11 +157,13 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
         let found = append::check(history, rows.iter().copied()).violations;
         violations.extend(found.into_iter().map(|violation| format!("{name}: {violation}")));
     }
+
     let looked_at = format!(
         "{n_acknowledged} of {} writes acknowledged, {n_commits} commits, {} tables",
         history.len(),
         tables.len()
     );
+
     Finding::new(WRITES, if tables.is_empty() { 0 } else { n_acknowledged }, looked_at, violations)
 }
 
@@ -172,6 +179,7 @@ fn n_changes(mut writes: Vec<(u64, &Operation)>) -> usize {
             (n_changes, current, since) = (n_changes + 1, side, write.completed);
         }
     }
+
     n_changes
 }
 
@@ -183,15 +191,18 @@ pub fn check_unnoticed(history: &[Operation], client: u64) -> Finding {
             .iter()
             .filter(|it| matches!(it.asked, Asked::Append { writer, .. } if writer == client))
     };
+
     let errors = own().filter_map(|it| match &it.completion {
         Completion::Fail { error } | Completion::Info { error } => {
             (error != OTHER_SIDE).then(|| format!("at {} ms: {error}", it.completed / 1_000_000))
         }
         Completion::Ok { .. } | Completion::Differs { .. } => None,
     });
+
     let n_seen = own().count();
     let longest_ns = own().map(|it| it.completed - it.invoked).max().unwrap_or_default();
     let looked_at = format!("{n_seen} statements, the longest took {} ms", longest_ns / 1_000_000);
+
     Finding::new(UNNOTICED, n_seen, looked_at, errors.collect())
 }
 
@@ -202,6 +213,7 @@ pub fn check_control(found: &Finding) -> Finding {
     let missed =
         expected.iter().filter(|text| !found.violations.iter().any(|it| it.contains(*text)));
     let violations = missed.map(|text| format!("not reported: {text}")).collect();
+
     Finding::new(
         CONTROL,
         1,
@@ -246,6 +258,7 @@ mod tests {
             is_equal: true,
             has_recovered: true,
         };
+
         let taken_back = || Attempt { n_read_only: 0, end: undone("failed"), ..done() };
         assert!(check_merged(&[done(), taken_back()]).passed());
         assert_eq!(
@@ -253,6 +266,7 @@ mod tests {
             CheckOutcome::Unknown
         );
         assert_eq!(check_merged(&[taken_back()]).verdict, CheckOutcome::Unknown);
+
         for broken in [
             Attempt { is_equal: false, ..done() },
             Attempt { n_read_only: 1, ..done() },
@@ -274,6 +288,7 @@ mod tests {
             end: End::Committed,
             is_writable: true,
         };
+
         let missed = Move { was_hit: false, ..done.clone() };
         let verdict = |moves: Vec<Move>| check_round_trips(&planned, &moves).verdict;
         let with = |last: Move| verdict([vec![done.clone(); MIN_COMMITS], vec![last]].concat());
@@ -281,6 +296,7 @@ mod tests {
             with(Move { end: undone("leader-changed"), ..missed.clone() }),
             CheckOutcome::Pass
         );
+
         assert_eq!(with(Move { end: undone("timed-out"), ..missed.clone() }), CheckOutcome::Fail);
         assert_eq!(
             with(Move { end: undone("leader-changed"), ..done.clone() }),
@@ -301,6 +317,7 @@ mod tests {
             completion: Completion::Ok { read: None, revision: None },
             completed: n,
         };
+
         let check = |n_commits, copy: &[append::Row]| {
             check_writes(
                 &rows.map(write),
@@ -309,12 +326,14 @@ mod tests {
             )
         };
         assert!(check(2, &rows).passed());
+
         for broken in
             [check(1, &rows), check(2, &rows[1..]), check(2, &[&rows[..], &rows[..1]].concat())]
         {
             assert_eq!(broken.verdict, CheckOutcome::Fail);
             assert!(!check_control(&broken).passed());
         }
+
         assert!(check_control(&check(1, &rows[1..])).passed());
 
         let mut history = rows.map(write);
@@ -323,6 +342,7 @@ mod tests {
             check_writes(&history, 1, &[("a".to_owned(), rows.into())]).passed(),
             "a late answer of the source"
         );
+
         history[1].completion = Completion::Info { error: "closed".to_owned() };
         assert_eq!(
             [0, 1].map(|it| check_unnoticed(&history, it).verdict),

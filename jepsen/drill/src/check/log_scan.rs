@@ -12,6 +12,7 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
     let mut n_logs = 0;
     let mut n_lines = 0;
     let mut violations = Vec::new();
+
     for (name, text) in logs {
         n_logs += 1;
         for line in text.lines() {
@@ -21,6 +22,7 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
             }
         }
     }
+
     Finding::new(NAME, n_lines, format!("{n_lines} lines of {n_logs} processes"), violations)
 }
 

@@ -37,27 +37,32 @@ pub fn check(samples: &Samples, period: &Range<u64>) -> Finding {
     let window = |n| period.start + n * window_ms..period.start + (n + 1) * window_ms;
     let mut lines = Vec::new();
     let mut violations = Vec::new();
+
     for (node, samples) in samples {
         let Some(Sample { pid, .. }) =
             samples.iter().find(|sample| sample.at_ms >= window(1).start)
         else {
             continue;
         };
+
         let medians: Option<Vec<u64>> =
             (1..N_WINDOWS).map(|n| median(samples, *pid, &window(n))).collect();
         let Some(medians @ [first, .., last]) = medians.as_deref() else {
             return Finding::unknown(NAME, format!("{node} did not run for the whole period"));
         };
+
         let allowance_kib =
             ALLOWANCE_KIB + if node.starts_with("master") { WRITE_BUFFER_KIB } else { 0 };
         if *last > first + allowance_kib {
             violations.push(format!("{node} grew from {} to {} MiB", mib(*first), mib(*last)));
         }
+
         lines.push(format!(
             "{node} {}",
             medians.iter().copied().map(mib).collect::<Vec<_>>().join(" ")
         ));
     }
+
     Finding::new(
         NAME,
         lines.len(),

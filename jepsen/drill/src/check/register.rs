@@ -55,10 +55,12 @@ pub fn check(history: &[Operation]) -> Finding {
             registers.entry(key).or_default().push(call);
         }
     }
+
     let n_calls: usize = registers.values().map(Vec::len).sum();
     let n_open = registers.values().flatten().filter(|call| call.is_open()).count();
     let mut violations = Vec::new();
     let mut undecided = Vec::new();
+
     for (key, calls) in &registers {
         match search(calls) {
             Search::Found => {}
@@ -72,6 +74,7 @@ pub fn check(history: &[Operation]) -> Finding {
             }
         }
     }
+
     let looked_at =
         format!("{n_calls} operations on {} registers, {n_open} of them open", registers.len());
     let mut finding = Finding::new(NAME, n_calls, looked_at, violations);
@@ -79,6 +82,7 @@ pub fn check(history: &[Operation]) -> Finding {
         finding.verdict = CheckOutcome::Unknown;
         finding.violations = undecided;
     }
+
     finding
 }
 
@@ -108,6 +112,7 @@ fn call(operation: &Operation) -> Option<(u64, Call)> {
             _,
         ) => return None,
     };
+
     Some((key, Call { invoked: operation.invoked, returned, step }))
 }
 
@@ -148,22 +153,26 @@ impl Taken {
 fn search(calls: &[Call]) -> Search {
     let mut calls = calls.to_vec();
     calls.sort_by_key(|call| call.invoked);
+
     let n_certain = calls.iter().filter(|call| !call.is_open()).count();
     let wanted = wanted(&calls);
     let mut taken = Taken(vec![0; calls.len().div_ceil(64)]);
     let mut seen: BTreeSet<(Taken, Option<u64>)> = BTreeSet::new();
     let mut n_taken_certain = 0;
     let mut n_best = 0;
+
     let mut n_steps = 0u64;
     let mut path = vec![Node::new(None, None, &calls, &taken, &wanted)];
     while let Some(node) = path.last_mut() {
         if n_taken_certain == n_certain {
             return Search::Found;
         }
+
         n_steps += 1;
         if n_steps > MAX_STEPS {
             return Search::TooLong;
         }
+
         match node.options.pop() {
             Some((at, after)) => {
                 taken.flip(at);
@@ -184,6 +193,7 @@ fn search(calls: &[Call]) -> Search {
             }
         }
     }
+
     Search::None { n_ordered: n_best }
 }
 
@@ -223,6 +233,7 @@ impl Node {
         let mut open = Vec::new();
         let mut has_unseen_write = false;
         let mut has_unseen_swap = false;
+
         for (at, call) in calls.iter().enumerate() {
             if call.invoked > earliest_return {
                 break;
@@ -230,12 +241,14 @@ impl Node {
             if taken.has(at) {
                 continue;
             }
+
             earliest_return = earliest_return.min(call.returned);
             let Some(after) = apply(state, call.step) else { continue };
             if !call.is_open() {
                 certain.push((at, after));
                 continue;
             }
+
             let (value, has_unseen) = match call.step {
                 Step::Write { value } => (value, &mut has_unseen_write),
                 Step::Cas { value, .. } => (value, &mut has_unseen_swap),
@@ -244,11 +257,14 @@ impl Node {
             if !wanted.contains(&value) && std::mem::replace(has_unseen, true) {
                 continue;
             }
+
             open.push((at, after));
         }
+
         open.reverse();
         certain.reverse();
         open.append(&mut certain);
+
         Self { took, options: open }
     }
 }
@@ -320,6 +336,7 @@ mod tests {
             ]),
             CheckOutcome::Pass
         );
+
         assert_eq!(
             verdict(&[cas(None, 1, true, 0, 5), cas(None, 2, false, 1, 6), read(Some(1), 7, 8)]),
             CheckOutcome::Pass
@@ -364,6 +381,7 @@ mod tests {
             ]),
             CheckOutcome::Pass
         );
+
         assert_eq!(
             verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51)]),
             CheckOutcome::Pass
@@ -372,6 +390,7 @@ mod tests {
             verdict(&[write(1, 0, 1), read(Some(2), 2, 3), lost_write(2, 5)]),
             CheckOutcome::Fail
         );
+
         assert_eq!(
             verdict(&[
                 write(1, 0, 1),
@@ -400,6 +419,7 @@ mod tests {
         history.push(read(Some(117), 404, 405));
         history.push(cas(Some(117), 7, true, 406, 407));
         assert_eq!(verdict(&history), CheckOutcome::Pass);
+
         history.push(read(Some(130), 408, 409));
         assert_eq!(verdict(&history), CheckOutcome::Fail);
     }
@@ -418,6 +438,7 @@ mod tests {
                 if now > 8000 {
                     break;
                 }
+
                 let is_open = outage.contains(&now);
                 let took = if is_open && random.bool() { 1500 } else { random.u64(1..=60) };
                 let (has_effect, late) =
@@ -433,10 +454,12 @@ mod tests {
                 now += took + if is_open { 300 } else { 0 };
             }
         }
+
         asked.sort_unstable();
         let mut state = None;
         let mut seen = [None; 5];
         let mut history = Vec::new();
+
         for (value, (_, has_effect, client, is_open, invoked, completed)) in (1u64..).zip(asked) {
             let expect: Option<u64> = seen[client];
             let kind = random.u64(..4);
@@ -444,14 +467,17 @@ mod tests {
             if takes {
                 state = Some(value);
             }
+
             if !is_open && (kind == 0 || takes) {
                 seen[client] = state;
             }
+
             let asked = if kind == 1 {
                 Asked::Write { key: 1, value }
             } else {
                 Asked::Cas { key: 1, expect, value }
             };
+
             match kind {
                 // a read without an answer says nothing
                 0 if is_open => {}
@@ -468,6 +494,7 @@ mod tests {
                 _ => history.push(cas(expect, value, takes, invoked, completed)),
             }
         }
+
         history
     }
 
@@ -492,6 +519,7 @@ mod tests {
         let mut state = None;
         let mut before = None;
         let mut history = Vec::new();
+
         for n in 1..120u64 {
             // operation n takes effect at time 100 n, and overlaps with two others on each side
             let invoked = 100 * n - random.u64(..200).min(100 * n);
@@ -519,6 +547,7 @@ mod tests {
                 }
             }
         }
+
         history
     }
 
@@ -529,6 +558,7 @@ mod tests {
             assert_eq!(verdict(&simulated(seed, false)), CheckOutcome::Pass, "seed {seed}");
             n_caught += u32::from(verdict(&simulated(seed, true)) == CheckOutcome::Fail);
         }
+
         // an old value is correct if the operations overlap
         assert!(n_caught > 100, "{n_caught}");
     }

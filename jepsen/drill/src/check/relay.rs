@@ -33,6 +33,7 @@ impl Observed {
             _ => copy,
         };
         let Some(events) = copy.get(HEADER_BYTES..) else { return };
+
         self.compared_bytes.insert(name.to_owned(), events.len());
         if original.get(HEADER_BYTES..copy.len()) != Some(events) {
             let offset = (HEADER_BYTES..copy.len()).find(|&at| copy.get(at) != original.get(at));
@@ -45,10 +46,12 @@ impl Observed {
 fn is_artificial_rotate(bytes: &[u8]) -> bool {
     const ROTATE: u8 = 4;
     const ARTIFICIAL: u8 = 0x20;
+
     let Some(header) = bytes.first_chunk::<19>() else { return false };
     let event_type = header[4];
     let size = &header[9..13];
     let flags = header[17];
+
     event_type == ROTATE
         && flags & ARTIFICIAL != 0
         && u32::try_from(bytes.len()).is_ok_and(|n| size == n.to_le_bytes())
@@ -63,6 +66,7 @@ pub fn check(observed: &Observed) -> Finding {
         compared_bytes.len(),
         n_local + n_remote
     );
+
     let violations = damaged
         .iter()
         .map(|(name, offset)| format!("{name} differs from the source at offset {offset}"));
@@ -85,6 +89,7 @@ mod tests {
         assert_eq!(verdict(&[8; 300], 2), CheckOutcome::Fail);
         assert_eq!(verdict(&[7; 401], 2), CheckOutcome::Fail);
         assert_eq!(verdict(&[7; 300], 1), CheckOutcome::Unknown);
+
         let rotate = [0, 0, 0, 0, 4, 0, 0, 0, 0, 19, 0, 0, 0, 0, 0, 0, 0, 0x20, 0];
         assert_eq!(verdict(&[&[7; 400][..], &rotate].concat(), 2), CheckOutcome::Pass);
         assert_eq!(verdict(&[&[7; 300][..], &rotate].concat(), 2), CheckOutcome::Fail);

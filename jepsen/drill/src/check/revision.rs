@@ -29,6 +29,7 @@ pub fn check(history: &[Operation]) -> Finding {
     let mut open: BTreeSet<(u64, u64)> = BTreeSet::new();
     let mut reads = Vec::new();
     let mut n_seen = 0;
+
     for operation in history {
         let (key, write, read) = match &operation.asked {
             Asked::Read { key } => (*key, None, true),
@@ -37,6 +38,7 @@ pub fn check(history: &[Operation]) -> Finding {
             }
             Asked::Append { .. } | Asked::Transfer { .. } => continue,
         };
+
         let (revision, is_write) = match (&operation.completion, write) {
             (Completion::Ok { revision: Some(revision), .. }, Some(value)) => {
                 if let Some((other, _)) = written.insert(*revision, (key, value)) {
@@ -57,11 +59,13 @@ pub fn check(history: &[Operation]) -> Finding {
             }
             _ => continue,
         };
+
         n_seen += 1;
         let invoked = operation.invoked;
         let completed = operation.completed;
         answers.entry(key).or_default().push(Answer { invoked, completed, revision, is_write });
     }
+
     for (key, revision, seen) in &reads {
         match (written.get(revision), seen) {
             (Some((of, value)), Some(seen)) if of == key && value == seen => {}
@@ -73,9 +77,11 @@ pub fn check(history: &[Operation]) -> Finding {
             )),
         }
     }
+
     for (key, answers) in &mut answers {
         violations.extend(backwards(*key, answers));
     }
+
     let looked_at = format!("{n_seen} answers with a revision, {} of them writes", written.len());
     Finding::new(NAME, n_seen, looked_at, violations)
 }
@@ -86,16 +92,20 @@ fn backwards(key: u64, answers: &mut [Answer]) -> Vec<String> {
         answers.iter().map(|answer| (answer.completed, answer.revision)).collect();
     by_completion.sort_unstable();
     answers.sort_by_key(|answer| answer.invoked);
+
     let mut done = by_completion.into_iter().peekable();
     let mut newest: Option<u64> = None;
     let mut found = Vec::new();
+
     for answer in answers {
         while let Some((_, revision)) = done.next_if(|(completed, _)| *completed < answer.invoked) {
             newest = newest.max(Some(revision));
         }
+
         let is_behind = newest.is_some_and(|newest| {
             answer.revision < newest || (answer.is_write && answer.revision == newest)
         });
+
         if is_behind {
             found.push(format!(
                 "register {key}: an answer asked at {} ns has revision {}, \
@@ -106,6 +116,7 @@ fn backwards(key: u64, answers: &mut [Answer]) -> Vec<String> {
             ));
         }
     }
+
     found
 }
 
@@ -166,6 +177,7 @@ mod tests {
     fn a_value_nobody_wrote_is_found() {
         assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 3, 10)]), CheckOutcome::Fail);
         assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 4, 10)]), CheckOutcome::Fail);
+
         let asked = Asked::Write { key: 1, value: 9 };
         let open = Operation {
             process: 2,

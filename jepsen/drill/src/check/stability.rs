@@ -30,6 +30,7 @@ pub fn disruptions(
             found.push(format!("{master} has gone"));
             continue;
         };
+
         for (what, before, after) in [
             ("election: the term", before.term, after.term),
             ("election: the number of leaderships", before.n_leaderships, after.n_leaderships),
@@ -44,6 +45,7 @@ pub fn disruptions(
             }
         }
     }
+
     found
 }
 
@@ -58,6 +60,7 @@ pub fn check(happened: &[Happened]) -> Option<Finding> {
             disruptions.iter().map(|text| format!("flood at {} ms: {text}", fault.begin_ms)),
         );
     }
+
     (n_floods > 0).then(|| Finding::new(NAME, n_floods, format!("{n_floods} floods"), violations))
 }
 
@@ -86,8 +89,10 @@ mod tests {
                 trouble: None,
                 disruptions: Some(disruptions(&of(before), &after)),
             };
+
             check(&[flood]).unwrap().verdict
         };
+
         assert_eq!(verdict(of(before)), CheckOutcome::Pass);
         assert_eq!(verdict(of(Counters { term: 4, ..before })), CheckOutcome::Fail);
         assert_eq!(verdict(of(Counters { n_leaderships: 2, ..before })), CheckOutcome::Fail);

@@ -43,6 +43,7 @@ pub fn check_silence(observed: &Observed) -> Finding {
         observed.reports.iter().map(|(report, at_ms)| format!("at {} s: {report}", at_ms / 1000));
     let looked_at =
         format!("{} samples of {} validators", observed.n_samples, observed.progress.len());
+
     Finding::new(
         "12 validation: no false difference",
         observed.n_samples,
@@ -63,6 +64,7 @@ pub fn check_progress(observed: &Observed) -> Finding {
         format!("{name}: {} passes, {} changes", it.n_passes, it.n_changes)
     };
     let looked_at = observed.progress.iter().map(describe).collect::<Vec<_>>().join("; ");
+
     Finding::new("coverage: validation compares during faults", n_seen, looked_at, Vec::new())
 }
 
@@ -86,8 +88,10 @@ mod tests {
     fn a_report_fails_even_if_it_disappears() {
         let mut observed = Observed::default();
         assert_eq!(check_silence(&observed).verdict, CheckOutcome::Unknown);
+
         observed.add(0, "a".into(), BUSY, Vec::new());
         assert!(check_silence(&observed).passed());
+
         observed.add(1000, "a".into(), BUSY, vec!["row".into()]);
         observed.add(2000, "a".into(), BUSY, Vec::new());
         assert_eq!(check_silence(&observed).violations, ["at 1 s: row"]);

@@ -15,6 +15,7 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
     let mut n_votes = 0;
     let mut n_starts = 0;
     let mut violations = Vec::new();
+
     for (name, text) in logs {
         let mut newest = 0;
         for line in text.lines() {
@@ -22,17 +23,21 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
                 newest = 0;
                 continue;
             }
+
             let is_vote = line.contains("[\"voted\"]");
             let is_start = line.contains("[\"store opened\"]");
             if !is_vote && !is_start {
                 continue;
             }
+
             n_votes += usize::from(is_vote);
             n_starts += usize::from(is_start);
+
             let Some(term) = term(line) else {
                 violations.push(format!("{name}: a vote without a term: {line}"));
                 continue;
             };
+
             if term < newest {
                 violations
                     .push(format!("{name} is in term {term} after a vote in {newest}: {line}"));
@@ -40,6 +45,7 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
             newest = newest.max(term);
         }
     }
+
     Finding::new(
         NAME,
         n_votes.min(n_starts),

@@ -29,6 +29,7 @@ pub(super) fn statements(k: u64) -> Vec<String> {
         ));
         statements.push(format!("INSERT INTO archive_{k}.{table} VALUES {}", rows.join(", ")));
     }
+
     statements
 }
 
@@ -53,6 +54,7 @@ pub(crate) fn transaction(k: u64, random: &mut Rng) -> String {
             _ => format!("DELETE FROM archive_{k}.{table} WHERE id = '{id}'"),
         }
     });
+
     format!("BEGIN; {}; COMMIT", statements.join("; "))
 }
 
@@ -62,6 +64,7 @@ pub(crate) fn task_yaml(target: SocketAddrV4) -> String {
                  loader-config-name: it, syncer-config-name: it";
     let instances: Vec<String> =
         (1..=N_SOURCES).map(|k| format!("{{source-id: {}, {names}}}", source_id(k))).collect();
+
     format!(
         "name: {TASK}\ntask-mode: all\nmeta-schema: {META}\nignore-checking-items: [all]\n\
          target-database: {}\nmysql-instances: [{}]\n\

@@ -37,11 +37,14 @@ pub(super) async fn shift(env: &Environment, who: Role, offset_s: i64) -> Result
         let pid = env.nodes().process(name)?.pid();
         clocks.note_jump(pid);
     }
+
     for name in &names {
         clocks.set(name, offset_s)?;
     }
+
     let seen =
         futures::future::join_all(names.iter().map(|name| sees(env, name, 0, offset_s))).await;
+
     Ok(Moved { names, offset_s, seen: seen.into_iter().filter_map(Result::ok).collect() })
 }
 
@@ -51,12 +54,14 @@ pub(super) async fn set_right(env: &Environment, moved: Moved) -> Result<Effect>
     for name in &names {
         clocks.set(name, 0)?;
     }
+
     let right =
         futures::future::join_all(names.iter().map(|name| sees(env, name, offset_s, 0))).await;
     let n_right = right.iter().filter(|right| right.is_ok()).count();
     let is_seen = seen.len() == names.len() && n_right == names.len();
     seen.push(format!("{n_right} of {} set right", names.len()));
     let words = seen.join("; ");
+
     Ok(if is_seen { Effect::Proven(words) } else { Effect::NotSeen(words) })
 }
 
@@ -72,15 +77,18 @@ async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<Stri
                 stale.push(name.clone());
             }
         }
+
         if stale.is_empty() {
             return Ok(names);
         }
+
         for name in stale {
             {
                 let mut nodes = env.nodes();
                 nodes.kill(&name)?;
                 nodes.start_node(&name)?;
             }
+
             let api = env.nodes().api(&name)?;
             wait::until("a process that was started again", WHO_LIMIT, || async {
                 Ok(Some(http::get(api, "/status").await?))
@@ -88,6 +96,7 @@ async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<Stri
             .await?;
         }
     }
+
     bail!("every process of {} has seen a jump", who.words())
 }
 
@@ -99,6 +108,7 @@ async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<Stri
 async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<String> {
     let api = env.nodes().api(name)?;
     let before = Mutex::new(None::<(Instant, i64)>);
+
     wait::until("a moved clock", LIMIT, || async {
         let answer = http::get(api, "/status").await?;
         let date = answer.header("date").and_then(unix_seconds).context("read a date")?;
@@ -109,11 +119,13 @@ async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<S
         if (found - to_s).abs() <= SLACK_S {
             return Ok(Some(format!("{name} answers with a date {found:+} s off")));
         }
+
         let mut before = before.lock();
         let (since, first) = *before.get_or_insert((Instant::now(), date));
         if since.elapsed() < STILL {
             return Ok(None);
         }
+
         *before = Some((Instant::now(), date));
         Ok((to_s < from_s && date <= first)
             .then(|| format!("the date of {name}'s answers stands still: its clock went back")))
@@ -125,17 +137,20 @@ async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<S
 fn unix_seconds(date: &str) -> Option<i64> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
     let words: Vec<&str> = date.split([' ', ':', ',']).filter(|word| !word.is_empty()).collect();
     let [_, day, month, year, hour, minute, second, _] = words[..] else { return None };
     let month = i64::try_from(MONTHS.iter().position(|name| *name == month)?).ok()? + 1;
     let [day, year, hour, minute, second] =
         [day, year, hour, minute, second].map(|word| word.parse::<i64>().ok());
+
     // Counts days since 1970 in years that begin in March, so that a leap day is the last day of
     // its year.
     let year = if month <= 2 { year? - 1 } else { year? };
     let day = day?;
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let days = 365 * year + year / 4 - year / 100 + year / 400 + day_of_year - 719_468;
+
     Some(days * 86_400 + hour? * 3600 + minute? * 60 + second?)
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn lose(env: &Environment, n: u32, part: LostPart) -> Result<Lo
         LostPart::Answer => Loss::Answer,
     };
     env.proxy.play("COMMIT", (0..n).map(|_| loss));
+
     let all = wait::until("COMMITs to be lost", LIMIT, || async {
         Ok((env.proxy.n_left() == 0).then_some(()))
     });

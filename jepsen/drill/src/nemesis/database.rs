@@ -48,6 +48,7 @@ pub(super) async fn pause(env: &Environment, which: Database) -> Result<Down> {
 pub(super) async fn up(env: &Environment, down: Down) -> Result<Effect> {
     let Down { which, pid, is_killed } = down;
     let state = state_of(pid);
+
     {
         let mut server = server(env, which)?.lock().await;
         if is_killed {
@@ -56,10 +57,12 @@ pub(super) async fn up(env: &Environment, down: Down) -> Result<Effect> {
             server.thaw()?;
         }
     }
+
     env.note_leftovers().await?;
     let wanted = if is_killed { None } else { Some('T') };
     let words = state.map_or("gone".to_owned(), |state| format!("in state {state}"));
     let words = format!("pid {pid} was {words} at the end");
+
     Ok(if state == wanted { Effect::Proven(words) } else { Effect::NotSeen(words) })
 }
 
@@ -73,6 +76,7 @@ pub(super) async fn kill_sessions(env: &Environment) -> Result<u64> {
         // A session that has ended by itself does not count.
         n += u64::from(conn.query_drop(format!("KILL {id}")).await.is_ok());
     }
+
     conn.disconnect().await?;
     Ok(n)
 }

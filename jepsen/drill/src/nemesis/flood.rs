@@ -32,6 +32,7 @@ const CLIENTS: [(Kind, usize); 9] = [
     (Kind::Get("/api/v1/tasks?with_status=true"), 4),
     (Kind::Get("/api/v1/sources?with_status=true"), 4),
 ];
+
 /// Regular expressions with a Unicode class in each checked task. Compiling them is the expensive
 /// part.
 const N_PATTERNS: usize = 4;
@@ -91,6 +92,7 @@ pub(super) fn begin(env: &Environment) -> Result<Flood> {
             }
         }
     }
+
     Ok(Flood { clients, answers })
 }
 
@@ -102,6 +104,7 @@ impl Flood {
         })
         .await;
         self.clients.shutdown().await;
+
         let counts: Vec<String> = answers
             .0
             .lock()
@@ -176,6 +179,7 @@ impl Client {
                 }
             }
         };
+
         Ok(if is_served { Answer::Served } else { Answer::Failed })
     }
 }

@@ -35,6 +35,7 @@ pub(super) fn begin(env: &Arc<Environment>, pause: Duration) -> Storm {
             if stopped.load(Ordering::Relaxed) && (moved.len() >= 2 || n_tries >= MIN_TRIES) {
                 break;
             }
+
             let dmctl = env.dmctl();
             let command = ["transfer-leader", name.as_str()];
             let answer = tokio::time::timeout(Duration::from_secs(5), dmctl.json(&command)).await;
@@ -45,10 +46,13 @@ pub(super) fn begin(env: &Arc<Environment>, pause: Duration) -> Storm {
             {
                 moved.push(name.clone());
             }
+
             tokio::time::sleep(pause).await;
         }
+
         moved
     });
+
     Storm { stop, task }
 }
 

@@ -29,12 +29,14 @@ pub(super) async fn replace(env: &Environment) -> Result<Replaced> {
     env.nodes().kill(&name)?;
     take_off(env, &name).await?;
     env.nodes().join_master(&name)?;
+
     let new = wait::until("the new master to be a member", LIMIT, || async {
         let new = member_id(env, &name).await?;
         Ok((voters(env).await? == n_masters && new != old).then_some(new))
     })
     .await?;
     let proof = format!("{name} was member {old} and is member {new}, {n_masters} voters");
+
     Ok(Replaced { name, proof })
 }
 
@@ -45,6 +47,7 @@ pub(super) async fn grow(env: &Environment) -> Result<Vec<String>> {
     for name in &added {
         env.nodes().join_master(name).with_context(|| format!("let {name} join"))?;
     }
+
     if let Err(error) = wait_for_voters(env, n_before + added.len()).await {
         // Otherwise each further attempt would leave two more masters.
         shrink(env, &added)
@@ -52,19 +55,23 @@ pub(super) async fn grow(env: &Environment) -> Result<Vec<String>> {
             .with_context(|| format!("remove the new masters after: {error:#}"))?;
         return Err(error);
     }
+
     Ok(added)
 }
 
 pub(super) async fn shrink(env: &Environment, added: &[String]) -> Result<Effect> {
     let n_before = env.nodes().master_names().len();
     let n_after = n_before - added.len();
+
     for name in added {
         take_off(env, name).await?;
     }
+
     wait_for_voters(env, n_after).await?;
     for name in added {
         env.nodes().forget_master(name)?;
     }
+
     Ok(Effect::Proven(format!("the leader counted {n_before} voters, then {n_after}")))
 }
 

@@ -55,9 +55,11 @@ pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Rng)
         env.nodes().network().ground() == Ground::Namespaces,
         "networks of loopback cannot be cut"
     );
+
     let map = map(env, cut, random).await?;
     let (whom, blocks) = blocks(cut, &map)?;
     let network = network(env);
+
     // a connection that no other fault has cut already
     let first = blocks
         .iter()
@@ -77,18 +79,23 @@ pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Rng)
     } else {
         nodes::WORKER_PORT
     };
+
     let probe = (first.node.clone(), SocketAddrV4::new(first.peer, port));
+
     // the process at the other end may be restarting
     wait::until("a way that can be cut", WAY_LIMIT, || async {
         Ok(network.can_connect(&probe.0, probe.1).await?.then_some(()))
     })
     .await?;
+
     let mut lost_before = BTreeMap::new();
     for Block { node, .. } in &blocks {
         lost_before.insert(node.clone(), network.n_lost(node).await?);
     }
+
     network.cut(&blocks).await?;
     let is_cut = !network.can_connect(&probe.0, probe.1).await?;
+
     Ok(Cut { whom, blocks, lost_before, probe, probed: first, is_cut })
 }
 
@@ -99,6 +106,7 @@ pub(super) async fn heal(env: &Environment, cut: Cut) -> Result<Effect> {
     for (node, before) in &lost_before {
         n_lost += network.n_lost(node).await?.saturating_sub(*before);
     }
+
     let was_cut = is_cut && !network.can_connect(&node, to).await?;
     network.mend(&blocks).await?;
     wait::until("the mended way", WAY_LIMIT, || async {
@@ -106,6 +114,7 @@ pub(super) async fn heal(env: &Environment, cut: Cut) -> Result<Effect> {
         Ok(is_open.then_some(()))
     })
     .await?;
+
     Ok(if was_cut && n_lost > 0 {
         Effect::Proven(format!(
             "{node} could not connect to {to} from begin to end, {n_lost} packets dropped"
@@ -127,6 +136,7 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map>
         NoMajority, OwnerDeaf, OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute,
         ProxyFromMasters, WorkersFromMasters,
     };
+
     let leader = env.leader(WHO_LIMIT).await?;
     let owner = match cut {
         OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => {
@@ -135,6 +145,7 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map>
         LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge
         | LeaderDeaf | LeaderMute | ProxyFromMasters | WorkersFromMasters => String::new(),
     };
+
     let nodes = env.nodes();
     let at = |name: &String| Ok((name.clone(), nodes.network().address(name)?));
     let masters: Vec<(String, Ipv4Addr)> =
@@ -143,6 +154,7 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map>
     let bridge = random.choice(0..masters.len()).unwrap_or(0);
     let source = *env.sources_at.first().context("find a source")?.ip();
     let proxy = at(&nodes::PROXIES[0].to_owned()).ok();
+
     Ok(Map { masters, workers, proxy, leader, owner, target: *env.target_at.ip(), source, bridge })
 }
 
@@ -152,6 +164,7 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
     let block = |node: &str, side, peer| Block { node: node.to_owned(), side, peer };
     let leader =
         map.masters.iter().find(|(name, _)| *name == map.leader).context("find the leader")?;
+
     // Cuts both directions between two nodes, at both ends.
     let apart =
         |blocks: &mut BTreeSet<Block>, one: &(String, Ipv4Addr), other: &(String, Ipv4Addr)| {
@@ -160,12 +173,14 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
                 blocks.insert(block(&other.0, Side::Deaf, one.1));
             }
         };
+
     // A connection to a database server can only be cut at the worker's end.
     let from_server = |blocks: &mut BTreeSet<Block>, node: &str, server| {
         blocks.insert(block(node, Side::Deaf, server));
         blocks.insert(block(node, Side::Mute, server));
     };
     let mut whom = map.leader.clone();
+
     match cut {
         plan::Cut::LeaderFromMasters => {
             map.masters.iter().for_each(|other| apart(&mut blocks, leader, other))
@@ -241,6 +256,7 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
             from_server(&mut blocks, &map.owner, map.source);
         }
     }
+
     Ok((whom, blocks))
 }
 
@@ -260,22 +276,26 @@ mod tests {
             source: Ipv4Addr::new(10, 0, 0, 201),
             bridge: 0,
         };
+
         let (_, blocks) = blocks(cut, &map).unwrap();
         let parts = blocks.iter().map(|Block { node, side, peer }| {
             format!("{node}{}{}", if *side == Side::Deaf { '<' } else { '>' }, peer.octets()[3])
         });
+
         parts.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn each_cut_takes_away_what_it_says() {
         use plan::Cut;
+
         assert_eq!(text(Cut::LeaderFromMasters), "m1<2 m2<1 m2<3 m3<2");
         assert_eq!(text(Cut::LeaderFromAll), "m1<2 m2<1 m2<3 m2<4 m2<5 m3<2 w1<2 w2<2");
         assert_eq!(text(Cut::FollowerFromMasters), "m1<2 m1<3 m2<1 m3<1");
         assert_eq!(text(Cut::NoMajority), "m1<2 m1<3 m2<1 m2<3 m3<1 m3<2");
         assert_eq!(text(Cut::Bridge), "m2<3 m3<2");
         assert_eq!(text(Cut::LeaderDeaf), "m2<1 m2<3");
+
         assert_eq!(text(Cut::LeaderMute), "m2>1 m2>3");
         assert_eq!(text(Cut::OwnerFromMasters), "m1<4 m2<4 m3<4 w1<1 w1<2 w1<3");
         assert_eq!(text(Cut::ProxyFromMasters), "m1<6 m2<6 m3<6 p1<1 p1<2 p1<3");

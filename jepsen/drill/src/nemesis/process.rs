@@ -31,12 +31,14 @@ pub(super) fn start(env: &Environment, killed: Killed) -> Result<Effect> {
         .filter(|(_, pid)| state_of(*pid).is_some())
         .map(|(name, _)| name.as_str())
         .collect();
+
     let mut words = Vec::new();
     for (name, pid) in &killed.gone {
         let mut nodes = env.nodes();
         nodes.start_node(name).with_context(|| format!("start {name} again"))?;
         words.push(format!("{name} pid {pid} gone, then {}", nodes.process(name)?.pid()));
     }
+
     Ok(if stayed.is_empty() {
         Effect::Proven(words.join("; "))
     } else {
@@ -57,11 +59,13 @@ pub(super) async fn pause(env: &Environment, names: Vec<String>) -> Result<Pause
             env.nodes().signal(&name, Signal::SIGSTOP).with_context(|| format!("stop {name}"))?;
         stopped.push((name, pid));
     }
+
     let pids: Vec<u32> = stopped.iter().map(|(_, pid)| *pid).collect();
     let seen = wait::until("stopped processes", Duration::from_secs(2), || async {
         Ok(all_stopped(&pids).then_some(()))
     });
     let is_stopped = seen.await.is_ok();
+
     Ok(Paused { stopped, is_stopped })
 }
 
@@ -72,12 +76,15 @@ fn all_stopped(pids: &[u32]) -> bool {
 pub(super) fn go_on(env: &Environment, paused: Paused) -> Result<Effect> {
     let pids: Vec<u32> = paused.stopped.iter().map(|(_, pid)| *pid).collect();
     let was_stopped = paused.is_stopped && all_stopped(&pids);
+
     for (name, _) in &paused.stopped {
         env.nodes().signal(name, Signal::SIGCONT).with_context(|| format!("let {name} go on"))?;
     }
+
     let names: Vec<String> =
         paused.stopped.iter().map(|(name, pid)| format!("{name} pid {pid}")).collect();
     let names = names.join(", ");
+
     Ok(if was_stopped {
         Effect::Proven(format!("{names} in state T from begin to end"))
     } else {

@@ -33,6 +33,7 @@ pub fn sweep() -> Vec<String> {
         remove(&tag);
         swept.push(format!("network {tag} of a dead run"));
     }
+
     swept.extend(sweep_folders());
     swept
 }
@@ -87,15 +88,18 @@ fn sweep_folders() -> Vec<String> {
             .strip_prefix(FOLDER_PREFIX)
             .and_then(|rest| rest.split('-').next()?.parse::<u32>().ok());
         let Some(pid) = pid.filter(|pid| !is_run(*pid)) else { continue };
+
         let text = fs::read_to_string(entry.path().join(LEFTOVERS)).unwrap_or_default();
         for (server, folder) in leftovers(&text) {
             end(server, &folder);
             let _gone_already = fs::remove_dir_all(&folder);
         }
+
         if fs::remove_dir_all(entry.path()).is_ok() {
             swept.push(format!("folder {name} of dead run {pid}"));
         }
     }
+
     swept
 }
 

@@ -88,8 +88,10 @@ impl View {
                     None => {}
                 }
             }
+
             free
         });
+
         self.change(free, "delete").await
     }
 
@@ -118,6 +120,7 @@ impl View {
                 "ip netns exec {namespace} nft {verb} element inet dmj {set} '{{ {peer} }}'\n"
             ));
         }
+
         run(&script).await.map(drop)
     }
 
@@ -146,6 +149,7 @@ impl View {
             "ip netns exec {namespace} timeout {CONNECT_LIMIT} bash -c 'exec \
              3<>/dev/tcp/{ip}/{port}' 2>/dev/null && echo yes || echo no"
         );
+
         Ok(run(&script).await?.trim() == "yes")
     }
 }
@@ -159,6 +163,7 @@ fn packets(listing: &str) -> u64 {
             sum += words.next().and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
         }
     }
+
     sum
 }
 
@@ -176,6 +181,7 @@ async fn run(script: &str) -> Result<String> {
         script.trim(),
         String::from_utf8_lossy(&output.stderr).trim()
     );
+
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

@@ -54,11 +54,14 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         Fault::KillDatabase { which: Database::Target } => setup.target != Target::TiDb,
         _ => true,
     };
+
     let mut faults = profile.faults(n);
     random.shuffle(&mut faults);
     faults.retain(is_possible);
+
     let is_short = profile == Profile::Smoke;
     let is_soak = profile == Profile::Soak;
+
     Plan {
         version: Plan::VERSION,
         profile: profile.as_str().to_owned(),
@@ -123,6 +126,7 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
                     let after_ms = random.u64(500..=30_000);
                     let hold_ms = hold_ms(fault, false, random);
                     planned_ms += after_ms + hold_ms;
+
                     let has_backlog = group != Group::Masters && random.u64(..BACKLOG_EVERY) == 0;
                     steps.push(Step {
                         group,
@@ -135,8 +139,10 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
                 }
             }
         }
+
         faults.retain(|fault| !fault.restarts_nodes() && *fault != Fault::Flood);
     }
+
     steps
 }
 
@@ -223,6 +229,7 @@ mod tests {
             assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), plan);
         }
         assert!(Plan::from_json("{}").is_err());
+
         let older = generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen(
             "  \"move_every_ms\": 4000,\n",
             "",
@@ -233,6 +240,7 @@ mod tests {
             0,
             "sources stayed where they were"
         );
+
         let newer = generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen(
             "\"version\": 1",
             "\"version\": 2",
@@ -247,6 +255,7 @@ mod tests {
             .flat_map(|n| generate(Profile::Ci, n, n, Setup::default()).steps)
             .map(|step| step.fault)
             .collect();
+
         assert!(faults.iter().any(|fault| matches!(fault, Fault::Clock { .. })));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::ReplaceMaster)));
         assert!(faults.contains(&Fault::Flood));
@@ -293,6 +302,7 @@ mod tests {
                 !fault.restarts_nodes() && fault != Fault::Flood
             );
         }
+
         assert!([first, second].iter().all(|half| half.iter().any(|step| step.has_backlog)));
     }
 

@@ -69,12 +69,14 @@ impl Profile {
         if self.has_proxies(n) {
             return Vec::new();
         }
+
         let all = [
             Fault::Kill { who: Role::AllWorkers },
             Fault::Kill { who: Role::AllMasters },
             partition(Cut::LeaderFromMasters),
             Fault::KillDatabase { which: Database::Target },
         ];
+
         (0..)
             .zip(all)
             .filter(|(idx, _)| self == Self::Soak || *idx == n % 4)
@@ -85,9 +87,11 @@ impl Profile {
     /// The faults that hit the cutovers of the task that has reverse replication in run number `n`.
     pub fn round_trips(self, n: u64, seed: u64) -> Vec<Strike> {
         use Moment::{AfterCommit, BeforeCommit};
+
         if self.has_proxies(n) {
             return through_proxies(seed);
         }
+
         let kill = |who| Fault::Kill { who };
         let kills = [
             (kill(Role::Leader), AfterCommit),
@@ -96,12 +100,14 @@ impl Profile {
             (kill(Role::AllMasters), AfterCommit),
             (kill(Role::AllWorkers), AfterCommit),
         ];
+
         let others = [
             kill(Role::Leader),
             Fault::Pause { who: Role::Leader },
             partition(Cut::LeaderFromMasters),
             Fault::KillSessions,
         ];
+
         let others = (0..)
             .zip(others)
             .filter(|(idx, _)| self == Self::Soak || (self == Self::Ci && *idx == n % 4));
@@ -116,6 +122,7 @@ impl Profile {
 fn through_proxies(seed: u64) -> Vec<Strike> {
     let mut moments = [Moment::Holding, Moment::BeforeCommit, Moment::AfterCommit];
     moments.rotate_left((seed % 3) as usize);
+
     let victims = [
         (Role::FirstProxy, Cut::ProxyFromMasters),
         (Role::Leader, Cut::LeaderFromMasters),
@@ -125,6 +132,7 @@ fn through_proxies(seed: u64) -> Vec<Strike> {
         moments.rotate_left(1);
         [Fault::Kill { who }, Fault::Pause { who }, partition(cut)].into_iter().zip(moments)
     });
+
     strikes.map(|(fault, moment)| Strike { fault, moment }).collect()
 }
 

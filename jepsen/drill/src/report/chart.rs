@@ -78,9 +78,11 @@ pub(super) fn lines(
     for line in lines {
         let _ = write!(svg, " <span class=\"key {}\">{}</span>", line.class, escape(line.name));
     }
+
     let _ = write!(svg, "</h3><svg viewBox=\"0 0 {} {}\">", WIDTH + 10.0, bottom + 18.0);
     bands(&mut svg, happened, end_ms, HEIGHT);
     seconds_axis(&mut svg, end_ms, bottom);
+
     for part in [0.0, 0.5, 1.0] {
         let y = bottom - HEIGHT * part;
         let _ = write!(
@@ -92,6 +94,7 @@ pub(super) fn lines(
             number(top * part)
         );
     }
+
     for line in lines {
         let points = thin(&line.points);
         let points: Vec<String> = points
@@ -100,6 +103,7 @@ pub(super) fn lines(
             .collect();
         let _ = write!(svg, "<polyline class=\"{}\" points=\"{}\"/>", line.class, points.join(" "));
     }
+
     svg.push_str("</svg>");
     svg
 }
@@ -130,15 +134,18 @@ pub(super) fn timeline(
             matches!(operation.asked, Asked::Read { .. } | Asked::Write { .. } | Asked::Cas { .. })
         })
         .collect();
+
     let odd = of_registers.iter().filter(|operation| !operation.is_certain()).count();
     let every =
         (of_registers.len() - odd).div_ceil(MAX_OPERATIONS.saturating_sub(odd).max(1)).max(1);
+
     let mut rows: Vec<u64> = Vec::new();
     let mut bars = String::new();
     let mut n_drawn = 0;
     let mut n_certain = 0;
     let mut ordered = of_registers.clone();
     ordered.sort_by_key(|operation| operation.invoked);
+
     for operation in ordered {
         // A row is used again when it is free, because process numbers always grow.
         let row = rows.iter().position(|free| *free <= operation.invoked).unwrap_or(rows.len());
@@ -146,15 +153,18 @@ pub(super) fn timeline(
             Some(free) => *free = operation.completed,
             None => rows.push(operation.completed),
         }
+
         if operation.is_certain() {
             n_certain += 1;
             if n_certain % every != 0 {
                 continue;
             }
         }
+
         n_drawn += 1;
         bars.push_str(&bar(operation, row, end_ms));
     }
+
     let height = rows.len() as f64 * 9.0 + 4.0;
     let bottom = TOP + height;
     let mut svg = format!("<svg viewBox=\"0 0 {} {:.1}\">", WIDTH + 10.0, bottom + 18.0);
@@ -162,6 +172,7 @@ pub(super) fn timeline(
     seconds_axis(&mut svg, end_ms, bottom);
     svg.push_str(&bars);
     svg.push_str("</svg>");
+
     (svg, n_drawn, of_registers.len())
 }
 
@@ -174,6 +185,7 @@ fn bar(operation: &Operation, row: usize, end_ms: u64) -> String {
         Completion::Fail { .. } => "failed",
         Completion::Info { .. } => "open",
     };
+
     let words = match &operation.completion {
         Completion::Ok { .. } | Completion::Differs { .. } => String::new(),
         Completion::Fail { error } | Completion::Info { error } => {
@@ -184,6 +196,7 @@ fn bar(operation: &Operation, row: usize, end_ms: u64) -> String {
             )
         }
     };
+
     let y = TOP + 2.0 + row as f64 * 9.0;
     let width = (to - from).max(0.7);
     if words.is_empty() {
@@ -226,10 +239,12 @@ mod tests {
             completion,
             completed: invoked + 5,
         };
+
         let mut history: Vec<Operation> = (0..10_000)
             .map(|n| operation(n * 10, Completion::Ok { read: None, revision: None }))
             .collect();
         history.push(operation(7, Completion::Fail { error: "a <timeout>".to_owned() }));
+
         let (svg, n_drawn, n) = timeline(&history, &[], 100);
         assert!(n_drawn <= MAX_OPERATIONS && n_drawn > MAX_OPERATIONS / 2, "{n_drawn}");
         assert_eq!(n, 10_001);

@@ -24,6 +24,7 @@ pub fn page(outcome: &Outcome) -> String {
          class=\"{class}\">{word}</span></h1>",
         escape(&title)
     );
+
     let counts: Vec<String> =
         history::count(history).iter().map(|(kind, n)| format!("{n} {kind}")).collect();
     let _ = write!(
@@ -38,6 +39,7 @@ pub fn page(outcome: &Outcome) -> String {
         *end_ms as f64 / 1000.0,
         counts.join(", ")
     );
+
     html.push_str("<h2>Verdicts</h2><table><tr><th>checker<th>verdict<th>looked at</tr>");
     for finding in findings {
         let class = match finding.verdict {
@@ -45,6 +47,7 @@ pub fn page(outcome: &Outcome) -> String {
             CheckOutcome::Fail => "fail",
             CheckOutcome::Unknown => "unknown",
         };
+
         let _ = write!(
             html,
             "<tr><td>{}<td><span class=\"{class}\">{}</span><td>{}",
@@ -52,17 +55,21 @@ pub fn page(outcome: &Outcome) -> String {
             finding.verdict.as_str(),
             escape(&finding.looked_at)
         );
+
         for violation in &finding.violations {
             let _ = write!(html, "<pre>{}</pre>", escape(violation));
         }
         html.push_str("</tr>");
     }
+
     html.push_str("</table><h2>Faults over time</h2>");
     let acks = [Line { name: "acknowledged writes", class: "one", points: series.acks.clone() }];
     html.push_str(&chart::lines("Masters", "writes per second", &acks, happened, *end_ms));
+
     let rows =
         [Line { name: "rows changed in the target", class: "two", points: series.rows.clone() }];
     html.push_str(&chart::lines("Target", "rows per second", &rows, happened, *end_ms));
+
     let names = ["source-1", "source-2"];
     let lag: Vec<Line<'_>> = series
         .lag
@@ -74,8 +81,10 @@ pub fn page(outcome: &Outcome) -> String {
             points: lag.iter().map(|(at, ms)| (*at, *ms as f64)).collect(),
         })
         .collect();
+
     html.push_str(&chart::lines("Lag", "ms behind the source", &lag, happened, *end_ms));
     html.push_str(&memory(outcome));
+
     let (timeline, n_drawn, n) = chart::timeline(history, happened, *end_ms);
     let _ = write!(
         html,
@@ -86,6 +95,7 @@ pub fn page(outcome: &Outcome) -> String {
     );
     html.push_str(&faults(happened));
     html.push_str(&plan_table(outcome));
+
     html
 }
 
@@ -111,15 +121,18 @@ fn faults(happened: &[Happened]) -> String {
          ms<th>write gap, ms<th>row gap, ms<br>source-1 / source-2<th>first row of a new owner, \
          ms<br>source-1 / source-2<th>recovered after, ms<th>how it was felt</tr>",
     );
+
     for (n, fault) in (1..).zip(happened) {
         let pair = |values: &[Option<f64>]| {
             values.iter().map(|value| ms(*value)).collect::<Vec<_>>().join(" / ")
         };
+
         let (class, effect) = match &fault.effect {
             Effect::Proven(how) => ("", how),
             Effect::NotSeen(why) => ("unknown", why),
             Effect::Skipped(why) => ("unknown", why),
         };
+
         let recovered = fault.recovered_ms.map(|at| at.saturating_sub(fault.heal_ms) as f64);
         let _ = write!(
             html,
@@ -135,16 +148,19 @@ fn faults(happened: &[Happened]) -> String {
             ms(recovered),
             escape(effect)
         );
+
         if let Some(trouble) = &fault.trouble {
             let _ = write!(html, "<pre>{}</pre>", escape(trouble));
         }
         html.push_str("</tr>");
     }
+
     html.push_str(
         "</table><p class=\"how\">Gaps are the longest time without an acknowledged write, \
          or without a new row in the target, from the fault until recovery; \
          a held fault may make the gap as long as it is held.</p>",
     );
+
     html
 }
 
@@ -153,6 +169,7 @@ fn plan_table(outcome: &Outcome) -> String {
         "<h2>The plan</h2><table><tr><th>step<th>applier<th>calm before, ms<th>hold, \
          ms<th>fault</tr>",
     );
+
     for (n, step) in (0..).zip(&outcome.plan.steps) {
         let n: usize = n;
         let _ = write!(
@@ -164,6 +181,7 @@ fn plan_table(outcome: &Outcome) -> String {
             escape(&step.fault.to_string())
         );
     }
+
     html.push_str("</table>");
     html
 }
@@ -227,6 +245,7 @@ mod tests {
         ] {
             assert!(page.contains(part), "{part}");
         }
+
         for foreign in ["http://", "https://", "<script", "@import", "url("] {
             assert!(!page.contains(foreign), "{foreign}");
         }

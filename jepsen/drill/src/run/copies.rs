@@ -50,12 +50,14 @@ pub(super) fn start(
 ) -> JoinHandle<Vec<Finding>> {
     let env = Arc::clone(env);
     let record = record.clone();
+
     tokio::spawn(async move {
         let of_source =
             async |k| tokio::join!(keep_copying(&env, &record, k), write(&env, &record, k, seed)).0;
         let seen = futures::future::join_all((1..=N_SOURCES).map(of_source)).await;
         let late = (1..).zip(&seen).find(|(k, _)| *k == archive::LATE_SOURCE);
         let n_rounds = late.map_or(0, |(_, it)| it.views.len());
+
         let finished = match finish(&env).await {
             Ok(n_rows) => {
                 Finding::new(NAME, n_rows, format!("{n_rows} rows, every column"), Vec::new())
@@ -67,6 +69,7 @@ pub(super) fn start(
                 vec![format!("{error:#}")],
             ),
         };
+
         vec![
             coverage::check_copies(n_rounds, seen.iter().map(|it| it.n_table_copies).sum()),
             finished,
@@ -109,12 +112,14 @@ async fn copy_next(env: &Environment, k: u64, seen: &mut Seen) -> Result<()> {
         );
         seen.views.extend(connect(env.target_opts()).await?.query::<String, _>(sql).await?);
     }
+
     if !seen.views.is_empty() && !is_copying(env, k).await? {
         let table =
             format!("archive_{k}.{}", TABLES[(seen.n_table_copies + k as usize) % TABLES.len()]);
         env.dmctl().ok(&["table", "copy", TASK, &table, "-s", &data::source_id(k)]).await?;
         seen.n_table_copies += 1;
     }
+
     Ok(())
 }
 
@@ -142,6 +147,7 @@ async fn finish(env: &Environment) -> Result<usize> {
                 env.status_of(TASK).await?
             );
         }
+
         for (database, table, sources) in archive::targets() {
             let source = |k| Ok(TableAt::new(env.source_opts(k)?, format!("archive_{k}"), table));
             let sources = sources.map(source).collect::<Result<Vec<_>>>()?;
@@ -151,9 +157,11 @@ async fn finish(env: &Environment) -> Result<usize> {
             ensure!(found.is_equal(), "{database}.{table}: {:?}", found.samples);
             n_rows += usize::try_from(found.n_target)?;
         }
+
         Ok(Some(n_rows))
     })
     .await?;
+
     env.insist(&["stop-task", TASK], Some("not exist")).await?;
     Ok(n_rows)
 }

@@ -53,6 +53,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
         if fault.is_none() && attempts.iter().any(|it| it.end == End::Committed) {
             break;
         }
+
         let attempt = match Box::pin(attempt(gauges, plan, fault, &mut random, say)).await {
             Ok(attempt) => attempt,
             Err(error) => {
@@ -62,12 +63,14 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
                 );
             }
         };
+
         say(&format!(
             "cutover of shards, {}",
             cutover::describe(fault, attempt.was_hit, &attempt.end)
         ));
         attempts.push(attempt);
     }
+
     cutover::check_merged(&attempts)
 }
 
@@ -76,6 +79,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
 pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Output>> {
     let dmctl = env.dmctl();
     let args = args.iter().map(ToString::to_string).collect::<Vec<_>>();
+
     tokio::spawn(async move {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         let error = match dmctl.run(&args).await {
@@ -84,6 +88,7 @@ pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Outpu
         };
         let status =
             dmctl.json(&["cutover", "status", args[1]]).await.unwrap_or_default()["cutover"].take();
+
         Err(error.context(format!(
             "the cutover is {} and waits for {}",
             status["stage"], status["waitingFor"]
@@ -96,9 +101,11 @@ pub(super) fn end_of(output: &Output, say: &(dyn Fn(&str) + Sync)) -> End {
     if output.code == Some(0) {
         return End::Committed;
     }
+
     let answer =
         json::read::<CutoverResponse>("pb.CutoverResponse", &output.answer().unwrap_or_default());
     let status = answer.unwrap_or_default().cutover.unwrap_or_default();
+
     let items = status.checklist.iter().flat_map(|checklist| &checklist.items);
     let blocking = items
         .filter(|item| item.state() == Some(ItemState::Blocks))
@@ -106,6 +113,7 @@ pub(super) fn end_of(output: &Output, say: &(dyn Fn(&str) + Sync)) -> End {
     let findings =
         Vec::from_iter(blocking.chain(&status.findings).map(|finding| finding.msg.as_str()))
             .join("; ");
+
     match status.cause().filter(|_| status.stage() == CutoverStage::Undone) {
         Some(UndoCause::NotReady) | None => {
             End::Failed { output: format!("{} {findings}", output.stderr.trim()) }
@@ -128,11 +136,13 @@ async fn attempt(
     let command = start(env, &COMMAND);
     let was_hit = strike(env, fault, &command, ReadOnly::On, random).await?;
     let end = end_of(&command.await??, say);
+
     let mut n_read_only = 0;
     for k in 1..=N_SOURCES {
         let mut source = connect(env.source_opts(k)?).await?;
         n_read_only += u64::from(source.query_first("SELECT @@read_only").await? == Some(true));
     }
+
     let is_equal = end == End::Committed && super::compare(env).await?.is_equal();
     if end == End::Committed {
         let command = start(env, &DISCARD);
@@ -142,6 +152,7 @@ async fn attempt(
         ensure!(output.code == Some(0), "the rollback has failed: {}", output.stderr);
         say(&format!("rollback of shards, {}", cutover::describe(fault, was_hit, &End::Committed)));
     }
+
     let has_recovered = play::recover(gauges).await.is_ok();
     Ok(Attempt { fault: fault.cloned(), was_hit, end, n_read_only, is_equal, has_recovered })
 }
@@ -169,10 +180,13 @@ async fn strike(
     {
         tokio::time::sleep(wait::PAUSE).await;
     }
+
     if command.is_finished() {
         return Ok(false);
     }
+
     let struck = nemesis::install(env, fault, random).await?;
     tokio::time::sleep(HOLD).await;
+
     Ok(matches!(nemesis::heal(env, struck).await?, Effect::Proven(_)))
 }

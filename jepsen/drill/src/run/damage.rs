@@ -19,6 +19,7 @@ use crate::{
 
 const LIMIT: Duration = Duration::from_secs(90);
 const PACE: Duration = Duration::from_secs(1);
+
 /// Each statement, and the difference that it causes.
 const PLANTED: [(&str, &str); 5] = [
     (
@@ -45,16 +46,20 @@ async fn plant(env: &Environment, samples: &Samples) -> Result<Vec<String>> {
     for (task, _) in TASKS {
         env.insist(&["validation", "update", task, "--budget", "100%"], None).await?;
     }
+
     let is_valid = || async { Ok(validation::sample(env, samples).await?.then_some(())) };
     wait::until_every(PACE, "the verdict `valid`", LIMIT, is_valid).await?;
+
     let mut target = connect(env.target_opts()).await?;
     for (sql, _) in PLANTED {
         target.query_drop(sql).await?;
         ensure!(target.affected_rows() == 1, "`{sql}` changed no row");
     }
+
     let is_complete = || async { Ok((reported(env).await?.len() >= PLANTED.len()).then_some(())) };
     let _checked_by_the_caller =
         wait::until_every(PACE, "the differences", LIMIT, is_complete).await;
+
     wait::until_every(PACE, "the list of differences", LIMIT, || async {
         reported(env).await.map(Some)
     })

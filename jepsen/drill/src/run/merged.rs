@@ -26,10 +26,12 @@ pub(super) async fn check(env: &Environment) -> Finding {
         });
         violations.extend(ended.await.err().map(|error| format!("{mode}: {error:#}")));
     }
+
     let looked_at = format!(
         "{} merged tables and their shards: name, type, NULL and default of each column",
         TASKS.len()
     );
+
     Finding::new(NAME, TASKS.len(), looked_at, violations)
 }
 
@@ -40,6 +42,7 @@ async fn look(env: &Environment, task: &str, mode: &str) -> Result<()> {
         task,
     )
     .await?;
+
     let target = columns(env.target_opts(), mode, "items").await?;
     for shard in Shard::all(mode) {
         let own = columns(env.source_opts(shard.k)?, &shard.schema, &shard.table).await?;
@@ -49,6 +52,7 @@ async fn look(env: &Environment, task: &str, mode: &str) -> Result<()> {
             shard.name()
         );
     }
+
     Ok(())
 }
 

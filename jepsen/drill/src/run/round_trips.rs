@@ -74,6 +74,7 @@ pub(super) async fn run(
         findings.push(super::unknown(cutover::WRITES, &error));
     }
     record.stop();
+
     findings
 }
 
@@ -86,6 +87,7 @@ async fn travel(
 ) -> Result<()> {
     let sides = [env.source_opts(1)?, env.target_opts()];
     set_up(env, &sides).await.context("start the shop's task")?;
+
     let proxies = if plan.has_proxies { proxies::start(env).await? } else { Vec::new() };
     let writers = clients::start(record, &sides, &proxies);
     let random = random::stream(plan.seed, "round trips");
@@ -99,6 +101,7 @@ async fn travel(
         moves: Vec::new(),
         say,
     };
+
     for strike in plan.round_trips.iter().map(Some).chain([None; MIN_COMMITS]) {
         for _ in 0..MAX_TRIES {
             if journey.is_stuck()
@@ -111,8 +114,10 @@ async fn travel(
             }
         }
     }
+
     let is_compared = journey.roll_back_by_comparison().await?;
     let moves = journey.moves;
+
     // After that rollback, the target no longer gets the source's writes.
     let current = if is_compared { &sides[..1] } else { &sides[..] };
     record.stop();
@@ -124,6 +129,7 @@ async fn travel(
     findings.extend(
         plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)),
     );
+
     let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
         Ok(cutover::check_writes(&history, n_commits, &tables(current).await?)
             .passed()
@@ -140,6 +146,7 @@ async fn travel(
         n_commits,
         &tables(&sides).await?,
     )));
+
     Ok(())
 }
 
@@ -158,25 +165,31 @@ impl Journey<'_> {
         let env = self.env;
         let from = self.side();
         let say = self.say;
+
         if self.plan.has_proxies {
             proxies::await_forwarding(env).await?;
         }
+
         let is_comparing = from == 1 && method == Method::Compare;
         if !is_comparing {
             await_replication(env, shop::TASKS[from]).await?;
         }
+
         let command: &[&str] = match (from, is_comparing) {
             (0, _) => &["cutover", shop::TASKS[0], "--reverse"],
             (_, false) => &["rollback", shop::TASKS[0], "--method=reverse", "--reverse"],
             (_, true) => &["rollback", shop::TASKS[0], "--method=compare"],
         };
+
         let (was_hit, end) =
             Box::pin(cut_over(env, self.sides, command, from, strike, &mut self.random, say))
                 .await?;
         say(&format!("{}, {}", command.join(" "), cutover::describe(strike, was_hit, &end)));
+
         let side = if end == End::Committed { 1 - from } else { from };
         let is_writable = await_writes(self.record, side, self.n_writers).await.is_ok();
         self.moves.push(Move { strike: strike.cloned(), was_hit, end, is_writable });
+
         Ok(was_hit)
     }
 
@@ -189,12 +202,14 @@ impl Journey<'_> {
             if self.is_stuck() {
                 return Ok(false);
             }
+
             let is_rollback = self.side() == 1;
             self.change_sides(Method::Compare, strike.take_if(|_| is_rollback)).await?;
             if is_rollback && self.side() == 0 {
                 return Ok(true);
             }
         }
+
         bail!("no rollback by comparison was committed")
     }
 }
@@ -203,10 +218,12 @@ async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
     for (task, _) in TASKS {
         env.insist(&["stop-task", task], Some("not exist")).await?;
     }
+
     execute(source, &[shop::account(), shop::schema()].concat()).await?;
     execute(target, &[shop::account(), vec!["SET GLOBAL read_only = ON".to_owned()]].concat())
         .await?;
     env.start_task("shop", &shop::task_yaml(*env.target_at.ip(), env.target_at.port())).await?;
+
     wait::until_every(PACE, "the end of the copy", RECOVERY_LIMIT, || async {
         let status = env.status_of(shop::TASKS[0]).await?;
         Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
@@ -228,6 +245,7 @@ async fn cut_over(
     let Some(Strike { fault, moment }) = strike else {
         return Ok((false, end_of(&start(env, &args).await??, say)));
     };
+
     let held = match moment {
         Moment::Holding => {
             // The transaction must not fail the checklist, nor the hold before a partition is in
@@ -238,14 +256,18 @@ async fn cut_over(
         Moment::BeforeCommit => sides[1 - from].clone(),
         Moment::AfterCommit => sides[from].clone(),
     };
+
     let mut reader = connect(held.clone()).await?;
     reader.query_drop("BEGIN; SELECT 1 FROM shop.orders LIMIT 1").await?;
+
     let command = start(env, &args);
     let mut observer = connect(held).await?;
     let mut was_hit = false;
+
     while !command.is_finished() && !has_come(env, *moment, &mut observer).await? {
         tokio::time::sleep(wait::PAUSE).await;
     }
+
     if !command.is_finished() {
         let struck = nemesis::install(env, fault, random).await?;
         // A server that was killed has ended the transaction already.
@@ -254,6 +276,7 @@ async fn cut_over(
         tokio::time::sleep(if is_total { SHORT_HOLD } else { HOLD }).await;
         was_hit = matches!(nemesis::heal(env, struck).await?, Effect::Proven(_));
     }
+
     Ok((was_hit, end_of(&command.await??, say)))
 }
 
@@ -295,6 +318,7 @@ async fn tables(sides: &[Opts]) -> Result<Vec<Table>> {
         }
         conn.disconnect().await?;
     }
+
     Ok(tables)
 }
 

@@ -30,6 +30,7 @@ pub(super) async fn sample(env: &Environment, samples: &Samples, csv: &mut File)
         let Ok(pid) = env.nodes().process(&name).map(|process| process.pid()) else { continue };
         let sources = sources(env, &name).await.unwrap_or_else(|_| "unknown".to_owned());
         let Some(size_kib) = size_kib(pid) else { continue };
+
         let at_ms = env.now_ms();
         let count =
             |dir: &str| fs::read_dir(format!("/proc/{pid}/{dir}")).map_or(0, Iterator::count);
@@ -40,6 +41,7 @@ pub(super) async fn sample(env: &Environment, samples: &Samples, csv: &mut File)
             count("fd")
         );
         let _not_needed_by_the_checker = csv.write_all(line.as_bytes());
+
         samples.with(|seen| {
             seen.memory.entry(name).or_default().push(Sample { at_ms, pid, size_kib })
         });
@@ -52,11 +54,13 @@ async fn sources(env: &Environment, node: &str) -> Result<String> {
     if !node.starts_with("worker") {
         return Ok(String::new());
     }
+
     let address = env.nodes().api(node)?;
     let metrics = http::get(address, "/metrics").await?.body;
     let states = metrics.lines().filter(|line| line.starts_with("dm_worker_task_state{"));
     let ids: BTreeSet<&str> =
         states.filter_map(|line| line.split_once("source_id=\"")?.1.split('"').next()).collect();
+
     Ok(if ids.is_empty() { "none".to_owned() } else { Vec::from_iter(ids).join("+") })
 }
 

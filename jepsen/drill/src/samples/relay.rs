@@ -22,6 +22,7 @@ pub(super) async fn sample(env: &Environment, samples: &Samples) -> Result<()> {
             samples.with(|seen| seen.relay.compare(&name, &copy, &original));
         }
     }
+
     let status = env.status().await?;
     let subtask = status.subtask_on(&source).context("find the source")?;
     samples.with(|seen| match subtask.sync().and_then(SyncStatus::binlog_type) {
@@ -29,5 +30,6 @@ pub(super) async fn sample(env: &Environment, samples: &Samples) -> Result<()> {
         Some(BinlogType::Remote) => seen.relay.n_remote += 1,
         None => {}
     });
+
     Ok(())
 }

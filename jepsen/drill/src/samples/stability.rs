@@ -25,13 +25,16 @@ pub async fn observe(env: &Environment) -> Result<BTreeMap<String, Counters>> {
             members.msg.is_empty() && members.workers().all(|worker| worker.is_online()),
             "{members:?}"
         );
+
         let masters = env.nodes().masters();
         let mut all = BTreeMap::new();
         for master in masters {
             all.insert(master.name, counters(&http::get(master.api, "/metrics").await?)?);
         }
+
         let terms: Vec<u64> = all.values().map(|counters| counters.term).collect();
         ensure!(terms.iter().min() == terms.iter().max(), "{all:?}");
+
         Ok(Some(all))
     })
     .await
@@ -41,8 +44,10 @@ fn counters(metrics: &http::Answer) -> Result<Counters> {
     let number = |name: &str| {
         metrics.metric(name).map(|value| value as u64).with_context(|| format!("find {name}"))
     };
+
     // There is one line for each reason that has occurred.
     let expired = metrics.body.lines().filter(|line| line.starts_with("dm_session_expired{"));
+
     Ok(Counters {
         term: number("dm_raft_term")?,
         n_leaderships: number("dm_master_start_leader_counter")?,

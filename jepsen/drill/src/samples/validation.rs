@@ -19,6 +19,7 @@ pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool>
             let n_changes =
                 validator.n_processed_changes().context("count the processed changes")?;
             let progress = Progress { n_passes: comparison.finished_round, n_changes };
+
             let mut reports = Vec::new();
             if validator.n_differences().context("count the differences")? > 0 {
                 reports = differences(env, task).await?;
@@ -26,10 +27,12 @@ pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool>
             if comparison.different_tables > 0 {
                 reports.push(format!("{name}: a whole table differs: {:?}", answer.table_statuses));
             }
+
             is_valid &= validator.verdict() == Some(ShownVerdict::Valid);
             samples.with(|seen| seen.validation.add(env.now_ms(), name, progress, reports));
         }
     }
+
     Ok(is_valid)
 }
 

@@ -69,6 +69,7 @@ impl Alters {
 
     fn push(&mut self, kind: Kind) {
         let mut columns = self.columns[self.clauses.len()].clone();
+
         // A round begins with two columns and drops one, so there always is a first.
         self.random.shuffle(&mut columns);
         let name = format!("c{}", self.clauses.len());
@@ -81,6 +82,7 @@ impl Alters {
                 let position =
                     self.random.choice(["", " AFTER id", " AFTER n"]).unwrap_or_default();
                 columns.insert(0, Column { name, is_wide: self.random.bool(), options });
+
                 format!("ADD COLUMN {}{position}", columns[0].definition())
             }
             Kind::Retype => {

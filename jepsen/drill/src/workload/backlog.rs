@@ -33,6 +33,7 @@ pub async fn during<T>(env: &Environment, strike: impl Future<Output = T>) -> (T
     {
         return (output, n_pending);
     }
+
     (strike.await, 0)
 }
 
@@ -41,6 +42,7 @@ async fn build(env: &Environment) -> Result<(Conn, u64)> {
     let mut target = connect(env.target_opts()).await?;
     target.query_drop("BEGIN").await?;
     target.query_drop("SELECT id FROM bank.accounts FOR UPDATE").await?;
+
     let n_written: u64 =
         try_join_all((1..=N_SOURCES).map(|k| burst(env, k))).await?.into_iter().sum();
     let n_applied = n_transfers(&mut target, "bank").await?;
@@ -52,6 +54,7 @@ async fn burst(env: &Environment, k: u64) -> Result<u64> {
     let mut source = connect(env.source_opts(k)?).await?;
     let first = data::account(k, 0);
     let half = N_ACCOUNTS / 2;
+
     // Each UPDATE is a transaction. Error 1213 is a deadlock with the bank's client.
     let sql = format!(
         "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1213 BEGIN END; \
@@ -59,6 +62,7 @@ async fn burst(env: &Environment, k: u64) -> Result<u64> {
          SET balance = balance + IF(id < {first} + {half}, -1, 1), n_changes = n_changes + 1 \
          WHERE id IN ({first} + i % {half}, {first} + {half} + i % {half}); END FOR; END"
     );
+
     source.query_drop(format!("USE bank_{k}")).await?;
     source.query_drop(sql).await?;
     n_transfers(&mut source, &format!("bank_{k}")).await

@@ -44,11 +44,13 @@ pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)
     let task = tokio::spawn(async move {
         let mut pace = tokio::time::interval(record.pace(PACE));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         for (n, client) in clients.iter().cycle().enumerate() {
             pace.tick().await;
             if record.is_stopped() {
                 return;
             }
+
             let mut client = client.clone();
             let record = record.clone();
             let shared = shared.clone();
@@ -64,5 +66,6 @@ pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)
             });
         }
     });
+
     Ok((acks, task))
 }

@@ -65,6 +65,7 @@ pub fn start(
 
 async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rng) {
     let mut process = record.process();
+
     // the value that this client saw last, which it expects in a compare-and-swap
     let mut seen: (u64, Option<u64>) = (0, None);
     let round_ns = ROUND_NS * u64::from(record.slowdown);
@@ -73,9 +74,11 @@ async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rng)
             round_ns - record.now() % round_ns + random.u64(..ROUND_NS / 8),
         ))
         .await;
+
         let Some(mut client) = random.choice(&clients).cloned() else { return };
         let invoked = record.now();
         let key = invoked / GROUP_NS * N_REGISTERS + random.u64(..N_REGISTERS);
+
         // unique among all clients, because process numbers are
         let value = record.process();
         let asked = match random.u64(..4) {
@@ -85,6 +88,7 @@ async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rng)
             // operations succeed
             _ => Asked::Cas { key, expect: if seen.0 == key { seen.1 } else { None }, value },
         };
+
         let completion = match tokio::time::timeout(LIMIT, ask(&mut client, &asked)).await {
             Ok(completion) => completion,
             Err(_) => without_answer(&asked, "timeout".to_owned()),
@@ -96,6 +100,7 @@ async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rng)
             }
             _ => {}
         }
+
         let is_open = matches!(completion, Completion::Info { .. });
         process = record.done(process, asked, invoked, completion);
         if is_open {
@@ -144,6 +149,7 @@ async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Completion {
                 seq: 0,
             };
             let answer = client.put(request).await;
+
             answer.map(|answer| Completion::Ok {
                 read: None,
                 revision: Some(answer.into_inner().revision),
@@ -158,6 +164,7 @@ async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Completion {
                 client: client_name,
                 seq: 0,
             };
+
             client.cas(request).await.map(|answer| {
                 let answer = answer.into_inner();
                 if answer.swapped {
@@ -171,5 +178,6 @@ async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Completion {
             Ok(Completion::Fail { error: "no register".to_owned() })
         }
     };
+
     answer.unwrap_or_else(|status| without_answer(asked, format!("{:?}", status.code())))
 }

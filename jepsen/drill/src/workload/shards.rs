@@ -44,6 +44,7 @@ pub fn start(
         alters: Alters::new(random::stream(seed, &format!("alters {mode}"))),
         random: random::stream(seed, &format!("shards {mode}")),
     };
+
     tokio::spawn(client.run(record.clone()))
 }
 
@@ -64,14 +65,17 @@ impl Client {
                 let at = self.pick(|_, _| true).unwrap_or_default();
                 self.write(at).await?;
             }
+
             let limit = self.n_done.iter().copied().min().unwrap_or_default() + MAX_LEAD;
             let at = self.pick(|_, n_done| n_done < limit).unwrap_or_default();
             self.alter(at).await?;
         }
+
         let last = self.n_done.iter().copied().fold(Alters::N_KINDS, usize::max);
         while let Some(at) = self.pick(|_, n_done| n_done < last) {
             self.alter(at).await?;
         }
+
         Ok(last)
     }
 
@@ -93,6 +97,7 @@ impl Client {
                 .await
                 .context("read a definition")
         };
+
         let before = wait::until("a source", LIMIT, table_def).await?;
         wait::until(&sql, LIMIT, || async {
             // The source may have died after it had executed the statement.
@@ -102,6 +107,7 @@ impl Client {
             Ok(Some(()))
         })
         .await?;
+
         self.n_done[at] += 1;
         self.write(at).await
     }
@@ -109,6 +115,7 @@ impl Client {
     async fn write(&mut self, at: usize) -> Result<()> {
         let k = self.shards[at].k;
         let other = self.pick(|shard, _| shard.k == k).unwrap_or(at);
+
         let count = format!(
             "UPDATE {} SET n = n + 1 WHERE id = {}",
             self.shards[at].name(),
@@ -124,6 +131,7 @@ impl Client {
             "COMMIT".to_owned(),
         ];
         let opts = self.env.source_opts(k)?;
+
         wait::until("a transaction on shards", LIMIT, || async {
             let mut conn = environment::connect(opts.clone()).await?;
             for sql in &statements {
@@ -143,6 +151,7 @@ impl Client {
             .columns(self.n_done[at])
             .map(|it| format!(", {it} = {}", self.random.u64(..1_000_000)))
             .collect();
+
         match self.random.u64(..4) {
             0 => format!("DELETE FROM {name} WHERE id = {id}"),
             1 => format!("UPDATE {name} SET n = n + 1{values} WHERE id = {id}"),

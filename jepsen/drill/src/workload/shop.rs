@@ -39,6 +39,7 @@ pub fn start(record: &Record, sides: &[Opts; 2], proxies: &[Opts]) -> Vec<JoinHa
             sleep(PAUSE).await;
         }
     };
+
     let direct = (0..N_WRITERS).map(|id| Writer::new(record, sides, id, LIMIT));
     let proxied = (N_WRITERS..)
         .zip(proxies)
@@ -89,6 +90,7 @@ impl Writer {
                 .init(vec![format!("SET @writer = {id}")])
         };
         let sides = sides.clone().map(|opts| (login(opts).into(), None));
+
         Self { record: record.clone(), sides, id, process: record.process(), n: 0, limit }
     }
 
@@ -98,6 +100,7 @@ impl Writer {
             let writer = self.id;
             let n = self.n;
             let invoked = self.record.now();
+
             let sql = format!(
                 "INSERT INTO shop.orders (side, writer, n) SELECT {side}, @writer, {n} FROM DUAL \
                  WHERE (@@server_id = {TARGET_SERVER_ID}) = {side}"
@@ -122,6 +125,7 @@ async fn execute(opts: &Opts, kept: &mut Option<Conn>, sql: &str, limit: Duratio
             Err(error) => return Completion::Fail { error: format!("{error:#}") },
         },
     };
+
     let completion = match timeout(limit, conn.query_drop(sql)).await {
         Ok(Ok(())) if conn.affected_rows() == 0 => {
             Completion::Fail { error: OTHER_SIDE.to_owned() }
@@ -133,6 +137,7 @@ async fn execute(opts: &Opts, kept: &mut Option<Conn>, sql: &str, limit: Duratio
         Ok(Err(error)) => return Completion::Info { error: error.to_string() },
         Err(elapsed) => return Completion::Info { error: elapsed.to_string() },
     };
+
     *kept = Some(conn);
     completion
 }

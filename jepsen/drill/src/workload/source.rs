@@ -54,6 +54,7 @@ pub fn start(record: &Record, opts: &Opts, k: u64, plan: &Plan) -> (Ticks, Vec<J
         k,
         random: random::stream(plan.seed, &format!("{purpose} {k}")),
     };
+
     let pace = Duration::from_secs(1) / plan.tx_per_second.max(1);
     let append_pace =
         (pace * 2).max(Duration::from_millis(plan.soak_ms.unwrap_or_default() / N_SOAK_ENTRIES));
@@ -62,6 +63,7 @@ pub fn start(record: &Record, opts: &Opts, k: u64, plan: &Plan) -> (Ticks, Vec<J
         tokio::spawn(writer("bank").transfer(pace)),
         tokio::spawn(writer("entries").append(append_pace)),
     ];
+
     (ticks, tasks)
 }
 
@@ -83,6 +85,7 @@ impl Writer {
         };
         tokio::time::timeout(LIMIT, conn.query_drop(sql)).await??;
         self.conn = Some(conn);
+
         Ok(())
     }
 
@@ -103,6 +106,7 @@ impl Writer {
         while !self.record.is_stopped() {
             pace.tick().await;
             n += 1;
+
             let k = self.k;
             let token = self.random.u64(..N_TOKENS);
             let sql = format!(
@@ -130,6 +134,7 @@ impl Writer {
                  n_changes = n_changes + 1 WHERE id = {from}; UPDATE bank_{k}.accounts SET balance \
                  = balance + {amount}, n_changes = n_changes + 1 WHERE id = {to}; COMMIT"
             );
+
             let invoked = self.record.now();
             let completion = self.completion(&sql).await;
             process = self.record.done(
@@ -145,9 +150,11 @@ impl Writer {
         let mut pace = paced(every);
         let mut process = self.record.process();
         let mut n = 0;
+
         while !self.record.is_stopped() {
             pace.tick().await;
             n += 1;
+
             let k = self.k;
             let sql =
                 format!("INSERT INTO bank_{k}.entries VALUES ({k}, 0, {n}, 'entry {n} of {k}')");

@@ -27,6 +27,7 @@ const START_PACE: Duration = Duration::from_secs(1);
 pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHandle<u64> {
     let env = Arc::clone(env);
     let record = record.clone();
+
     tokio::spawn(async move {
         let mut n_moved = 0;
         for k in (1..=N_SOURCES).cycle() {
@@ -37,8 +38,10 @@ pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHa
                 }
                 tokio::time::sleep(LOOK).await;
             }
+
             if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&env, k)).await {
                 n_moved += 1;
+
                 // On a busy machine a start may take longer than `every`. Then no subtask would
                 // ever replicate.
                 let is_over =
@@ -52,6 +55,7 @@ pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHa
                 .await;
             }
         }
+
         n_moved
     })
 }
@@ -65,5 +69,6 @@ async fn send_on(env: &Environment, k: u64) -> Result<()> {
         .into_iter()
         .find(|name| *name != here)
         .context("find another worker")?;
+
     env.dmctl().ok(&["transfer-source", &data::source_id(k), &there]).await.map(|_| ())
 }

@@ -22,6 +22,7 @@ pub(super) fn request(message: &MessageDescriptor, unknown_fields: UnknownFields
         };
         (field.name().to_owned(), of_field(&field, element))
     };
+
     json!({
         "type": "object",
         "properties": message.fields().map(property).collect::<Value>(),
@@ -45,6 +46,7 @@ pub(super) fn response(message: &MessageDescriptor, schemas: &mut Value) -> Valu
             schemas[name]["properties"][field.json_name()] = of_field(&field, element);
         }
     }
+
     reference(name)
 }
 
@@ -64,10 +66,12 @@ fn of_field(field: &FieldDescriptor, element: Value) -> Value {
         (false, true) => json!({"type": "array", "items": element}),
         (false, false) => element,
     };
+
     let description = comment(&field.parent_file(), field.path());
     if !description.is_empty() && schema.get("$ref").is_none() {
         schema["description"] = description.into();
     }
+
     schema
 }
 

@@ -11,6 +11,7 @@ use crate::schema::text;
 pub(super) fn to_section(object: &Value) -> Value {
     let security = &object["security"];
     let pem = |key: &str| non_empty(text(&security[key])).map(|pem| STANDARD.encode(pem));
+
     json!({
         "host": object["host"],
         "port": object["port"],
@@ -45,6 +46,7 @@ pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
             "cert_allowed_cn": tls.cert_allowed_cn,
         })
     });
+
     json!({
         "host": db.host,
         "port": db.port,

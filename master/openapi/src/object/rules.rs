@@ -34,6 +34,7 @@ pub(super) fn of_object(task: &Value, source: &Value) -> Result<SourceRules, Err
             .or_default()
             .push(rule);
     }
+
     let mut routes = Vec::new();
     let mut filters = Vec::new();
     for (patterns, rules) in &by_patterns {
@@ -41,6 +42,7 @@ pub(super) fn of_object(task: &Value, source: &Value) -> Result<SourceRules, Err
         filters.extend(filter(*patterns, rules, &task["binlog_filter_rule"])?);
     }
     routes.dedup();
+
     Ok(SourceRules { allow_list: allow_list(&by_patterns.into_keys().collect()), routes, filters })
 }
 
@@ -54,6 +56,7 @@ pub(super) fn of_instance(instance: &Instance, filters: &mut Map<String, Value>)
         rules.entry((&route.schema_pattern, &route.table_pattern)).or_default()["target"] =
             json!({"schema": route.target_schema, "table": non_empty(&route.target_table)});
     }
+
     for (index, filter) in
         instance.filters.iter().enumerate().filter(|(_, filter)| filter.action == "Ignore")
     {
@@ -63,6 +66,7 @@ pub(super) fn of_instance(instance: &Instance, filters: &mut Map<String, Value>)
         filters
             .insert(name, json!({"ignore_event": filter.events, "ignore_sql": filter.sql_pattern}));
     }
+
     // Each rule also selects tables, so a route for one table must not narrow the selection to that
     // table.
     if !rules.is_empty() || *list != block_allow::Rule::default() {
@@ -72,10 +76,12 @@ pub(super) fn of_instance(instance: &Instance, filters: &mut Map<String, Value>)
             rules.entry((schema, if has_table_rules { table } else { "" })).or_default();
         }
     }
+
     let complete = |((schema, table), mut rule): (Patterns<'_>, Value)| {
         rule["source"] = json!({"source_name": source, "schema": schema, "table": table});
         rule
     };
+
     rules.into_iter().map(complete).collect()
 }
 
@@ -88,6 +94,7 @@ pub(super) fn selection(list: &block_allow::Rule) -> Value {
     let essential: Vec<_> = all.iter().filter(|it| !is_covered(it)).collect();
     let is_narrowed = list.do_tables.iter().any(|table| !list.do_dbs.contains(&table.db_name));
     let narrowing: &[String] = if is_narrowed { &list.do_dbs } else { &[] };
+
     json!([
         essential,
         narrowing,
@@ -117,10 +124,12 @@ fn allow_list(patterns: &BTreeSet<Patterns<'_>>) -> block_allow::Rule {
         let partial = tables.iter().map(|(schema, _)| *schema).collect();
         tables.extend(schemas.difference(&partial).map(|schema| (*schema, "*")));
     }
+
     let table = |(schema, table): Patterns<'_>| block_allow::TablePattern {
         db_name: schema.into(),
         tbl_name: table.into(),
     };
+
     block_allow::Rule {
         do_dbs: schemas.into_iter().map(str::to_owned).collect(),
         do_tables: tables.into_iter().map(table).collect(),
@@ -131,6 +140,7 @@ fn allow_list(patterns: &BTreeSet<Patterns<'_>>) -> block_allow::Rule {
 fn route((schema, table): Patterns<'_>, target: &Value) -> Option<route::Rule> {
     let target_schema = text(&target["schema"]);
     let target_table = text(&target["table"]);
+
     (!target_schema.is_empty() || !target_table.is_empty()).then(|| route::Rule {
         schema_pattern: schema.into(),
         table_pattern: table.into(),
@@ -153,6 +163,7 @@ fn filter(
         action: "Ignore".into(),
         ..Default::default()
     };
+
     let names: BTreeSet<&str> =
         rules.iter().flat_map(|rule| items(&rule["binlog_filter_rule"])).map(text).collect();
     for name in names {
@@ -166,5 +177,6 @@ fn filter(
             .sql_pattern
             .extend(items(&found["ignore_sql"]).iter().map(|pattern| text(pattern).to_owned()));
     }
+
     Ok((!filter.events.is_empty() || !filter.sql_pattern.is_empty()).then_some(filter))
 }

@@ -31,6 +31,7 @@ pub fn from_config(source: &SourceConfig) -> Value {
             "relay_dir": url_credentials(&source.relay_dir),
         },
     });
+
     overlay(&mut object, &connection::from_section(&source.from, SourceConfig::DEFAULT_PORT));
     without_nulls(object)
 }
@@ -53,11 +54,14 @@ pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
     if object["password"].is_null() {
         object["password"] = MASK.into();
     }
+
     let shown = from_config(&stored);
+
     // Clients of the original DM do not know this field.
     if object["read_replica"].is_null() {
         object["read_replica"] = shown["read_replica"].clone();
     }
+
     // Tasks may depend on the relay log, so its omitted fields keep their values.
     let mut relay = shown["relay_config"].clone();
     overlay(&mut relay, &without_nulls(object["relay_config"].take()));
@@ -65,16 +69,20 @@ pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
         relay["relay_dir"] = stored.relay_dir.as_str().into();
     }
     object["relay_config"] = relay;
+
     let object = unmask(object, &shown)?;
     let mut keys = keys_of_file(file, &stored)?;
     let mut changed = keys_of_object(&object)?;
     changed["from"]["session"] = keys["from"]["session"].clone();
+
     if object["security"].is_object() {
         for key in ["ssl-verify-identity", "ssl-skip-verify"] {
             changed["from"]["security"][key] = keys["from"]["security"][key].clone();
         }
     }
+
     overlay(&mut keys, &changed);
+
     Ok(yaml::render(&keys))
 }
 
@@ -99,14 +107,17 @@ fn keys_of_object(object: &Value) -> Result<Value, Error> {
     let purge = &object["purge"];
     let relay = &object["relay_config"];
     let replica = &object["read_replica"];
+
     if text(&relay["relay_dir"]).contains(MASK) {
         return Err(Error::MaskedSecret);
     }
+
     // Default values stay out of the file.
     let given = |key: &str| {
         relay.get(key).filter(|value| **value != "" && **value != false && **value != "relay-dir")
     };
     let unless = |key: &str, default: i64| purge.get(key).filter(|value| **value != default);
+
     Ok(json!({
         "source-id": object["source_name"],
         "enable": object["enable"],
@@ -140,6 +151,7 @@ fn keys_of_file(file: &str, parsed: &SourceConfig) -> Result<Value, Error> {
         )
     };
     let mut keys = serde_saphyr::from_str(file).map_err(unreadable)?;
+
     // Untyped YAML would turn a password such as `00123` into a number.
     overlay(
         &mut keys,
@@ -149,6 +161,7 @@ fn keys_of_file(file: &str, parsed: &SourceConfig) -> Result<Value, Error> {
             "filters": parsed.filters,
         }),
     );
+
     Ok(keys)
 }
 

@@ -29,7 +29,9 @@ pub fn from_config(task: &TaskConfig) -> Value {
     for (key, value) in task.throttle.changed_settings() {
         object["throttle"][key] = json!(value);
     }
+
     let mut omitted = omitted_settings(task, &object);
+
     // DM's object has no `validator`, so it appears only if the defaults do not apply.
     if omitted.iter().any(|name| name.starts_with("validate.")) {
         for (index, instance) in task.instances.iter().enumerate() {
@@ -38,9 +40,11 @@ pub fn from_config(task: &TaskConfig) -> Value {
         }
         omitted = omitted_settings(task, &object);
     }
+
     if !omitted.is_empty() {
         object["omitted_settings"] = json!(omitted);
     }
+
     object
 }
 
@@ -59,6 +63,7 @@ pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
     if let Some(throttle) = stored.get("throttle").filter(|_| object["throttle"].is_null()) {
         object["throttle"] = throttle.clone();
     }
+
     let stored = items(&stored["source_config"]["source_conf"]);
     for source in object["source_config"]["source_conf"].as_array_mut().into_iter().flatten() {
         let old = stored.iter().find(|it| it["source_name"] == source["source_name"]);
@@ -68,6 +73,7 @@ pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
             source["validator"] = validator.clone();
         }
     }
+
     object
 }
 
@@ -94,6 +100,7 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
     check_rules(object)?;
     let full = &object["source_config"]["full_migrate_conf"];
     let incremental = &object["source_config"]["incr_migrate_conf"];
+
     // Clients must send `on_duplicate`, so `replace` is no consent to lose rows when shards
     // collide.
     let on_duplicate = full
@@ -131,11 +138,14 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
             "safe-mode-duration": incremental["safe_mode_duration"],
         }},
     });
+
     let sources = items(&object["source_config"]["source_conf"]).iter();
     file["mysql-instances"] =
         sources.map(|source| instance(object, source, &mut file)).collect::<Result<_, _>>()?;
+
     let mut throttle = dm_config::task::throttle::Throttle::default();
     entries(&object["throttle"]).try_for_each(|(key, value)| throttle.set(key, text(value)))?;
+
     Ok(yaml::render(&file) + &throttle.to_yaml())
 }
 
@@ -153,6 +163,7 @@ fn check_rules(object: &Value) -> Result<(), Error> {
     if sources.len() != items(&object["source_config"]["source_conf"]).len() {
         return Err(Error::Invalid("source_conf names a source twice".into()));
     }
+
     for rule in items(&object["table_migrate_rule"]) {
         // After a typing error here, the intended source would have no rules and migrate
         // everything.
@@ -162,6 +173,7 @@ fn check_rules(object: &Value) -> Result<(), Error> {
                 "table_migrate_rule names source {source:?}, but source_conf does not"
             )));
         }
+
         for name in items(&rule["binlog_filter_rule"]) {
             filter_bytes += object["binlog_filter_rule"][text(name)].to_string().len();
             if filter_bytes > MAX_FILTER_BYTES {
@@ -171,6 +183,7 @@ fn check_rules(object: &Value) -> Result<(), Error> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -182,17 +195,20 @@ fn instance(object: &Value, source: &Value, file: &mut Value) -> Result<Value, E
         file[section][&name] = rule;
         name
     };
+
     let list = (!rules.allow_list.do_dbs.is_empty())
         .then(|| add("block-allow-list", "tables", json!(rules.allow_list)));
     let routes: Vec<_> =
         rules.routes.iter().map(|route| add("routes", "route", json!(route))).collect();
     let filters: Vec<_> =
         rules.filters.iter().map(|filter| add("filters", "filter", json!(filter))).collect();
+
     let validator: Map<String, Value> = entries(&source["validator"])
         .map(|(key, value)| (key.replace('_', "-"), value.clone()))
         .collect();
     let validator =
         (!validator.is_empty()).then(|| add("validators", "validator", Value::Object(validator)));
+
     Ok(json!({
         "source-id": source["source_name"],
         "meta": {
@@ -223,14 +239,17 @@ fn describe(task: &TaskConfig) -> Value {
             task.target_database(None).is_ok_and(|db| foreign_key_checks(&db.session).is_some());
         target["session"] = json!({"foreign_key_checks": if is_on { "1" } else { "0" }});
     }
+
     let mut filters = Map::new();
     let rules: Vec<_> =
         task.instances.iter().flat_map(|it| rules::of_instance(it, &mut filters)).collect();
     let first = task.instances.first();
     let mut source_config = first.map(describe_units).unwrap_or_default();
     source_config["source_conf"] = task.instances.iter().map(describe_source).collect();
+
     let on_duplicate =
         first.map(|it| it.load.on_duplicate_logical).filter(|it| *it != OnDuplicate::Auto);
+
     without_nulls(json!({
         "name": task.name.as_str(),
         "task_mode": if task.mode == TaskMode::LoadAndSync { TaskMode::Load } else { task.mode },
@@ -294,6 +313,7 @@ fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
     let mut top = json!(task);
     top["instances"] = Value::Null;
     top["target"] = json!(task.target_database(None).ok());
+
     let mut scopes = vec![("", top)];
     for instance in &task.instances {
         let mut fields = json!(instance);
@@ -301,13 +321,16 @@ fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
         if task.mode != TaskMode::Dump && !task.mode.reads_dump() {
             fields["load"]["dir"] = Value::Null;
         }
+
         for unordered in ["routes", "filters"] {
             fields[unordered] = json!(
                 items(&fields[unordered]).iter().map(Value::to_string).collect::<BTreeSet<_>>()
             );
         }
+
         scopes.push((instance.source_id.as_str(), fields));
     }
+
     let mut all = BTreeSet::new();
     for (source, fields) in &scopes {
         let mut add = |name: &str, value: &Value| {
@@ -322,5 +345,6 @@ fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
             }
         }
     }
+
     all
 }

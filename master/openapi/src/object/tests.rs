@@ -24,6 +24,7 @@ fn task_object(rules: &[Value]) -> Value {
         },
         "source_config": {"source_conf": [{"source_name": "s"}]},
     });
+
     parse("Task", object.to_string().as_bytes()).unwrap()
 }
 
@@ -73,6 +74,7 @@ fn reading_and_writing_back_changes_no_task_that_the_api_created() {
     all[0]["target"] = json!({"schema": "c", "table": "z"});
     all[1]["target"] = json!({"schema": "c"});
     all[2]["binlog_filter_rule"] = json!(["a", "b"]);
+
     for subset in 0..1 << all.len() {
         let rules: Vec<_> = (0..all.len())
             .filter(|bit| subset >> bit & 1 == 1)
@@ -82,6 +84,7 @@ fn reading_and_writing_back_changes_no_task_that_the_api_created() {
         let read = parse("Task", task::from_config(&created).to_string().as_bytes()).unwrap();
         assert_eq!(config(&read), created);
     }
+
     assert_eq!(config(&task_object(&all)).instances[0].filters[0].events, ["delete", "drop table"]);
 }
 
@@ -157,6 +160,7 @@ fn masked_secrets_are_restored_only_for_the_same_target() {
     let masked = mask(stored.clone());
     assert!(!masked.to_string().contains("secret"));
     assert_eq!(unmask(masked.clone(), &stored).unwrap(), stored);
+
     for (key, value) in
         [("host", json!("elsewhere")), ("user", json!("root")), ("security", Value::Null)]
     {
@@ -174,6 +178,7 @@ fn a_source_keeps_the_keys_that_its_object_lacks() {
                 enable-gtid: true\n\
                 from: {host: 'h,i:2', port: 1, user: u, password: 00123, session: {a: b}, \
                 security: {ssl-skip-verify: true}}";
+
     let parse = |file: &str| SourceConfig::parse(file).unwrap().0;
     let object = mask(source::from_config(&parse(file)));
     assert_eq!(parse(&source::update_file(file, object).unwrap()), parse(file));
@@ -217,6 +222,7 @@ fn an_update_sets_keeps_and_replaces_an_external_password() {
 fn an_update_keeps_the_read_replica_unless_it_names_another() {
     let mut object = json!({"source_name": "s", "host": "a", "port": 3307, "user": "u"});
     object["read_replica"] = json!({"host": "b", "validate": true});
+
     let file = source::to_file(&object).unwrap();
     let mut updated = |replica| {
         object["read_replica"] = replica;
@@ -224,6 +230,7 @@ fn an_update_keeps_the_read_replica_unless_it_names_another() {
         source::from_config(&dm_config::SourceConfig::parse(&file).unwrap().0)["read_replica"]
             .clone()
     };
+
     assert_eq!(updated(json!(null)), json!({"host": "b", "port": 3307, "validate": true}));
     assert_eq!(
         updated(json!({"host": "c", "port": 1})),

@@ -31,6 +31,7 @@ fn entry(key: &str, value: &Value) -> Vec<String> {
     let is_plain =
         !key.is_empty() && key.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
     let key = if is_plain { key.to_owned() } else { quoted(key) };
+
     match lines(value).as_slice() {
         [] => Vec::new(),
         [scalar] if !value.is_object() && !value.is_array() => vec![format!("{key}: {scalar}")],
@@ -55,5 +56,6 @@ fn quoted(text: &str) -> String {
         }
         _ => character.to_string(),
     };
+
     format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }

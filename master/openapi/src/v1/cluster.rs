@@ -28,9 +28,11 @@ pub(super) async fn masters(call: &Call<'_>) -> Outcome {
             "addr": addr,
         })
     };
+
     let lists = members
         .iter()
         .filter_map(|it| if let Member::Master(list) = it { Some(&list.masters) } else { None });
+
     Ok(lists.flatten().map(describe).collect())
 }
 
@@ -44,9 +46,11 @@ pub(super) async fn workers(call: &Call<'_>) -> Outcome {
             "bound_source_name": it.source,
         })
     };
+
     let lists = members
         .iter()
         .filter_map(|it| if let Member::Worker(list) = it { Some(&list.workers) } else { None });
+
     Ok(lists.flatten().map(describe).collect())
 }
 

@@ -22,6 +22,7 @@ pub(super) async fn create(call: &Call<'_>) -> Outcome {
         ..Default::default()
     };
     call.run(request).await?;
+
     Ok(mask(call.body["source"].clone()))
 }
 
@@ -33,6 +34,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
     if call.flag("with_status") {
         add_status(call, &mut sources).await?;
     }
+
     Ok(sources.into())
 }
 
@@ -63,11 +65,13 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let sources = vec![call.parameter(NAME)];
     let op = pb::SourceOp::StopSource.into();
     let remove = pb::OperateSourceRequest { op, source_id: sources.clone(), ..Default::default() };
+
     // Tried first, so that a caller who may not remove the source does not remove its subtasks.
     match call.run(remove.clone()).await {
         Err(Failure::Command(_)) if call.flag("force") => {}
         result => return result.map(|_| Value::Null),
     }
+
     for task in items(&with_status(call).await?["task_name_list"]) {
         let op = pb::TaskOp::Delete.into();
         let name = text(task).to_owned();
@@ -80,6 +84,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
         };
         on_all_sources(call.run(stop).await?.sources)?;
     }
+
     call.run(remove).await.map(|_| Value::Null)
 }
 
@@ -112,6 +117,7 @@ pub(super) async fn enable_relay(call: &Call<'_>) -> Outcome {
         relay_binlog_gtid,
         relay_dir,
     };
+
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 
@@ -155,5 +161,6 @@ async fn add_status(call: &Call<'_>, sources: &mut [Value]) -> Outcome<()> {
         source["task_name_list"] =
             report.iter().flat_map(|it| &it.sub_task_status).map(|it| json!(it.name)).collect();
     }
+
     Ok(())
 }

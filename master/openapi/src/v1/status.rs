@@ -28,6 +28,7 @@ pub(super) fn with_relay(report: &pb::QueryStatusResponse) -> Value {
             status["error_msg"] = text.into();
         }
     }
+
     status
 }
 
@@ -51,11 +52,13 @@ pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTask
         "caught_up": subtask.is_caught_up(),
         "actor": subtask.actor(),
     });
+
     if !report.result || subtask.report_age_ms > SILENCE_MS {
         (status["stage"], status["unit"], status["error_msg"]) =
             (json!(""), json!(""), json!(report.msg));
         return status;
     }
+
     // Generated clients reject the transitional stages, which DM's document does not list.
     status["stage"] = json!(match subtask.stage() {
         Stage::New | Stage::Running | Stage::Resuming | Stage::Pausing | Stage::Stopping =>
@@ -65,6 +68,7 @@ pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTask
     });
     status["unit"] = json!(subtask.unit().as_str_name());
     status["unresolved_ddl_lock_id"] = json!(subtask.unresolved_ddl_lock_id);
+
     match &subtask.status {
         Some(Status::Load(copy)) => {
             (status["dump_status"], status["load_status"]) = (dump(copy), load(copy))
@@ -72,12 +76,14 @@ pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTask
         Some(Status::Sync(replication)) => status["sync_status"] = sync(replication),
         Some(Status::Msg(_) | Status::Check(_) | Status::Dump(_)) | None => {}
     }
+
     let of_tables =
         subtask.failed_tables().map(|it| format!("table {}: {}\n", it.table, it.reason));
     let text: String = errors(subtask.result.as_ref()).unwrap_or_else(|| of_tables.collect());
     if !text.is_empty() {
         status["error_msg"] = text.into();
     }
+
     status
 }
 
@@ -102,10 +108,12 @@ fn load(copy: &pb::LoadStatus) -> Value {
         "meta_binlog_gtid": copy.meta_binlog_gtid,
         "bps": copy.bps,
     });
+
     // DM's clients take a `sync_status` to mean that the copy is complete.
     if let Some(replication) = &copy.replication {
         status["replication"] = sync(replication);
     }
+
     status
 }
 
@@ -120,6 +128,7 @@ fn sync(sync: &pb::SyncStatus) -> Value {
         })
     };
     let groups: Vec<_> = sync.unresolved_groups.iter().map(group).collect();
+
     json!({
         "total_events": sync.total_events,
         "total_tps": sync.total_tps,
@@ -145,6 +154,7 @@ fn errors(result: Option<&pb::ProcessResult>) -> Option<String> {
         let mut parts = vec![format!(
             "[code={err_code}:class={err_class}:scope={err_scope}:level={err_level}]"
         )];
+
         let texts = [
             ("Message", &error.message),
             ("RawCause", &error.raw_cause),
@@ -156,8 +166,10 @@ fn errors(result: Option<&pb::ProcessResult>) -> Option<String> {
                 .filter(|(_, text)| !text.is_empty())
                 .map(|(title, text)| format!("{title}: {text}")),
         );
+
         parts.join(", ") + "\n"
     };
+
     result
         .filter(|result| !result.errors.is_empty())
         .map(|result| result.errors.iter().map(line).collect())

@@ -39,6 +39,7 @@ pub(super) async fn update(call: &Call<'_>) -> Outcome {
         )
         .into());
     }
+
     operate(call, SchemaOp::SetSchema).await.map(|_| Value::Null)
 }
 

@@ -31,6 +31,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
     if let Some(sources) = call.parameters.get("source_name_list") {
         tasks.retain(|it| task::sources(it) == items(sources).iter().map(text).collect());
     }
+
     let stage = call.parameters.get("stage");
     if stage.is_some() || call.flag("with_status") {
         let mut statuses = statuses(call).await?;
@@ -42,6 +43,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
             stage.is_none_or(|stage| subtasks.iter().all(|subtask| subtask["stage"] == *stage))
         });
     }
+
     Ok(tasks.into())
 }
 
@@ -65,12 +67,14 @@ pub(super) async fn start(call: &Call<'_>) -> Outcome {
     if let Some(duration) = duration(call, "safe_mode_time_duration")? {
         store_safe_mode_duration(call, duration).await?;
     }
+
     let request = pb::LaunchTaskRequest {
         task: call.parameter(NAME),
         sources: call.sources(),
         remove_meta: call.body["remove_meta"] == true,
         start_time: text(&call.body["start_time"]).to_owned(),
     };
+
     call.object(request).await
 }
 
@@ -81,6 +85,7 @@ pub(super) async fn stop(call: &Call<'_>) -> Outcome {
     let response = call
         .run(pb::OperateTaskRequest { op, name, sources: call.sources(), ..Default::default() })
         .await?;
+
     on_all_sources(response.sources).map(|_| Value::Null)
 }
 
@@ -94,6 +99,7 @@ pub(super) async fn convert(call: &Call<'_>) -> Outcome {
         }
     };
     let (config, _) = TaskConfig::parse(&file).map_err(Error::from)?;
+
     Ok(json!({
         "task": given.unwrap_or_else(|| task::from_config(&config)),
         "task_config_file": file,
@@ -107,6 +113,7 @@ async fn put(call: &Call<'_>, op: pb::ObjectOp, task: &Value) -> Outcome {
         object: task.to_string(),
     };
     let report = call.run(request).await?.msg;
+
     Ok(json!({"task": mask(task.clone()), "check_result": report}))
 }
 
@@ -122,6 +129,7 @@ async fn statuses(call: &Call<'_>) -> Outcome<BTreeMap<String, Vec<Value>>> {
                 .push(status::of_subtask(&report, subtask));
         }
     }
+
     Ok(by_task)
 }
 
@@ -134,6 +142,7 @@ async fn store_safe_mode_duration(call: &Call<'_>, duration: GoDuration) -> Outc
         *setting = duration.to_string().into();
         put(call, pb::ObjectOp::UpdateObject, &task).await?;
     }
+
     Ok(())
 }
 

@@ -83,6 +83,7 @@ proptest! {
             prop_assert_eq!(&read, &state);
             prop_assert_eq!(encode_state(&read), bytes);
         }
+
         prop_assert!(state.to_parts().tasks.len() == 1 && !state.to_parts().meta.is_empty());
     }
 

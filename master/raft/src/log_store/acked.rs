@@ -53,8 +53,10 @@ impl AckedMark {
                 n => n_read += n,
             }
         }
+
         let newest = bytes.chunks_exact(SLOT).filter_map(read_slot).max();
         let (serial, index, vote) = newest.unwrap_or_default();
+
         Ok(Self { file, serial, index, vote, unsynced: 0 })
     }
 
@@ -81,11 +83,13 @@ impl AckedMark {
         if index <= self.index {
             return Ok(());
         }
+
         self.write(index)?;
         self.unsynced += 1;
         if self.unsynced >= SYNC_EVERY {
             self.sync()?;
         }
+
         Ok(())
     }
 
@@ -94,6 +98,7 @@ impl AckedMark {
         if index >= self.index {
             return Ok(());
         }
+
         // Both slots are written, so that the older value cannot come back.
         self.write(index)?;
         self.write(index)?;
@@ -108,12 +113,14 @@ impl AckedMark {
     fn write(&mut self, index: u64) -> io::Result<()> {
         self.serial += 1;
         self.index = index;
+
         let mut slot = [0u8; SLOT];
         slot[..8].copy_from_slice(&self.serial.to_le_bytes());
         slot[8..16].copy_from_slice(&index.to_le_bytes());
         slot[16..24].copy_from_slice(&self.vote.term.to_le_bytes());
         slot[24..32].copy_from_slice(&self.vote.node.to_le_bytes());
         slot[32] = self.vote.committed.into();
+
         let crc = crc32fast::hash(&slot[..CHECKED]);
         slot[CHECKED..].copy_from_slice(&crc.to_le_bytes());
         self.file.write_all_at(&slot, (self.serial % 2) * SLOT as u64)
@@ -127,6 +134,7 @@ fn read_slot(slot: &[u8]) -> Option<(u64, u64, MarkedVote)> {
     let serial = number(0..8)?;
     let vote =
         MarkedVote { term: number(16..24)?, node: number(24..32)?, committed: slot[32] != 0 };
+
     (crc == crc32fast::hash(&slot[..CHECKED]) && serial > 0).then_some((
         serial,
         number(8..16)?,

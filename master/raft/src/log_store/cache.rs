@@ -97,6 +97,7 @@ mod tests {
                 10,
             );
         }
+
         cache
     }
 
@@ -108,10 +109,12 @@ mod tests {
     fn entries_not_on_disk_are_never_pushed_out() {
         let mut cache = filled(20, 3);
         assert_eq!(indexes(&cache, 0, 4, usize::MAX), [0, 1, 2, 3]);
+
         cache.flushed(0);
         assert_eq!(indexes(&cache, 1, 4, usize::MAX), [1, 2, 3]);
         assert!(indexes(&cache, 0, 4, usize::MAX).is_empty());
         assert_eq!(cache.first_from(0), Some(1));
+
         cache.flushed(3);
         assert_eq!(indexes(&cache, 2, 4, usize::MAX), [2, 3]);
     }
@@ -123,6 +126,7 @@ mod tests {
             cache.load(entry, 10);
             assert!(cache.n_bytes <= 35);
         }
+
         assert_eq!(indexes(&cache, 97, 100, usize::MAX), [97, 98, 99]);
         assert_eq!(cache.first_from(0), Some(97));
     }

@@ -29,6 +29,7 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
+
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_background_jobs(2);
     options.set_max_total_wal_size(64 * MIB as u64);
@@ -36,6 +37,7 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
     options.set_max_open_files(256);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 * MIB);
+
     let block_cache = Cache::new_lru_cache(16 * MIB);
     let families = [keys::CF_LOG, keys::CF_META].map(|name| {
         let mut family = Options::default();
@@ -46,6 +48,7 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
         family.set_block_based_table_factory(&blocks);
         ColumnFamilyDescriptor::new(name, family)
     });
+
     DB::open_cf_descriptors(&options, path, families).map_err(|error| match error.kind() {
         ErrorKind::Corruption => Error::DamagedLog(error),
         _ => match unknown_family(&options, path) {
@@ -97,6 +100,7 @@ pub(crate) fn read_peers(database: &DB) -> Result<BTreeMap<u64, String>, Error> 
             peers.insert(node, store);
         }
     }
+
     Ok(peers)
 }
 
@@ -116,6 +120,7 @@ pub(crate) fn for_each_entry(
         };
         visit(index, value.into_vec().into())?;
     }
+
     Ok(())
 }
 
@@ -137,11 +142,14 @@ pub(crate) fn read_entries(
         if index >= end {
             break;
         }
+
         n_bytes = n_bytes.saturating_add(value.len());
         if n_bytes > max_bytes && !entries.is_empty() {
             break;
         }
+
         entries.push(entry_codec::decode(&value.into_vec().into())?);
     }
+
     Ok(entries)
 }

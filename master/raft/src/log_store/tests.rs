@@ -63,10 +63,12 @@ async fn everything_written_is_there_after_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(dir.path()).unwrap();
     assert!(store.identity().is_none() && !store.has_log());
+
     let identity = StoreIdentity { cluster_id: "c".into(), node_id: 3, store_uuid: "s".into() };
     store.set_identity(identity.clone()).await.unwrap();
     assert_eq!(store.remember_peer(7, "store-7").await.unwrap(), "store-7");
     assert_eq!(store.remember_peer(7, "another").await.unwrap(), "store-7");
+
     store.blocking_append(entries(0..20)).await.unwrap();
     store.save_vote(&Vote::new_committed(4, 2)).await.unwrap();
     store.truncate_after(Some(id(14))).await.unwrap();
@@ -79,6 +81,7 @@ async fn everything_written_is_there_after_reopening() {
     assert_eq!(store.peer_store(7).as_deref(), Some("store-7"));
     assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new_committed(4, 2)));
     assert_eq!(store.read_committed().await.unwrap(), Some(id(9)));
+
     let state = store.get_log_state().await.unwrap();
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(4)), Some(id(14))));
     assert_eq!(log_of(&mut store).await, (5..15).collect::<Vec<_>>());
@@ -116,6 +119,7 @@ async fn entries_beyond_the_cache_are_read_from_disk() {
     store.blocking_append(entries(0..50)).await.unwrap();
     store.shared.cache.write().purge(29);
     assert_eq!(store.try_get_log_entries(10..50).await.unwrap(), entries(10..50));
+
     let some = store.entries(10, 50, 300).await.unwrap();
     assert_eq!(some, entries(10..10 + some.len() as u64));
     assert!(!some.is_empty() && some.len() < 5);
@@ -132,9 +136,11 @@ async fn a_stream_of_entries_reads_no_more_than_is_taken() {
     store.blocking_append((0..5).map(large)).await.unwrap();
     let all: Vec<LogEntry> = store.clone().entries_stream(1..5).await.try_collect().await.unwrap();
     assert_eq!(all, (1..5).map(large).collect::<Vec<_>>());
+
     let mut reader = store.clone();
     let mut entries = std::pin::pin!(reader.entries_stream(0..5).await);
     assert_eq!(entries.try_next().await.unwrap(), Some(large(0)));
+
     // entries that were not read yet are not in memory
     store.truncate_after(Some(id(1))).await.unwrap();
     assert_eq!(entries.try_next().await.unwrap(), Some(large(1)));
@@ -147,6 +153,7 @@ async fn a_log_that_lost_acknowledged_entries_is_refused() {
     let mut store = LogStore::open(dir.path()).unwrap();
     store.blocking_append(entries(0..10)).await.unwrap();
     drop(store);
+
     let database = database::open(&dir.path().join("db")).unwrap();
     database.delete_cf(database::family(&database, keys::CF_LOG), keys::entry(9)).unwrap();
     drop(database);

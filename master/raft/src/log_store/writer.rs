@@ -92,6 +92,7 @@ impl WriteSamples {
     fn add(&mut self, took: Duration, n_entries: u64) {
         self.n_batches += 1;
         self.n_entries += n_entries;
+
         if self.recent.len() < MAX_SAMPLES {
             self.recent.push(took);
         } else {
@@ -141,6 +142,7 @@ impl LogWriter {
             samples: Arc::clone(&samples),
             failed: None,
         };
+
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
             dm_runtime::threads::priority::raise();
             while let Ok(first) = queue.recv() {
@@ -151,10 +153,12 @@ impl LogWriter {
                 }
                 state.write(batch);
             }
+
             if let Err(error) = state.acked.sync() {
                 tracing::warn!(%error, "cannot sync the mark of acknowledged entries");
             }
         })?;
+
         Ok(Self { jobs: Some(jobs), thread: Some(thread), samples })
     }
 
@@ -167,12 +171,14 @@ impl LogWriter {
         let samples = self.samples.lock();
         let mut sorted = samples.recent.clone();
         sorted.sort_unstable();
+
         let at = |percent: usize| {
             sorted
                 .get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1)))
                 .copied()
                 .unwrap_or_default()
         };
+
         WriteStats {
             n_batches: samples.n_batches,
             n_entries: samples.n_entries,
@@ -219,11 +225,13 @@ impl WriterState {
             tracing::error!(%error, "a write to the log failed; this master stops");
             self.failed = Some(error.to_string());
         }
+
         for job in jobs {
             let answer = match &result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             };
+
             match job {
                 WriteJob::Append { callback, .. } => callback.io_completed(answer),
                 WriteJob::Truncate { done, .. }
@@ -244,6 +252,7 @@ impl WriterState {
         let mut last = None;
         let mut vote = None;
         let mut n_entries = 0;
+
         for job in jobs {
             match job {
                 WriteJob::Append { entries, .. } => {
@@ -273,9 +282,11 @@ impl WriterState {
                 }
             }
         }
+
         let started = Instant::now();
         self.medium.write_synced(&self.database, batch)?;
         self.samples.lock().add(started.elapsed(), n_entries);
+
         if let Some(vote) = vote {
             // written before the answer, so that this file has every vote that was given
             tracing::info!(
@@ -286,10 +297,12 @@ impl WriterState {
             );
             self.acked.voted(marked(&vote))?;
         }
+
         if let Some(last) = last {
             self.acked.raise(last)?;
             self.cache.write().flushed(last);
         }
+
         Ok(())
     }
 }

@@ -144,11 +144,13 @@ impl Peer {
             header: Some(self.peers.header(self.target)),
             ..Default::default()
         };
+
         let counter = Arc::clone(&waiting);
         let requests = stream::once(async { opening }).chain(input.map(move |request| {
             counter.fetch_add(1, Ordering::Relaxed);
             append_to(request)
         }));
+
         let replies = self
             .call(RPCTypes::AppendEntries, STREAM_START, client.append_stream(requests))
             .await?;
@@ -180,6 +182,7 @@ impl Peer {
                 }
             }
         });
+
         Ok(Box::pin(output))
     }
 }
@@ -204,13 +207,16 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 let output: BoxStream<'s, _> = self.stream(input).await?;
                 return Ok(output);
             }
+
             // A heartbeat is a single request and needs no stream.
             let Some(request) = input.next().await else {
                 let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
                 return Ok(nothing);
             };
+
             let result = self.heartbeat(request, option.hard_ttl()).await?;
             let output: BoxStream<'s, _> = Box::pin(stream::once(async { Ok(result) }));
+
             Ok(output)
         })
     }
@@ -258,6 +264,7 @@ impl NetSnapshot<TypeConfig> for Peer {
             data: Bytes::new(),
         };
         let data = snapshot.snapshot;
+
         // The time limit grows with every 8 MiB, so that a large state can be sent over a slow
         // connection.
         let limit =
@@ -266,11 +273,13 @@ impl NetSnapshot<TypeConfig> for Peer {
             data: data.slice(at..data.len().min(at + CHUNK_BYTES)),
             ..Default::default()
         });
+
         let call = client.snapshot(stream::iter(std::iter::once(first).chain(chunks)));
         let reply = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             reply = self.call(RPCTypes::InstallSnapshot, limit, call) => reply?,
         };
+
         Ok(SnapshotResponse::new(wire::vote_required(&reply.vote).map_err(malformed)?))
     }
 }
@@ -291,6 +300,7 @@ impl NetTransferLeader<TypeConfig> for Peer {
         let reply = self
             .call(RPCTypes::TransferLeader, option.hard_ttl(), client.transfer_leader(message))
             .await?;
+
         match reply.result {
             Some(pb::transfer_reply::Result::Accepted(_)) => Ok(Ok(())),
             Some(pb::transfer_reply::Result::VoteChanged(votes)) => {

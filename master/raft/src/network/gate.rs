@@ -22,6 +22,7 @@ impl Gate {
         if request.metadata().contains_key("origin") {
             return Err(Denial::CrossSite);
         }
+
         let state = self.applied.state();
         let cluster_token = token::of_cluster().map(Digest::of);
         let policy = Policy {
@@ -30,6 +31,7 @@ impl Gate {
             cluster_token,
             has_tls: self.has_tls,
         };
+
         let identity = token::of_request(request.metadata())
             .and_then(|token| policy.identify(token))
             .or_else(|| {
@@ -38,6 +40,7 @@ impl Gate {
                     .get::<PeerNames>()
                     .map(|names| Identity::Certificate(names.0.clone()))
             });
+
         policy.require(&identity.unwrap_or(Identity::Anonymous), Role::Master)
     }
 }

@@ -87,6 +87,7 @@ impl PeerService {
             vote.leadership_transfer_from =
                 transferring_leader(&vote.vote, self.raft.metrics().borrow_watched().vote);
         }
+
         Ok(vote)
     }
 
@@ -109,6 +110,7 @@ impl PeerService {
                 member.name
             )));
         }
+
         self.register(member).await.map(|_| ())
     }
 
@@ -124,6 +126,7 @@ impl PeerService {
             },
             knows_version: member.knows_version,
         });
+
         let proposal = codec::encode_command(&Entry::new(now(), command));
         let response = self.raft.client_write(Proposal(proposal)).await.map_err(unavailable)?;
         match response.data.0 {
@@ -168,11 +171,13 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 
 fn append_reply(result: AppendResult<TypeConfig>) -> pb::AppendReply {
     use pb::append_reply::Result as Wire;
+
     let result = match result {
         Ok(matched) => Wire::Matched(pb::Matched { log_id: matched.as_ref().map(wire::log_id_to) }),
         Err(AppendError::Conflict { log_id, .. }) => Wire::Conflict(wire::log_id_to(&log_id)),
         Err(AppendError::HigherVote(vote)) => Wire::HigherVote(wire::vote_to(&vote)),
     };
+
     pb::AppendReply { result: Some(result) }
 }
 
@@ -186,11 +191,13 @@ fn requests(
     futures::stream::unfold(messages, move |mut messages| {
         let peers = Arc::clone(&peers);
         let stop = stop.clone();
+
         async move {
             let message = stop.run_until_cancelled(messages.next()).await??;
             let request = message.map_err(|status| status.to_string()).and_then(|message| {
                 PeerService::append_request(message).map_err(|error| error.to_string())
             });
+
             match request {
                 Ok(request) => {
                     peers.heard_leader();
@@ -214,6 +221,7 @@ impl RaftPeer for PeerService {
         let request = request.into_inner();
         let identity = self.peers.identity();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+
         // The address book has the caller's store even if this node has never exchanged a message
         // with it.
         let state = self.applied.state();
@@ -221,6 +229,7 @@ impl RaftPeer for PeerService {
         let registered = registered.and_then(|master| master.store_uuid.clone());
         let known_store =
             registered.or_else(|| self.peers.log().peer_store(request.node_id)).unwrap_or_default();
+
         Ok(self.peers.reply(pb::HelloReply {
             cluster_id: identity.cluster_id.clone(),
             node_id: identity.node_id,
@@ -237,6 +246,7 @@ impl RaftPeer for PeerService {
     ) -> Result<Response<pb::PingReply>, Status> {
         self.peers.admit(&request.into_inner().header).await?;
         let stats = self.peers.log().stats();
+
         Ok(self.peers.reply(pb::PingReply {
             write_p99_micros: u64::try_from(stats.p99.as_micros()).unwrap_or(u64::MAX),
             last_log_index: self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default(),
@@ -264,10 +274,12 @@ impl RaftPeer for PeerService {
             .await?
             .ok_or_else(|| Status::invalid_argument("stream without header"))?;
         self.peers.admit(&opening.header).await?;
+
         let results =
             self.raft.stream_append(requests(Arc::clone(&self.peers), messages, self.stop.clone()));
         let replies: Self::AppendStreamStream =
             Box::pin(results.map(|result| result.map(append_reply).map_err(unavailable)));
+
         Ok(self.peers.reply(replies))
     }
 
@@ -277,11 +289,13 @@ impl RaftPeer for PeerService {
     ) -> Result<Response<pb::AppendReply>, Status> {
         let request = request.into_inner();
         self.peers.admit(&request.header).await?;
+
         let request = Self::append_request(request).map_err(malformed)?;
         let result = self.raft.append_entries(request).await.map_err(unavailable)?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.peers.heard_leader();
         }
+
         Ok(self.peers.reply(append_reply(result)))
     }
 
@@ -313,10 +327,12 @@ impl RaftPeer for PeerService {
             .await?
             .ok_or_else(|| Status::invalid_argument("snapshot without header"))?;
         self.peers.admit(&first.header).await?;
+
         let vote = wire::vote_required(&first.vote).map_err(malformed)?;
         let meta =
             first.meta.as_ref().ok_or(Corrupt::Missing("snapshot metadata")).map_err(malformed)?;
         let meta = wire::snapshot_meta_of(meta).map_err(malformed)?;
+
         let mut data = first.data.to_vec();
         while let Some(chunk) = chunks.message().await? {
             if data.len() + chunk.data.len() > MAX_SNAPSHOT_BYTES {
@@ -324,15 +340,19 @@ impl RaftPeer for PeerService {
             }
             data.extend_from_slice(&chunk.data);
         }
+
         let data = Bytes::from(data);
+
         // The snapshot is complete and undamaged before Raft gets it.
         let (found, _) = snapshot_store::check(&data).map_err(malformed)?;
         if found.last_log_id != meta.last_log_id {
             return Err(Status::invalid_argument("snapshot is not the one that was announced"));
         }
+
         self.peers.heard_leader();
         let snapshot = Snapshot { meta, snapshot: data };
         let reply = self.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
+
         Ok(self.peers.reply(pb::SnapshotReply { vote: Some(wire::vote_to(&reply.vote)) }))
     }
 
@@ -341,8 +361,10 @@ impl RaftPeer for PeerService {
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferReply>, Status> {
         use pb::transfer_reply::Result as Wire;
+
         let request = request.into_inner();
         self.peers.admit(&request.header).await?;
+
         let from = wire::vote_required(&request.from_leader).map_err(malformed)?;
         let request = TransferLeaderRequest::new(
             from,
@@ -364,6 +386,7 @@ impl RaftPeer for PeerService {
                 })
             }
         };
+
         Ok(self.peers.reply(pb::TransferReply { result: Some(result) }))
     }
 
@@ -386,12 +409,15 @@ impl RaftPeer for PeerService {
             .into_inner()
             .member
             .ok_or_else(|| Status::invalid_argument("nobody to admit"))?;
+
         if let Some(leader) = self.leader_elsewhere() {
             let leader = Some(wire::node_to(&leader));
             return Ok(self.peers.reply(pb::AdmitReply { leader, ..Default::default() }));
         }
+
         let member = wire::node_of(&member);
         let node_id = self.register(&member).await?;
+
         // A founder that has never registered, but whose store has voted.
         let known = self.peers.log().peer_store(node_id);
         if known.is_some_and(|known| known != member.store_uuid) {
@@ -400,9 +426,11 @@ impl RaftPeer for PeerService {
                 member.name
             )));
         }
+
         tracing::info!(node_id, %member, "admitted a master as learner");
         self.raft.add_learner(node_id, member, false).await.map_err(unavailable)?;
         let cluster_id = self.peers.identity().cluster_id.clone();
+
         Ok(self.peers.reply(pb::AdmitReply { leader: None, cluster_id, node_id }))
     }
 
@@ -417,10 +445,12 @@ impl RaftPeer for PeerService {
                 .peers
                 .reply(pb::RegisterReply { leader: Some(wire::node_to(&leader)) }));
         }
+
         let sender = header
             .and_then(|header| header.sender)
             .ok_or_else(|| Status::invalid_argument("no sender"))?;
         self.bring_up_to_date(node, &wire::node_of(&sender)).await?;
+
         Ok(self.peers.reply(pb::RegisterReply { leader: None }))
     }
 
@@ -433,10 +463,12 @@ impl RaftPeer for PeerService {
             let leader = Some(wire::node_to(&leader));
             return Ok(self.peers.reply(pb::PromoteReply { leader, voter: false }));
         }
+
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let Some(member) = membership.get_node(&node).cloned() else {
             return Err(Status::failed_precondition(format!("node {node} is not a member")));
         };
+
         if !membership.voter_ids().any(|id| id == node) {
             let caught_up = self.raft.add_learner(node, member, true);
             if tokio::time::timeout(PROMOTE_WAIT, caught_up).await.map_err(unavailable)?.is_err() {
@@ -446,6 +478,7 @@ impl RaftPeer for PeerService {
             self.raft.change_membership(change, true).await.map_err(unavailable)?;
             tracing::info!(node, "a master became a voter");
         }
+
         Ok(self.peers.reply(pb::PromoteReply { leader: None, voter: true }))
     }
 }

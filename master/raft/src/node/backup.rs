@@ -15,6 +15,7 @@ impl Node {
             reason: "the cluster has no identity yet".to_owned(),
             leader: None,
         })?;
+
         let about = About {
             cluster_id,
             incarnation: state.incarnation(),
@@ -24,6 +25,7 @@ impl Node {
         };
         let encoded =
             tokio::task::spawn_blocking(move || backup::encode(&about, &meta, &state)).await;
+
         encoded
             .map_err(|error| ProposeError::Fatal(error.to_string()))?
             .map_err(|error| ProposeError::Fatal(error.to_string()))

@@ -135,10 +135,12 @@ fn evaluate(
             agreement.checked = Some(*index);
             continue;
         }
+
         let mut groups: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
         for (node, hash) in theirs.iter().map(|(node, hash)| (*node, *hash)).chain([(me, *mine)]) {
             groups.entry(hash).or_default().insert(node);
         }
+
         let majority =
             groups.iter().find(|(_, nodes)| nodes.intersection(voters).count() > voters.len() / 2);
         let right = majority
@@ -153,10 +155,12 @@ fn evaluate(
             let others = groups.remove(&right).unwrap_or_default();
             return HashComparison::Differ { index: *index, mine: *mine, theirs: right, others };
         }
+
         agreement
             .differing
             .extend(theirs.iter().filter(|(_, hash)| **hash != right).map(|(node, _)| *node));
     }
+
     HashComparison::Agree(agreement)
 }
 
@@ -177,10 +181,12 @@ pub(super) async fn watch_health(watched: Watched, stop: CancellationToken) {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
         }
+
         let disk = Arc::clone(&watched.disk);
         if tokio::task::spawn_blocking(move || disk.look()).await.is_err() {
             return;
         }
+
         ask_others(&watched).await;
         let is_known = identity::check(&watched.raft, &watched.peers).await;
         if let Err(error) = is_known.and_then(|()| compare(&watched)) {
@@ -200,12 +206,14 @@ async fn ask_others(watched: &Watched) {
         .filter(|(node, _)| **node != me)
         .map(|(node, member)| (*node, member.raft_addr.clone()))
         .collect();
+
     let asked = members.iter().map(|(node, addr)| async move {
         let mut client = peers.client(addr, Traffic::Control).ok()?;
         let ping = client.ping(pb::PingRequest { header: Some(peers.header(*node)) });
         let reply = tokio::time::timeout(ANSWER, ping).await.ok()?.ok()?.into_inner();
         Some((*node, PeerHealth::from(reply)))
     });
+
     let answers = futures::future::join_all(asked).await;
     let mut reported = health.reported.lock();
     reported.retain(|node, _| members.iter().any(|(member, _)| member == node));
@@ -222,12 +230,14 @@ fn compare(watched: &Watched) -> Result<(), Error> {
         .iter()
         .map(|(node, reported)| (*node, reported.hashes.clone()))
         .collect();
+
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
     match evaluate(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
         HashComparison::Agree(mut agreement) => {
             let mut present = watched.health.agreement.lock();
             agreement.checked = agreement.checked.max(present.checked);
+
             if agreement.differing != present.differing && !agreement.differing.is_empty() {
                 let nodes =
                     agreement.differing.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
@@ -236,7 +246,9 @@ fn compare(watched: &Watched) -> Result<(), Error> {
                     "the state of other masters differs from that of the majority"
                 );
             }
+
             *present = agreement;
+
             Ok(())
         }
         HashComparison::Differ { index, mine, theirs, others } => {
@@ -247,6 +259,7 @@ fn compare(watched: &Watched) -> Result<(), Error> {
                     .map_or_else(|| node.to_string(), |member| member.name.clone())
             };
             let others = others.iter().map(name).collect::<Vec<_>>().join(", ");
+
             Err(Error::Diverged { index, mine, theirs, others })
         }
     }
@@ -260,22 +273,26 @@ impl Node {
             let member = members.iter().find(|member| member.node == node);
             member.map_or_else(|| format!("node {node}"), |member| member.master.name.clone())
         };
+
         let full = |free: u64| format!("disk is nearly full: {free} bytes are free");
         let mut alarms = Vec::new();
         if self.shared.disk.is_low() {
             alarms.push(Alarm { name: name(self.node_id()), text: full(self.shared.disk.free()) });
         }
+
         for (node, reported) in
             self.shared.health.reported.lock().iter().filter(|(_, reported)| reported.disk_low)
         {
             alarms.push(Alarm { name: name(*node), text: full(reported.free_disk_bytes) });
         }
+
         for node in self.shared.health.agreement().differing {
             alarms.push(Alarm {
                 name: name(node),
                 text: "state differs from that of the other masters".to_owned(),
             });
         }
+
         alarms
     }
 
@@ -309,16 +326,19 @@ impl Node {
         if self.shared.disk.is_low() {
             return Some(self.shared.disk.free());
         }
+
         let voters: BTreeSet<u64> =
             self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
         let n_low = self.shared.health.low_disks().intersection(&voters).count();
         let blocks = n_low > 0 && voters.len() - n_low <= voters.len() / 2;
+
         let reported = self.shared.health.reported.lock();
         let fullest = reported
             .values()
             .filter(|reported| reported.disk_low)
             .map(|reported| reported.free_disk_bytes)
             .min();
+
         fullest.filter(|_| blocks)
     }
 }
@@ -351,10 +371,12 @@ mod tests {
         assert_eq!(judged(1, 7, &[(2, 7), (3, 7)], 3, Some(1)), Ok(vec![]));
         assert_eq!(judged(1, 7, &[(2, 7), (3, 8)], 3, Some(3)), Ok(vec![3]));
         assert_eq!(judged(3, 8, &[(1, 7), (2, 7)], 3, Some(3)), Err(7));
+
         // the third does not answer, so neither side has a majority
         assert_eq!(judged(2, 8, &[(1, 7)], 3, Some(1)), Err(7));
         assert_eq!(judged(1, 7, &[(2, 8)], 3, Some(1)), Ok(vec![2]));
         assert_eq!(judged(2, 8, &[(1, 7)], 3, None), Ok(vec![1]));
+
         // a learner does not count
         assert_eq!(judged(4, 8, &[(1, 7), (2, 7), (3, 7)], 3, Some(1)), Err(7));
         assert_eq!(judged(1, 7, &[(2, 7), (4, 8), (5, 8)], 3, Some(1)), Ok(vec![4, 5]));
@@ -373,6 +395,7 @@ mod tests {
             })
         };
         assert_eq!(reported(DIGEST_FORMAT).hashes, hashes(&[(64, 8)]));
+
         // a master of another version, and one from before hashes had formats
         for other in [reported(DIGEST_FORMAT + 1), reported(0)] {
             assert!(other.hashes.is_empty() && other.disk_low);

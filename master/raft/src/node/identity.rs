@@ -49,10 +49,12 @@ pub(super) async fn check(raft: &Raft, peers: &Peers) -> Result<(), Error> {
     if members.is_empty() {
         return ask_callers(peers, Believe::Own).await;
     }
+
     let clients = members.into_iter().filter_map(|addr| {
         let client = peers.client(&addr, Traffic::Control).ok()?;
         Some((addr, client))
     });
+
     ask(peers, clients.collect(), Believe::Own).await
 }
 
@@ -88,6 +90,7 @@ async fn ask(
         let reply = tokio::time::timeout(ANSWER, client.hello(request)).await.ok()?.ok()?;
         Some((addr, reply.into_inner()))
     });
+
     for (peer, reply) in futures::future::join_all(asked).await.into_iter().flatten() {
         let is_believed = if reply.cluster_id == identity.cluster_id {
             let store = reply.receiver.map(|receiver| receiver.store_uuid).unwrap_or_default();
@@ -104,5 +107,6 @@ async fn ask(
             });
         }
     }
+
     Ok(())
 }

@@ -131,6 +131,7 @@ fn hint(raft: &Raft, peers: &Peers, node: u64) -> Option<LeaderHint> {
         Some(known) => known,
         None => raft.metrics().borrow_watched().membership_config.get_node(&node)?.clone(),
     };
+
     Some(LeaderHint {
         node,
         name: member.name,
@@ -158,12 +159,14 @@ pub(super) async fn watch_leadership(
     let mut metrics = raft.metrics();
     let mut tick = tokio::time::interval(profile.heartbeat() * 2);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         let now = metrics.borrow_and_update().clone();
         let me = peers.identity().node_id;
         let leads = now.state == ServerState::Leader
             && now.vote.committed
             && now.vote.leader_id.node_id == me;
+
         let mut is_refused = false;
         let next = if leads && !lost_quorum(&now, silence) {
             let token = LeaderToken { term: now.vote.leader_id.term, node: me };
@@ -188,6 +191,7 @@ pub(super) async fn watch_leadership(
                     Some(Leadership::Follower { leader })
                 })
         };
+
         if let Some(next) = next {
             shown.send_if_modified(|present| {
                 let same = match (&*present, &next) {
@@ -198,9 +202,11 @@ pub(super) async fn watch_leadership(
                     next.log();
                     *present = next;
                 }
+
                 !same
             });
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             goes_on = news(async { metrics.changed().await.is_ok() }, &mut tick, is_refused) => {

@@ -46,6 +46,7 @@ pub(super) async fn keep_compact(raft: Raft, peers: Arc<Peers>, stop: Cancellati
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
         }
+
         let in_memory = peers.log().first_in_memory();
         let metrics = raft.metrics().borrow_watched().clone();
         let done = match step(
@@ -58,6 +59,7 @@ pub(super) async fn keep_compact(raft: Raft, peers: Arc<Peers>, stop: Cancellati
             CompactionStep::Snapshot => raft.trigger().snapshot().await,
             CompactionStep::Purge(upto) => raft.trigger().purge_log(upto).await,
         };
+
         if done.is_err() {
             return;
         }

@@ -25,6 +25,7 @@ impl Node {
         let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let peers = &self.shared.peers;
+
         membership
             .nodes()
             .map(|(node, master)| {
@@ -33,12 +34,14 @@ impl Node {
                 } else {
                     peers.known(*node)
                 };
+
                 let mut master = master.clone();
                 if let Some(reported) = reported {
                     master.api_addr = reported.api_addr;
                     master.store_uuid = reported.store_uuid;
                     master.version = reported.version;
                 }
+
                 RaftMember { node: *node, master, voter: voters.contains(node) }
             })
             .collect()
@@ -52,12 +55,14 @@ impl Node {
         if membership.get_node(&node).is_none() {
             return Ok(());
         }
+
         let voter = membership.voter_ids().any(|voter| voter == node);
         let change = if voter {
             ChangeMembers::RemoveVoters([node].into())
         } else {
             ChangeMembers::RemoveNodes([node].into())
         };
+
         let changed = self.shared.raft.change_membership(change, false);
         match tokio::time::timeout(self.shared.timeout * 2, changed).await {
             Ok(Ok(_)) => Ok(()),

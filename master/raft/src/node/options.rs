@@ -113,6 +113,7 @@ impl InitialCluster {
             hasher.update((text.len() as u64).to_le_bytes());
             hasher.update(text.as_bytes());
         }
+
         let mut bytes = [0u8; 16];
         bytes.copy_from_slice(&hasher.finalize()[..16]);
         uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()
@@ -230,6 +231,7 @@ mod tests {
             (one.node_id("a"), one.node_id("b"), one.node_id("c")),
             (Some(1), Some(2), None)
         );
+
         let token = InitialCluster { token: "x".into(), ..one.clone() };
         assert_ne!(token.cluster_id(), one.cluster_id());
     }

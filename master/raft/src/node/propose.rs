@@ -140,6 +140,7 @@ impl Node {
         {
             return Err(ProposeError::DiskFull { free_bytes });
         }
+
         // These commands can describe thousands of tables; encoding them here would delay Raft's
         // heartbeats.
         let bytes = if SLOW_KINDS.contains(&entry.command.name()) {
@@ -151,11 +152,13 @@ impl Node {
         if bytes.len() > codec::MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { n_bytes: bytes.len() });
         }
+
         let (responder, answer) = ProgressResponder::complete_only();
         let mut request = self.shared.raft.write(Proposal(bytes)).responder(responder);
         if let Some(token) = token {
             request = request.with_leader(LeaderId { term: token.term, node_id: token.node });
         }
+
         let unknown = |reason: String| ProposeError::Unknown { reason, leader: self.leader_hint() };
         let outcome = tokio::time::timeout(self.shared.timeout, async {
             request.await.map_err(|error| ProposeError::Fatal(error.to_string()))?;
@@ -163,6 +166,7 @@ impl Node {
         })
         .await
         .map_err(|_| unknown(format!("no answer within {:?}", self.shared.timeout)))??;
+
         match outcome {
             Ok(done) => match done.data.0 {
                 Some(reply) => Ok(Committed { revision: Revision(done.log_id.index), reply }),
@@ -200,6 +204,7 @@ impl Node {
         let index = tokio::time::timeout(wait, self.read_index())
             .await
             .map_err(|_| ProposeError::NoQuorum)??;
+
         let mut revision = self.shared.applied.revision();
         let caught_up = revision.wait_for(|revision| revision.0 >= index);
         match tokio::time::timeout(wait, caught_up).await {
@@ -207,6 +212,7 @@ impl Node {
             Ok(Err(_)) => return Err(ProposeError::Fatal("state machine is gone".to_owned())),
             Err(_) => return Err(ProposeError::NoQuorum),
         }
+
         Ok(self.shared.applied.state())
     }
 
@@ -223,6 +229,7 @@ impl Node {
                 confirmed => break confirmed,
             }
         };
+
         match confirmed {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),
@@ -248,6 +255,7 @@ impl Node {
             .map_err(|_| ProposeError::NotLeader { leader: Some(leader.clone()) })?;
         let request = dm_proto::raft::ReadIndexRequest { header: Some(peers.header(leader.node)) };
         let reply = client.read_index(request).await.map_err(|_| ProposeError::NoQuorum)?;
+
         reply.into_inner().log_id.map(|id| id.index).ok_or(ProposeError::NoQuorum)
     }
 

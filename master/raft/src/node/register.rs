@@ -31,11 +31,13 @@ pub(super) async fn keep_registered(service: PeerService, stop: CancellationToke
                 Ok(Err(status)) => Some(status.message().to_owned()),
                 Err(_) => Some("no answer".to_owned()),
             };
+
             if let Some(reason) = reason.filter(|reason| reported.as_ref() != Some(reason)) {
                 tracing::info!(%reason, "this master is not registered yet");
                 reported = Some(reason);
             }
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
@@ -49,6 +51,7 @@ fn is_registered(service: &PeerService) -> bool {
     let me = service.peers.me();
     let state = service.applied.state();
     let node = service.peers.identity().node_id;
+
     state.masters().find(|master| master.node.0 == node).is_none_or(|master| {
         master.store_uuid.as_ref() == Some(&me.store_uuid)
             && master.addresses.peer == me.raft_addr
@@ -65,6 +68,7 @@ pub(super) async fn notify(service: &PeerService) -> Result<(), Status> {
     if metrics.state == ServerState::Leader {
         return service.bring_up_to_date(me, peers.me()).await;
     }
+
     let leader = metrics.current_leader.ok_or_else(|| Status::unavailable("no leader"))?;
     let node: MasterNode = metrics
         .membership_config
@@ -74,6 +78,7 @@ pub(super) async fn notify(service: &PeerService) -> Result<(), Status> {
     let mut client = peers
         .client(&node.raft_addr, Traffic::Control)
         .map_err(|error| Status::unavailable(error.to_string()))?;
+
     let reply = client
         .register(pb::RegisterRequest { header: Some(peers.header(leader)) })
         .await?

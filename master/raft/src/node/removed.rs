@@ -38,6 +38,7 @@ pub(super) async fn watch_removal(
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
         }
+
         let hears_leader = peers.leader_silence().is_some_and(|ago| ago < SILENCE);
         let me = peers.identity().node_id;
         let metrics = raft.metrics().borrow_watched().clone();
@@ -47,6 +48,7 @@ pub(super) async fn watch_removal(
         } else {
             0
         };
+
         if n_times >= SURE {
             removed.send_replace(true);
             return;
@@ -65,6 +67,7 @@ async fn say_removed(
         .filter(|voter| *voter != me)
         .filter_map(|voter| Some((voter, membership.get_node(&voter)?.raft_addr.clone())))
         .collect();
+
     let asked = others.iter().map(|(_, addr)| async move {
         let mut client = peers.client(addr, Traffic::Control).ok()?;
         let request = pb::HelloRequest {
@@ -74,8 +77,10 @@ async fn say_removed(
         };
         let reply =
             tokio::time::timeout(ANSWER, client.hello(request)).await.ok()?.ok()?.into_inner();
+
         Some(reply.cluster_id == peers.identity().cluster_id && reply.has_log && !reply.member)
     });
+
     let answers = futures::future::join_all(asked).await;
     is_majority(others.len(), answers.into_iter().flatten().filter(|removed| *removed).count())
 }

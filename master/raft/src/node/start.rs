@@ -63,6 +63,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let store = {
         let directory = directory.clone();
         let medium = options.medium.take().unwrap_or_else(|| Box::new(writer::RocksDbDisk));
+
         tokio::task::spawn_blocking(move || {
             let log = LogStore::open_on(&directory, medium, options.log_bytes)?;
             let snapshots = SnapshotStore::open(&directory.join("snapshots"))?;
@@ -70,6 +71,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             Ok::<_, Error>((log, snapshots))
         })
     };
+
     let (log, snapshots) = store.await.map_err(|error| Error::Fatal(error.to_string()))??;
     let listener = listen(&options.listen).await?;
     let peer_addr = listener.local_addr().map_err(Error::Listen)?;
@@ -83,6 +85,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         knows_version: options.knows_version,
     };
     me.store_uuid = store_uuid(&log).await?;
+
     let (identity, duty) = tokio::select! {
         identified = identify(&log, &options, &me) => identified?,
         never = close_connections(&listener),
@@ -93,6 +96,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let machine = Machine::new(Arc::new(snapshots));
     let applied = machine.applied();
     let hashes = machine.hashes();
+
     let config = options::config(options.profile, options.snapshots, &identity.cluster_id)?;
     let factory = Factory { peers: Arc::clone(&peers) };
     let raft = Raft::new(identity.node_id, Arc::new(config), factory, log, machine)
@@ -116,6 +120,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         disk: Arc::clone(&disk),
         stop: stop.clone(),
     };
+
     let health = Arc::new(health::GroupHealth::default());
     let (broken, why_broken) = watch::channel(None);
     let watched = health::Watched {
@@ -126,6 +131,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         health: Arc::clone(&health),
         broken,
     };
+
     let candidacy = Candidacy::default();
     let tasks = vec![
         tokio::spawn(candidacy.clone().watch_leader(raft.clone(), identity.node_id, stop.clone())),
@@ -149,6 +155,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         tokio::spawn(log_compaction::keep_compact(raft.clone(), Arc::clone(&peers), stop.clone())),
         tokio::spawn(voters::end_changes(raft.clone(), stop.clone())),
     ];
+
     let node = Node {
         shared: Arc::new(Shared {
             raft,
@@ -168,6 +175,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             tasks: Mutex::new(tasks),
         }),
     };
+
     if let Duty::Initialize(members) = &duty
         && members.len() == 1
         && let Err(error) = identity::check_before_founding(&node.shared.peers).await
@@ -175,6 +183,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         node.shutdown().await;
         return Err(error);
     }
+
     match duty {
         Duty::Nothing => {}
         Duty::Initialize(members) => match node.shared.raft.initialize(members).await {
@@ -186,6 +195,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             }
         },
     }
+
     Ok(node)
 }
 
@@ -229,10 +239,12 @@ async fn store_uuid(log: &LogStore) -> Result<String, Error> {
     if let Some(identity) = log.identity() {
         return Ok(identity.store_uuid);
     }
+
     let store_uuid = uuid::Uuid::new_v4().to_string();
     let identity =
         StoreIdentity { cluster_id: String::new(), node_id: 0, store_uuid: store_uuid.clone() };
     log.set_identity(identity).await?;
+
     Ok(store_uuid)
 }
 
@@ -256,8 +268,10 @@ async fn identify(
                 Duty::Nothing
             }
         };
+
         return Ok((identity, duty));
     }
+
     let joined = |(cluster_id, node_id): (String, u64)| (cluster_id, node_id, Duty::Nothing);
     let (cluster_id, node_id, duty) = match &options.start {
         NodeStart::Bootstrap(founders) => bootstrap(founders, me, tls).await?,
@@ -277,8 +291,10 @@ async fn identify(
         }
         NodeStart::Join(peers) => joined(join(peers, me, tls).await?),
     };
+
     let identity = StoreIdentity { cluster_id, node_id, store_uuid: me.store_uuid.clone() };
     log.set_identity(identity.clone()).await?;
+
     Ok((identity, duty))
 }
 
@@ -295,6 +311,7 @@ async fn bootstrap_after_discovery(
         if !unreachable.is_empty() {
             until = Instant::now() + DISCOVERY;
         }
+
         match bootstrap(founders, me, tls).await {
             Ok((.., Duty::Initialize(members))) if members.len() > 1 && Instant::now() < until => {
                 tracing::info!(unreachable = unreachable.join(","), "no running cluster found yet");
@@ -355,6 +372,7 @@ async fn founding(
     let absent = || Error::NotInInitialCluster { name: me.name.clone() };
     let node_id = founders.node_id(&me.name).ok_or_else(absent)?;
     same_address(founders.members.get(&me.name).ok_or_else(absent)?, me)?;
+
     let cluster_id = founders.cluster_id();
     let asked = founders.members.iter().filter(|(name, _)| **name != me.name).map(|(_, addr)| {
         let request = pb::HelloRequest {
@@ -364,12 +382,14 @@ async fn founding(
         };
         async move { (addr, hello(addr, request, tls).await) }
     });
+
     let mut initialize = true;
     for (addr, reply) in futures::future::join_all(asked).await {
         let Some(reply) = reply? else { continue };
         if reply.cluster_id != cluster_id || (reply.has_log && !reply.member) {
             return Err(Error::ClusterExists { peer: addr.clone(), cluster: reply.cluster_id });
         }
+
         if !reply.known_store.is_empty() && reply.known_store != me.store_uuid {
             return Err(Error::StoreWasLost {
                 peer: addr.clone(),
@@ -377,11 +397,14 @@ async fn founding(
                 node: node_id,
             });
         }
+
         initialize &= !reply.has_log;
     }
+
     if !initialize {
         return Ok(Duty::Nothing);
     }
+
     let members = (1..)
         .zip(&founders.members)
         .map(|(id, (name, addr))| {
@@ -391,6 +414,7 @@ async fn founding(
             )
         })
         .collect();
+
     Ok(Duty::Initialize(members))
 }
 
@@ -414,6 +438,7 @@ async fn join(
     let until = Instant::now() + JOIN;
     let mut hint: Option<String> = None;
     let mut refusal = None;
+
     while Instant::now() < until {
         for addr in hint.take().iter().chain(peers) {
             let mut client = network::lone_client(addr, tls)?;
@@ -421,6 +446,7 @@ async fn join(
                 member: Some(wire::node_to(me)),
                 protocol: crate::network::PROTOCOL,
             };
+
             match tokio::time::timeout(HELLO * 10, client.admit(request)).await {
                 Ok(Ok(reply)) => {
                     let reply = reply.into_inner();
@@ -436,8 +462,10 @@ async fn join(
                 Err(_) => {}
             }
         }
+
         tokio::time::sleep(JOIN_AGAIN).await;
     }
+
     Err(refusal.map_or(Error::NobodyAnswered, Error::JoinRefused))
 }
 
@@ -450,9 +478,11 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
         if membership.voter_ids().any(|voter| voter == me) {
             return;
         }
+
         let leader = metrics
             .current_leader
             .and_then(|leader| membership.get_node(&leader).map(|node| (leader, node)));
+
         if membership.get_node(&me).is_some()
             && let Some((leader, node)) = leader
             && let Ok(mut client) = peers.client(&node.raft_addr, Traffic::Control)
@@ -462,6 +492,7 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
                 tracing::info!(leader, reason = status.message(), "not a voter yet");
             }
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(JOIN_AGAIN) => {}
@@ -482,6 +513,7 @@ async fn answer_peers(
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let shutdown = Shutdown { drain: stop, kill: CancellationToken::new() };
     let _connections = shutdown.kill.clone().drop_guard();
+
     serve::serve_peers(
         listener,
         Routes::new(InterceptedService::new(service, gate)).into_axum_router(),

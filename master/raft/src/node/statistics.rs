@@ -45,6 +45,7 @@ impl Node {
             .flatten()
             .map(|(node, at)| (*node, at.map(|at| at.into_inner().elapsed())))
             .collect();
+
         let limit = self.shared.profile.election_max() * 2;
         let me = self.node_id();
         let n_voters_alive = if metrics.heartbeat.is_some() {
@@ -55,6 +56,7 @@ impl Node {
         } else {
             0
         };
+
         NodeStats {
             node: me,
             role: format!("{:?}", metrics.state),

@@ -52,6 +52,7 @@ impl Cluster {
                 (name.clone(), listener.local_addr().unwrap().to_string())
             }));
         let dir = tempfile::tempdir().unwrap();
+
         Self {
             dir,
             listeners,
@@ -176,15 +177,19 @@ async fn what_the_leader_commits_is_read_everywhere() {
         changes.recv().await.unwrap(),
         StateChange::Applied { revision, .. } if revision == committed.revision
     ));
+
     for node in cluster.nodes.values() {
         assert_eq!(value(&node.read().await.unwrap(), "k").as_deref(), Some("v"));
     }
+
     let follower = &cluster.followers(&leader)[0];
     let refused = follower.propose(put("k", "w")).await.unwrap_err();
     assert!(refused.is_before_append());
     assert_eq!(refused.leader().unwrap().api_addr, format!("api-of-{}", cluster.name_of(&leader)));
+
     let stale = LeaderToken { term: 0, node: leader.node_id() };
     assert!(leader.propose_as(stale, put("k", "w")).await.unwrap_err().is_before_append());
+
     let token = leader.leadership().borrow().token().unwrap();
     leader.propose_as(token, put("k", "w")).await.unwrap();
     assert!(leader.has_quorum_lease() && !follower.has_quorum_lease());
@@ -196,6 +201,7 @@ async fn what_the_leader_commits_is_read_everywhere() {
 async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
     let cluster = Cluster::started(&["m1", "m2", "m3"]).await;
     let leader = cluster.leader().await;
+
     put_somewhere(&cluster, "k", "v").await;
     assert!(matches!(
         leader.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
@@ -205,11 +211,13 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
         leader.transfer_leader(77, SlowDisk::Accept).await,
         Err(TransferError::NotAVoter(77))
     ));
+
     let follower = cluster.followers(&leader).remove(0);
     assert!(matches!(
         follower.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
         Err(TransferError::NotLeader)
     ));
+
     let outcome = timeout(LIMIT, async {
         loop {
             let leader = cluster.leader().await;
@@ -235,8 +243,10 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
             }
         }
     });
+
     let (old, transfer) = outcome.await.unwrap();
     assert_ne!(transfer.leader, old.node_id());
+
     put_somewhere(&cluster, "k", "w").await;
     cluster.shut_down().await;
 }
@@ -271,18 +281,22 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     cluster.snapshots = SnapshotLimits { every: 40, keep: 5, lag: 60 };
     cluster.start_all().await;
     cluster.leader().await.propose(bootstrap()).await.unwrap();
+
     let leader = cluster.leader().await;
     let follower = cluster.name_of(&cluster.followers(&leader)[0]);
     drop(leader);
     cluster.stop(&follower).await;
+
     let mut last = None;
     for n in 0..300 {
         last = Some(put_somewhere(&cluster, &format!("k{}", n % 10), &n.to_string()).await);
     }
+
     cluster.start(&follower).await;
     let node = &cluster.nodes[&follower];
     applied(node, last.unwrap().revision).await;
     assert_eq!(value(&node.state(), "k9").as_deref(), Some("299"));
+
     // Raft reports the snapshot a moment after the state has it.
     node.shared
         .raft
@@ -295,6 +309,7 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     // What came by a snapshot is there after a restart.
     cluster.stop(&follower).await;
     cluster.start(&follower).await;
+
     let last = put_somewhere(&cluster, "end", "1").await;
     applied(&cluster.nodes[&follower], last.revision).await;
     assert_eq!(value(&cluster.nodes[&follower].state(), "k8").as_deref(), Some("298"));
@@ -306,11 +321,13 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     let bytes = std::fs::read(&file).unwrap();
     std::fs::write(&file, &bytes[..bytes.len() / 2]).unwrap();
     assert!(matches!(cluster.open(&follower).await, Err(Error::Damaged { what: "snapshot", .. })));
+
     std::fs::remove_file(&file).unwrap();
     assert!(matches!(
         cluster.open(&follower).await,
         Err(Error::LostSnapshot { snapshot: None, .. })
     ));
+
     cluster.shut_down().await;
 }
 
@@ -320,6 +337,7 @@ async fn a_pre_vote_against_a_live_leader_is_refused_and_changes_no_term() {
     let leader = cluster.leader().await;
     let [asking, asked] = <[Node; 2]>::try_from(cluster.followers(&leader)).ok().unwrap();
     applied(&asked, leader.state().applied()).await;
+
     let term = leader.stats().term;
     let mut client =
         asking.shared.peers.client(&asked.peer_addr().to_string(), Traffic::Control).unwrap();
@@ -337,6 +355,7 @@ async fn a_pre_vote_against_a_live_leader_is_refused_and_changes_no_term() {
         }),
         leadership_transfer: false,
     };
+
     let reply = client.pre_vote(request).await.unwrap().into_inner();
     assert!(!reply.granted);
     assert_eq!(asked.stats().term, term);
@@ -351,17 +370,21 @@ async fn messages_of_others_are_refused() {
     let good = leader.shared.peers.header(follower.node_id());
     let mut other_cluster = good.clone();
     other_cluster.cluster_id = "another".into();
+
     let mut other_node = good.clone();
     other_node.to = 99;
+
     let mut other_store = good.clone();
     other_store.sender.as_mut().unwrap().store_uuid = "wiped".into();
     let mut client =
         leader.shared.peers.client(&follower.peer_addr().to_string(), Traffic::Control).unwrap();
     assert!(client.ping(pb::PingRequest { header: Some(good) }).await.is_ok());
+
     for bad in [other_cluster, other_node, other_store] {
         let status = client.ping(pb::PingRequest { header: Some(bad) }).await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
     }
+
     assert!(client.ping(pb::PingRequest { header: None }).await.is_err());
     cluster.shut_down().await;
 }
@@ -402,6 +425,7 @@ async fn a_master_joins_votes_and_is_removed() {
     let mut cluster = Cluster::started(&["m1", "m2", "m3"]).await;
     put_somewhere(&cluster, "k", "v").await;
     cluster.listeners.insert("m4".into(), TcpListener::bind("127.0.0.1:0").unwrap());
+
     let peers = cluster.initial.members.values().cloned().collect();
     let joined = timeout(LIMIT, Node::open(cluster.options("m4", NodeStart::Join(peers))))
         .await
@@ -410,6 +434,7 @@ async fn a_master_joins_votes_and_is_removed() {
     wait_until_voter(&joined).await;
     assert!(joined.node_id() > 1000);
     assert_eq!(value(&joined.read().await.unwrap(), "k").as_deref(), Some("v"));
+
     let id = joined.node_id();
     cluster.nodes.insert("m4".into(), joined);
 
@@ -442,11 +467,13 @@ async fn without_a_majority_nothing_is_promised() {
         drop(follower);
         cluster.stop(&name).await;
     }
+
     let mut leadership = leader.leadership();
     timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_leader()))
         .await
         .unwrap()
         .unwrap();
+
     let error = leader.propose(put("k", "v")).await.unwrap_err();
     assert!(error.is_before_append(), "{error}");
     assert!(leader.read().await.is_err());
@@ -459,6 +486,7 @@ async fn a_full_disk_refuses_what_adds_and_takes_what_keeps_things_running() {
     let cluster = Cluster::new(&["m1"]);
     let mut options = cluster.options("m1", NodeStart::Bootstrap(cluster.initial.clone()));
     options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes: u64::MAX };
+
     let node = Node::open(options).await.unwrap();
     timeout(LIMIT, node.leadership().wait_for(Leadership::is_leader)).await.unwrap().unwrap();
     node.propose(bootstrap()).await.unwrap();

@@ -82,6 +82,7 @@ impl Coded for TransferError {
             }
             Self::Fatal(_) => (60106, "See the log of this master for the cause."),
         };
+
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
     }
 }
@@ -98,9 +99,11 @@ impl Node {
         let started = Instant::now();
         let me = self.node_id();
         let stopped = |error: openraft::errors::Fatal<_>| TransferError::Fatal(error.to_string());
+
         for _ in 0..N_ATTEMPTS {
             let before = self.shared.raft.metrics().borrow_watched().vote;
             self.shared.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+
             match self.wait_for_leader_after(before).await {
                 None => return Err(TransferError::NobodyLeads { waited: started.elapsed() }),
                 Some(leader) if leader != me => {
@@ -112,6 +115,7 @@ impl Node {
                 ),
             }
         }
+
         Err(TransferError::NotTakenOver(to))
     }
 
@@ -126,6 +130,7 @@ impl Node {
             .filter(|member| member.voter)
             .map(|member| member.node)
             .collect();
+
         stats
             .replicated
             .iter()
@@ -144,12 +149,14 @@ impl Node {
         if metrics.state != ServerState::Leader {
             return Err(TransferError::NotLeader);
         }
+
         if to == self.node_id() {
             return Err(TransferError::AlreadyLeader(to));
         }
         if !metrics.committed_membership_config.voter_ids().any(|voter| voter == to) {
             return Err(TransferError::NotAVoter(to));
         }
+
         // This can only be as new as the last heartbeat.
         let limit = self.shared.profile.heartbeat() * 3;
         let heard =
@@ -158,12 +165,14 @@ impl Node {
         if silence > limit {
             return Err(TransferError::Silent { node: to, silence });
         }
+
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&to)).copied().flatten();
         let lag =
             metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
         if lag > MAX_LAG {
             return Err(TransferError::Lagging { node: to, lag });
         }
+
         let unreachable = |reason: String| TransferError::Unreachable { node: to, reason };
         let addr = metrics
             .membership_config
@@ -175,16 +184,19 @@ impl Node {
             .peers
             .client(&addr, Traffic::Control)
             .map_err(|error| unreachable(error.to_string()))?;
+
         let ping = client.ping(pb::PingRequest { header: Some(self.shared.peers.header(to)) });
         let reply = tokio::time::timeout(self.shared.profile.election_max() * 2, ping)
             .await
             .map_err(|_| unreachable("no answer".to_owned()))?
             .map_err(|status| unreachable(status.to_string()))?;
+
         let p99 = Duration::from_micros(reply.into_inner().write_p99_micros);
         let limit = self.shared.profile.election_max() / 6;
         if p99 > limit && slow_disk == SlowDisk::Refuse {
             return Err(TransferError::SlowDisk { node: to, p99, limit });
         }
+
         Ok(())
     }
 
@@ -197,6 +209,7 @@ impl Node {
         };
         let metrics =
             self.shared.raft.wait(Some(limit)).metrics(is_elected, "a new leader").await.ok()?;
+
         Some(metrics.vote.leader_id.node_id)
     }
 }

@@ -30,15 +30,18 @@ pub(super) async fn end_changes(raft: Raft, stop: CancellationToken) {
             () = stop.cancelled() => return,
             () = sleep(LOOK) => {}
         }
+
         let open = half_done(&raft.metrics().borrow_watched());
         if open.is_some() && open == seen {
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: open };
+
             // Adding no voters makes openraft leave the joint configuration.
             let change = raft.change_membership_if(
                 ChangeMembers::AddVoterIds([].into()),
                 false,
                 [unchanged],
             );
+
             match timeout(CHANGE, change).await {
                 Ok(Ok(_)) => {
                     tracing::info!("a change of the voters that was left half done has ended")
@@ -49,6 +52,7 @@ pub(super) async fn end_changes(raft: Raft, stop: CancellationToken) {
                 }
             }
         }
+
         seen = open;
     }
 }

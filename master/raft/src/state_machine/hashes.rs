@@ -76,9 +76,11 @@ mod tests {
         for at in 1..=KEPT as u64 + 10 {
             hashes.put(at * OFTEN, at);
         }
+
         let known = hashes.known();
         assert_eq!((known.len(), known.first_key_value()), (KEPT, Some((&(11 * OFTEN), &11))));
         assert!(hashes.is_due(OFTEN, 1) && !hashes.is_due(OFTEN + 1, 1));
+
         hashes.under_way.store(1, Ordering::Relaxed);
         assert!(!hashes.is_due(OFTEN, 1) && hashes.is_due(ALWAYS, 1));
     }

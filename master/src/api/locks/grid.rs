@@ -23,6 +23,7 @@ pub(crate) fn get(
         .flat_map(|locks| locks.grids())
         .map(|grid| message(&task.name, grid))
         .collect();
+
     Ok(pb::GetShardGridResponse { result: true, msg: view.note(), grids })
 }
 
@@ -32,11 +33,13 @@ fn message(task: &TaskName, Grid { target, ddls, shards, missing_sources }: Grid
         table: shard.table.to_string(),
         cells: progress.into_iter().map(cell).collect(),
     });
+
     let unknown = missing_sources.iter().map(|source| pb::ShardGridRow {
         source: source.to_string(),
         table: String::new(),
         cells: vec![cell(DdlProgress::Awaited(None)); ddls.len()],
     });
+
     pb::ShardGrid {
         lock_id: lock_id(task, &target),
         target: target.to_string(),

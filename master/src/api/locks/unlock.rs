@@ -51,6 +51,7 @@ async fn try_unlock(
         }
         return Ok(done);
     }
+
     let found =
         state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
             let locks = task.locks.as_ref()?;
@@ -60,20 +61,24 @@ async fn try_unlock(
                 .find(|lock| lock_id(&task.name, &lock.target) == request.id)?;
             Some((task.name.clone(), locks, lock))
         });
+
     let (task, locks, lock) = found.ok_or_else(|| Error::LockUnknown { id: request.id.clone() })?;
     let owner = request.replace_owner.as_str();
     if !owner.is_empty() && lock.arrived.iter().all(|shard| shard.source.as_str() != owner) {
         return Err(Error::UnlockFlags { why: "no shard of the source in `--owner` has come" });
     }
+
     let unlock = decision(request, locks.mode()).map_err(|why| Error::UnlockFlags { why })?;
     let unlock = if request.drop_data { Unlock::DroppingData(Box::new(unlock)) } else { unlock };
     let planned = locks.plan_unlock(&lock.target, &unlock)?;
     if request.dry_run {
         return Ok(planned);
     }
+
     info!(lock = request.id, command = command(&request.id, &unlock), "an operator unlocks");
     let is_source_gone = request.gone && request.table.is_empty();
     let owner = lock.owner.filter(|_| !is_source_gone);
+
     let unlock =
         Command::UnlockShards(UnlockShards { task: task.clone(), target: lock.target, unlock });
     let done = match leading.cluster.propose_once(leading.token, client, unlock).await?.reply {
@@ -84,9 +89,11 @@ async fn try_unlock(
             });
         }
     };
+
     if let Some(owner) = owner {
         resume(leading, &task, Some(&owner)).await?;
     }
+
     Ok(done)
 }
 
@@ -111,6 +118,7 @@ async fn resume(
         let resume = SetDesiredStage { task: task.clone(), sources, desired_stage };
         leading.propose(Command::SetDesiredStage(resume)).await?;
     }
+
     Ok(())
 }
 
@@ -121,6 +129,7 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
         [source] => Some(SourceId::parse(source.as_str()).map_err(|_| "`-s` is not a source id")?),
         _ => return Err("give at most one source with `-s`"),
     };
+
     if [request.gone, request.force_remove, request.op() != Op::InvalidLockOp]
         .into_iter()
         .filter(|it| *it)
@@ -129,6 +138,7 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
     {
         return Err("give only one of `--action`, `--force-remove` and `--gone`");
     }
+
     let member = match (source, request.database.is_empty(), request.table.is_empty()) {
         (None, true, true) => None,
         (Some(source), true, true) if request.gone => return Ok(Unlock::SourceGone(source)),
@@ -137,17 +147,20 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
         }
         _ => return Err("a shard is named by `-s`, `-d` and `-t` together"),
     };
+
     if request.gone {
         return member
             .map(Unlock::TableGone)
             .ok_or("`--gone` needs a source (`-s`) or a shard (`-s`, `-d`, `-t`)");
     }
+
     if request.force_remove {
         return member
             .is_none()
             .then_some(Unlock::ForceRemove)
             .ok_or("`--force-remove` is for all shards of a lock");
     }
+
     match request.op() {
         Op::ExecLock => Ok(Unlock::Execute { member }),
         Op::SkipLock => Ok(Unlock::Skip { member }),
@@ -167,6 +180,7 @@ pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
             shell_word(&table.table)
         )
     };
+
     let (flag, whom) = match unlock {
         Unlock::Execute { member } => ("--action exec", member.as_ref().map(naming)),
         Unlock::Skip { member } => ("--action skip", member.as_ref().map(naming)),
@@ -180,6 +194,7 @@ pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
         Unlock::ForceRemove => ("--force-remove", None),
         Unlock::DroppingData(unlock) => return format!("{} --drop-data", command(id, unlock)),
     };
+
     format!("dmctl shard-ddl-lock unlock {} {flag}{}", shell_word(id), whom.unwrap_or_default())
 }
 
@@ -199,6 +214,7 @@ mod tests {
             op: if flags.contains('x') { Op::ExecLock } else { Op::InvalidLockOp }.into(),
             ..UnlockDdlLockRequest::default()
         };
+
         Some(
             command("`id`", &decision(&request, mode).ok()?)
                 .replace("dmctl shard-ddl-lock unlock '`id`' ", ""),
@@ -217,6 +233,7 @@ mod tests {
         ] {
             assert_eq!(decided(flags, Mode::Optimistic).unwrap(), expected);
         }
+
         for flags in ["", "g", "gsd", "gst", "xs", "xdt", "xf", "gxs", "fsdt"] {
             assert_eq!(decided(flags, Mode::Optimistic), None, "{flags}");
         }

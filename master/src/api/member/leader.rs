@@ -38,11 +38,13 @@ pub(crate) async fn transfer(
     if evict::is_evicted(&leading.read().await?, &name) {
         return Err(Error::Evicted { name }.into());
     }
+
     let to = leading.cluster.member_named(&name).ok_or(Rejection::MasterUnknown { name })?;
     let probe = WriteProbe::start(context);
     probe.wait_for_success(Instant::now(), MARGIN * 10).await;
     sleep(MARGIN).await;
     info!(to, "transferring leadership");
+
     let begun = Instant::now();
     let mut note = String::new();
     let mut transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Refuse).await;
@@ -51,6 +53,7 @@ pub(crate) async fn transfer(
         note = slow.to_string();
         transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Accept).await;
     }
+
     let (transfer, wrote) = match transferred {
         Ok(transfer) => {
             let wrote = probe.wait_for_success(Instant::now(), AFTER_LIMIT).await;
@@ -63,6 +66,7 @@ pub(crate) async fn transfer(
             return Err(error.into());
         }
     };
+
     let gap = probe.stop().await.longest_gap(begun);
     let new_leader = context
         .cluster
@@ -78,6 +82,7 @@ pub(crate) async fn transfer(
         raft_gap_ms = transfer.gap.as_millis(),
         "leadership transferred"
     );
+
     let response = TransferLeaderResponse {
         result: true,
         msg: note,
@@ -85,6 +90,7 @@ pub(crate) async fn transfer(
         new_leader,
         write_gap_ms: gap.as_secs_f64() * 1000.0,
     };
+
     let reason = if !wrote {
         format!("no write succeeded within {} s after the transfer", AFTER_LIMIT.as_secs())
     } else if transfer.leader != to {
@@ -92,6 +98,7 @@ pub(crate) async fn transfer(
     } else {
         return Ok(response);
     };
+
     Err(ApiError::TransferIncomplete { reason, transfer: Box::new(response) })
 }
 
@@ -113,6 +120,7 @@ pub(crate) async fn operate(
         }
     };
     leading.propose(Command::SetEvicted(SetEvicted { name, evicted })).await?;
+
     Ok(())
 }
 
@@ -158,6 +166,7 @@ impl WriteProbe {
             }
             sleep(PROBE_PERIOD).await;
         }
+
         false
     }
 

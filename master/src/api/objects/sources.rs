@@ -41,6 +41,7 @@ pub(crate) async fn put(
         )
         .into());
     }
+
     lifecycle::require_idle(state.subtasks_of_source(&stored.id))?;
     let enables = given["enable"] == true && !config(stored)?.enable;
     let config = vec![object::source::update_file(stored.config.as_str(), given)?];
@@ -49,10 +50,12 @@ pub(crate) async fn put(
         config,
         ..Default::default()
     };
+
     Box::pin(source::operate(context, leading, update)).await?;
     if enables {
         operate_subtasks(context, leading, &stored.id, TaskOp::Resume).await?;
     }
+
     Ok(response(Vec::new()))
 }
 
@@ -68,6 +71,7 @@ pub(crate) async fn enable(
     if !enable {
         operate_subtasks(context, leading, &stored.id, TaskOp::Pause).await?;
     }
+
     if config(stored)?.enable != enable {
         let config = ConfigText::new(object::source::with_enable(stored.config.as_str(), enable)?);
         let put = PutSource {
@@ -75,11 +79,13 @@ pub(crate) async fn enable(
             config,
             expect: Expect::ChangedAt(stored.config_revision),
         };
+
         leading.propose(Command::PutSource(put)).await?;
         if enable {
             operate_subtasks(context, leading, &stored.id, TaskOp::Resume).await?;
         }
     }
+
     Ok(response(Vec::new()))
 }
 
@@ -101,10 +107,12 @@ pub(crate) async fn tables(
         let _closed = conn.disconnect().await;
         names
     };
+
     let names = timeout(LIMIT, Box::pin(list))
         .await
         .map_err(|_| Error::SourceSilent { source_id: source.source_id, seconds: LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+
     Ok(response(names.into_iter().map(Value::from).collect()))
 }
 
@@ -138,10 +146,12 @@ async fn operate_subtasks(
             sources: vec![source.to_string()],
             ..Default::default()
         };
+
         let done = Box::pin(task::operate(context, leading, request)).await?;
         if op == TaskOp::Pause {
             lifecycle::require_success(done.sources)?;
         }
     }
+
     Ok(())
 }

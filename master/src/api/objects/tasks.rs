@@ -35,6 +35,7 @@ pub(crate) async fn put(
     if given["name"] != request.task {
         return Err(Invalid("the object has another name than the request".into()).into());
     }
+
     let state = leading.read().await?;
     let msg = match request.op() {
         ObjectOp::CreateObject => {
@@ -54,6 +55,7 @@ pub(crate) async fn put(
             .into());
         }
     };
+
     Ok(pb::ObjectsResponse { msg, ..response(Vec::new()) })
 }
 
@@ -67,6 +69,7 @@ pub(crate) async fn targets(
     let source = sources::find(&state, &request.source)?;
     let subtask =
         config_of(context, &state, &SubtaskId::new(task.name.clone(), source.id.clone()))?;
+
     let regex = |text: &str| Regex::new(text).map_err(|error| Invalid(error.to_string()));
     let schemas = regex(&request.schema_pattern)?;
     let names = regex(&request.table_pattern)?;
@@ -81,9 +84,11 @@ pub(crate) async fn targets(
             "target_table": to.table,
         }))
     };
+
     let wanted = tables
         .iter()
         .filter(|table| schemas.is_match(&table.schema) && names.is_match(&table.table));
+
     Ok(response(wanted.map(describe).collect::<Result<_, dm_config::Error>>()?))
 }
 
@@ -98,6 +103,7 @@ pub(crate) fn subtask_configs(
     let render =
         |subtask: &Subtask| Ok(subtask_toml::render(&config_of(context, state, &subtask.id)?));
     let cfgs = state.subtasks_of_task(&task.name).map(render).collect::<Result<_, Error>>()?;
+
     Ok(pb::GetSubTaskCfgResponse { result: true, msg: view.note(), cfgs })
 }
 
@@ -112,11 +118,13 @@ async fn update(
     lifecycle::require_idle(state.subtasks_of_task(&task.name))?;
     let stored = task_object(state, task)?;
     object::task::require_complete(&stored)?;
+
     let given = object::task::with_stored_extensions(object::unmask(given, &stored)?, &stored);
     let file = object::task::to_file(&given)?;
     if state.subtasks_of_task(&task.name).all(Subtask::is_unstarted) {
         return lifecycle::define(context, leading, file, Existing::ReplaceUnstarted).await;
     }
+
     if object::task::sources(&given) != object::task::sources(&stored) {
         return Err(Error::Unchangeable {
             key: "source_conf",
@@ -124,6 +132,7 @@ async fn update(
         }
         .into());
     }
+
     Ok(update_task::update(
         context,
         leading,

@@ -29,6 +29,7 @@ pub(crate) async fn operate(
     let name = &request.name;
     let given =
         |stored: &Value| object::unmask(object::parse("Task", request.object.as_bytes())?, stored);
+
     match request.op() {
         op @ ObjectOp::CreateObject => store(leading, op, name, &given(&Value::Null)?).await?,
         op @ ObjectOp::UpdateObject => {
@@ -47,6 +48,7 @@ pub(crate) async fn operate(
             return Err(Error::BadOperation { op: op.as_str_name().into(), expected }.into());
         }
     }
+
     Ok(response(Vec::new()))
 }
 
@@ -74,6 +76,7 @@ async fn import(leading: &LeaderState, state: State, op: ObjectOp) -> Result<Val
             Err(error) => failed.push(json!({"task_name": name, "error_msg": error.text()})),
         }
     }
+
     Ok(json!({"success_task_list": stored, "failed_task_list": failed}))
 }
 
@@ -87,6 +90,7 @@ async fn store(
     if template["name"] != name {
         return Err(Invalid("the object has another name than the request".into()).into());
     }
+
     let state = leading.cluster.local();
     let key = key(name);
     let value = template.to_string().into_bytes();
@@ -94,10 +98,12 @@ async fn store(
     if expect.is_some() && op == ObjectOp::CreateObject {
         return Err(TemplateExists { name: name.to_owned() }.into());
     }
+
     let others = state.meta_keys().filter(|(other, _)| other.starts_with(PREFIX) && **other != key);
     if others.map(|(_, stored)| stored.value.len()).sum::<usize>() + value.len() > MAX_BYTES {
         return Err(TemplatesFull { max_bytes: MAX_BYTES }.into());
     }
+
     leading.propose(Command::CasMeta(CasMeta { key, expect, value })).await.map(drop)
 }
 

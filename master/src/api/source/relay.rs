@@ -41,6 +41,7 @@ pub(crate) async fn switch(
             return Err(bad_operation(op.as_str_name(), "StartRelayV2, StopRelayV2"));
         }
     };
+
     let state = leading.read().await?;
     let source = find(&state, &request.source)?;
     let mut text = with_key(source.config.as_str(), "enable-relay", &enables.to_string());
@@ -49,6 +50,7 @@ pub(crate) async fn switch(
             "the source file is not in block style, so change it with `operate-source update`";
         return Err(Error::Unchangeable { key: "enable-relay", workaround }.into());
     }
+
     for (key, value) in [
         ("relay-binlog-name", request.relay_binlog_name),
         ("relay-binlog-gtid", request.relay_binlog_gtid),
@@ -58,16 +60,19 @@ pub(crate) async fn switch(
             text = with_key(&text, key, &serde_json::Value::from(value).to_string());
         }
     }
+
     let (config, _) = SourceConfig::parse(&text)?;
     if enables {
         crate::api::password::check_relay_dir(context, leading, &config)?;
     }
+
     let result = set(leading, SetRelay { config: ConfigText::new(text), ..resumed(source) }).await;
     let note = if request.worker.is_empty() {
         ""
     } else {
         "worker names are ignored: the source's worker writes its relay log"
     };
+
     Ok(PerSource { note: note.to_owned(), sources: vec![outcome(&state, &source.id, result)] })
 }
 
@@ -83,10 +88,12 @@ pub(crate) async fn operate(
             return Err(bad_operation(op.as_str_name(), "PauseRelay, ResumeRelay"));
         }
     };
+
     let state = &leading.read().await?;
     let outcomes = enabled(state, &request.sources)?.into_iter().map(|source| async move {
         outcome(state, &source.id, set(leading, SetRelay { is_paused, ..resumed(source) }).await)
     });
+
     Ok(PerSource::new(join_all(outcomes).await))
 }
 
@@ -109,6 +116,7 @@ pub(crate) async fn purge(
         };
         outcomes.push(outcome(&state, id, result.map_err(|text| ApiError::RelayFailed { text })));
     }
+
     Ok(PerSource::new(outcomes))
 }
 
@@ -123,6 +131,7 @@ async fn ask_worker(
     let mut client = WorkerClient::new(context.worker_channel(&worker.addr)?);
     let answer =
         timeout(PURGE_LIMIT, client.purge_relay(to_worker(state, &worker.name, request))).await;
+
     Ok(answer
         .map_err(|_| Status::deadline_exceeded("the purge has not finished; repeat the command"))??
         .into_inner())
@@ -134,6 +143,7 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
     let is_enabled = SourceConfig::enables_relay(command.config.as_str());
     let revision = leading.propose(Command::SetRelay(command)).await?.revision;
     admission::release_slot();
+
     let mut heartbeats = leading.statuses.version();
     let reported = async {
         loop {
@@ -141,6 +151,7 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
             if state.worker_of(&source_id).is_none() {
                 return Ok("this takes effect when the source is bound to a worker".to_owned());
             }
+
             let report = leading.statuses.of_source(&state, &source_id).unwrap_or_default();
             if report.relay_revision >= revision.0 || (!is_enabled && report.relay.is_none()) {
                 let text =
@@ -152,9 +163,11 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
                     Err(ApiError::RelayFailed { text })
                 };
             }
+
             heartbeats.changed().await.map_err(|_| Error::LeadershipLost)?;
         }
     };
+
     let reported = timeout(wait::LIMIT, reported).await;
     reported.map_err(|_| Error::WorkerTimeout { source_id, seconds: wait::LIMIT.as_secs() })?
 }

@@ -34,6 +34,7 @@ pub(super) async fn check(
         let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
         let new = SubtaskConfig::resolve(&task, source, context.secret_key.as_ref())?;
         check_change(subtask, &old, &new)?;
+
         if new.mode.has_source()
             && new.mode.has_target()
             && (&old.from.host, old.from.port) != (&new.from.host, new.from.port)
@@ -41,6 +42,7 @@ pub(super) async fn check(
             check_server(&old, &new).await?;
         }
     }
+
     Ok(())
 }
 
@@ -56,14 +58,17 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
             .map_err(|it| Error::of_database(Scope::Downstream, it))?;
         let positions = source_position::read(&mut conn, &target).await;
         let _closed = conn.disconnect().await;
+
         Ok(positions?)
     };
+
     let positions = in_target(old, Box::pin(read)).await?;
     let task = &new.id.task;
     let compare = async {
         let source = Connector::new(&new.from, Purpose::Check);
         let mut conn = source.connect().await?;
         let found = facts(&mut conn).await?;
+
         for position in positions {
             match position.requirement(new.enable_gtid.then_some(found.flavor)) {
                 Requirement::HasGtids(gtids) => {
@@ -72,6 +77,7 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
                         why: report.message,
                     };
                     gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
+
                     // The relay log may have what the new server has purged.
                     if let Some(GtidSet::MariaDb(place)) =
                         gtids.first().filter(|_| new.mode.has_sync() && !old.enable_relay)
@@ -89,9 +95,12 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
                 Requirement::IsServer(_) | Requirement::Nothing => {}
             }
         }
+
         let _closed = conn.disconnect().await;
+
         Ok(())
     };
+
     let silent =
         |_| Error::SourceSilent { source_id: new.id.source.clone(), seconds: LIMIT.as_secs() };
     timeout(LIMIT, Box::pin(compare)).await.map_err(silent)?
@@ -117,9 +126,11 @@ pub(super) async fn without_gtids(
                 }
                 Some(_) | None => false,
             };
+
             let _closed = conn.disconnect().await;
             Ok(stays)
         };
+
         // The subtask itself reports a target that cannot be read.
         if config.enable_gtid
             && config.mode.has_sync()
@@ -132,5 +143,6 @@ pub(super) async fn without_gtids(
             ));
         }
     }
+
     notes
 }

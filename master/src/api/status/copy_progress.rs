@@ -30,6 +30,7 @@ pub(crate) async fn list(
         TaskName::parse(request.task.as_str()).ok().filter(|name| state.task(name).is_some());
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
     let mut workers = BTreeMap::new();
+
     for subtask in state.subtasks_of_task(&task) {
         if leading
             .statuses
@@ -40,14 +41,17 @@ pub(crate) async fn list(
                 .extend(state.worker_of(&subtask.id.source).map(|worker| (&worker.name, worker)));
         }
     }
+
     let workers = Vec::from_iter(workers.into_values());
     let answers =
         join_all(workers.iter().map(|worker| {
             fetch(context, worker, to_worker(&state, &worker.name, request.clone()))
         }))
         .await;
+
     let mut tables = Vec::new();
     let mut errors = Vec::new();
+
     for (worker, answer) in workers.iter().zip(answers) {
         match answer {
             Ok(more) => tables.extend(more),
@@ -56,6 +60,7 @@ pub(crate) async fn list(
             }
         }
     }
+
     Ok(ListCopyProgressResponse { result: errors.is_empty(), msg: errors.join("; "), tables })
 }
 
@@ -67,6 +72,7 @@ async fn fetch(
     let mut client = WorkerClient::new(context.worker_channel(&worker.addr)?)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let answer = timeout(WORKER_LIMIT, client.list_copy_progress(request)).await;
+
     Ok(answer
         .map_err(|_| Status::deadline_exceeded(format!("no answer from {}", worker.addr)))??
         .into_inner()

@@ -18,6 +18,7 @@ pub(crate) fn list(
         pb::QueryStatusListRequest { name: request.task, sources: request.sources },
     )?;
     let mut subtasks = Vec::new();
+
     for response in status.sources {
         let source = response.source_status.unwrap_or_default();
         subtasks.extend(response.sub_task_status.into_iter().map(|status| pb::ExplainedSubtask {
@@ -28,6 +29,8 @@ pub(crate) fn list(
             explanation: status.explanation,
         }));
     }
+
     subtasks.sort_by(|one, other| one.task.cmp(&other.task));
+
     Ok(pb::ExplainResponse { result: true, msg: status.msg, subtasks })
 }

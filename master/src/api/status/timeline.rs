@@ -31,10 +31,12 @@ pub(crate) fn get(
         timeline.iter().flat_map(Timeline::events).filter(|event| event.time.0 > request.since_ms);
     let mut events = Vec::from_iter(events.map(event));
     events.sort_by_key(|event| event.time_ms);
+
     let missing = state.subtasks_of_task(&task.name).filter_map(|subtask| {
         let (seen, _) = observe(state, subtask, view.leading().map(|it| &it.statuses));
         Some(format!("{}: {}", seen.source, seen.missing_for_cutover()?))
     });
+
     Ok(pb::GetTimelineResponse {
         result: true,
         msg: view.note(),
@@ -61,6 +63,7 @@ fn series(state: &State, task: &TaskName, since_ms: i64) -> Vec<pb::LagSeries> {
         indexes.insert(SeriesId::new(&subtask.id, subtask.created), series.len());
         series.push(pb::LagSeries { source: subtask.id.source.to_string(), samples: Vec::new() });
     }
+
     for frame in history::frames(state).iter().filter(|it| it.end_ms > since_ms) {
         for (id, sample) in frame.samples() {
             let Some(&series_idx) = indexes.get(&id) else { continue };
@@ -73,5 +76,6 @@ fn series(state: &State, task: &TaskName, since_ms: i64) -> Vec<pb::LagSeries> {
             });
         }
     }
+
     series
 }

@@ -44,6 +44,7 @@ pub(crate) async fn show(
     let answers = join_all(ids.iter().map(|id| fetch(context, &state, id))).await;
     let mut rows = Vec::new();
     let mut errors = Vec::new();
+
     for (id, answer) in ids.iter().zip(answers) {
         match answer {
             Ok(more) => rows.extend(more),
@@ -54,6 +55,7 @@ pub(crate) async fn show(
             )),
         }
     }
+
     Ok(ShowRefusedRowsResponse { result: errors.is_empty(), msg: errors.join("; "), rows })
 }
 
@@ -77,11 +79,14 @@ pub(crate) async fn retry(
         rows.retain(|row| {
             targets.iter().any(|it| it.to_string().eq_ignore_ascii_case(&row.target_table))
         });
+
         if rows.is_empty() {
             continue;
         }
+
         let mut suspended = tables::detached(&config_of(context, &state, id)?).await?;
         suspended.retain(|it| rows.iter().any(|row| row.source_table == it.to_string()));
+
         let commands: Vec<_> = suspended
             .into_iter()
             .map(|table| (id, TableCommand { table, action: TableAction::Resume }))
@@ -91,6 +96,7 @@ pub(crate) async fn retry(
         }
         table_commands::store(leading, &commands).await?;
     }
+
     Ok(())
 }
 
@@ -104,11 +110,13 @@ async fn fetch(
         .ok_or_else(|| Status::unavailable("the source is not bound"))?;
     let mut client = WorkerClient::new(context.worker_channel(&worker.addr)?)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+
     let request =
         ShowRefusedRowsRequest { task: id.task.to_string(), sources: vec![id.source.to_string()] };
     let answer =
         timeout(WORKER_LIMIT, client.show_refused_rows(to_worker(state, &worker.name, request)))
             .await;
+
     Ok(answer
         .map_err(|_| Status::deadline_exceeded(format!("no answer from {}", worker.addr)))??
         .into_inner()

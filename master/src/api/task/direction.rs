@@ -14,6 +14,7 @@ pub(super) fn check_start(state: &State, task: &TaskName, file: &str) -> Result<
     if state.cutover_in_force(task).is_some() {
         return Err(Rejection::CutOver { task: task.clone() }.into());
     }
+
     let opposite =
         TaskName::parse(reverse_name(task.as_str())).ok().and_then(|name| state.task(&name));
     match opposite
@@ -26,6 +27,7 @@ pub(super) fn check_start(state: &State, task: &TaskName, file: &str) -> Result<
 
 pub(super) fn check_resume(state: &State, task: &TaskName) -> Result<(), Error> {
     check_start(state, task, state.task(task).map_or("", |it| it.config.as_str()))?;
+
     // The target may have the triggers.
     if state.cutover(task).is_some_and(|it| {
         it.cutover.has_entered(Step::HandOver)
@@ -33,6 +35,7 @@ pub(super) fn check_resume(state: &State, task: &TaskName) -> Result<(), Error> 
     }) {
         return Err(Rejection::CutoverRunning { task: task.clone() }.into());
     }
+
     Ok(())
 }
 

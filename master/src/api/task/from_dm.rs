@@ -70,9 +70,11 @@ pub(super) async fn plans(
             limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)),
         );
     }
+
     if found.is_empty() {
         return Ok(Vec::new());
     }
+
     let seen = try_join_all(subtasks.iter().map(look_at)).await?;
     let mut shards: BTreeMap<&TableName, Vec<&[(String, String)]>> = BTreeMap::new();
     for table in seen.iter().flat_map(|(source, _)| &source.tables) {
@@ -80,6 +82,7 @@ pub(super) async fn plans(
             shards.entry(target).or_default().push(&table.extracted);
         }
     }
+
     let mut tracked = Vec::new();
     for (idx, (stored, _)) in found.iter().filter(|(idx, _)| subtasks[*idx].shard_mode.is_some()) {
         let targets: BTreeMap<_, _> = seen[*idx]
@@ -95,6 +98,7 @@ pub(super) async fn plans(
                 .filter_map(|it| Some((*targets.get(&it.table)?, it.table_info.as_str()))),
         );
     }
+
     let unequal = plan::unequal_shards(&tracked);
     let mut plans = Vec::new();
     for (idx, (stored, mut situation)) in found {
@@ -104,12 +108,15 @@ pub(super) async fn plans(
             .tables
             .iter()
             .filter_map(|table| Some((table.name.clone(), table.table_def.clone().ok()?)));
+
         situation.unequal.clone_from(&unequal);
         situation.tables = table_defs.collect();
         situation.server.clone_from(&source.facts.server_uuid);
+
         let others = seen.iter().enumerate().filter(|(other, _)| *other != idx);
         situation.shared =
             others.flat_map(|(_, (_, target))| target.tables.keys().cloned()).collect();
+
         for (name, table) in &target.tables {
             let shards = shards.get(name).map_or(&[][..], Vec::as_slice);
             if shards.len() > 1 && !table.as_ref().is_ok_and(|table| keys_separate(table, shards)) {
@@ -119,6 +126,7 @@ pub(super) async fn plans(
                 situation.keyless.insert(name.clone());
             }
         }
+
         limited(subtask, Box::pin(complete(subtask, &stored, target, &mut situation))).await?;
         let refused =
             |refusal| Error::DmCheckpoint { source_id: subtask.id.source.clone(), refusal };
@@ -128,6 +136,7 @@ pub(super) async fn plans(
             plan,
         }));
     }
+
     Ok(plans)
 }
 
@@ -138,6 +147,7 @@ pub(super) async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
         if subtask.meta.is_none() {
             continue;
         }
+
         let read = async {
             let target = gather::meta_tables(subtask).await?;
             let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
@@ -145,6 +155,7 @@ pub(super) async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
             let _closed = conn.disconnect().await;
             Ok(global?)
         };
+
         // the precheck reports a target that cannot be read
         if matches!(limited(subtask, Box::pin(read)).await, Ok(Some(_))) {
             subtask.meta = None;
@@ -164,9 +175,11 @@ async fn read(
     let mut stored = tables::read(&mut conn, &target).await?;
     stored.global = stored.global.filter(|_| subtask.mode.has_sync());
     stored.load = stored.load.filter(|_| subtask.mode.has_load());
+
     if !subtask.enable_gtid {
         stored.forget_gtids();
     }
+
     let StartFlags { accepts_replay, discards_load, has_start_time } = flags;
     let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
     let mut situation = Situation {
@@ -177,10 +190,13 @@ async fn read(
         ..Situation::default()
     };
     situation.has_handover = source_position::has_handover(&mut conn, &target).await?;
+
     if !situation.has_handover && (accepts_replay || plan::is_needed(&stored, &situation)) {
         source_position::add_own_progress(&mut conn, &target, &mut situation).await?;
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(plan::is_needed(&stored, &situation).then_some((stored, situation)))
 }
 
@@ -196,14 +212,17 @@ async fn complete(
     if let Some(global) = &stored.global {
         let facts = facts(&mut conn).await?;
         situation.source_end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default();
+
         match &global.location.gtid {
             Some(set) => situation.lacks_gtids = !schema::has_executed(&mut conn, set).await?,
             None => situation.source_end.gtid = None,
         }
+
         for position in stored.positions_to_ask() {
             let before = probe::gtids_before(&mut conn, facts.flavor, position).await?;
             situation.gtids_before.0.insert(position.clone(), before);
         }
+
         if plan::needs_earlier_gtids(&global.location, situation) {
             situation.earlier_gtids =
                 probe::earlier_gtids(&mut conn, &global.location.position).await?;
@@ -215,7 +234,9 @@ async fn complete(
             }
         }
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(())
 }
 
@@ -227,10 +248,12 @@ async fn look_at(subtask: &SubtaskConfig) -> Result<(GatheredSource, GatheredTar
             Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() }
         }
     })?;
+
     let target = target.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Downstream, error),
         Unseen::Silent | Unseen::NoTarget => silent(subtask),
     })?;
+
     Ok((source, target))
 }
 

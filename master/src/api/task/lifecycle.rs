@@ -49,6 +49,7 @@ pub(crate) async fn define(
     let mut parsed = start_task::parse(context, &leading.read().await?, file, "")?;
     let task = parsed.task.name.clone();
     let _latch = context.latches.take(&task)?;
+
     let state = leading.read().await?;
     let remove: Vec<_> =
         state.subtasks_of_task(&task).map(|subtask| subtask.id.source.clone()).collect();
@@ -58,8 +59,10 @@ pub(crate) async fn define(
     {
         return Err(Rejection::SubtasksExist { task, sources: remove }.into());
     }
+
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
+
     let verdict =
         parsed.precheck(context, &state, FindingLimits::default(), Checkpoints::Kept).await?;
     let ids: Vec<_> = parsed.subtasks.iter().map(|subtask| subtask.id.clone()).collect();
@@ -70,6 +73,7 @@ pub(crate) async fn define(
         }))
         .await?;
     info!(%task, "task stored without starting it");
+
     Ok(start_position::resumed_copies(&parsed.subtasks).await + &verdict.text())
 }
 
@@ -91,10 +95,12 @@ pub(crate) async fn launch(
             );
         }
     }
+
     let pb::LaunchTaskRequest { remove_meta, start_time, .. } = request;
     if !start_time.is_empty() {
         StartTime::parse(&start_time)?;
     }
+
     if remove_meta
         && state.subtasks_of_task(&task).any(|it| !it.is_unstarted() && !ids.contains(&it.id))
     {
@@ -103,11 +109,14 @@ pub(crate) async fn launch(
         )
         .into());
     }
+
     if remove_meta || !start_time.is_empty() {
         Box::pin(reset(context, leading, &state, &ids)).await?;
     }
+
     let arguments = pb::StartTaskRequest { remove_meta, start_time, ..Default::default() };
     let msg = resume(context, leading, ids, arguments).await?.note;
+
     Ok(pb::ObjectsResponse { result: true, msg, objects: Vec::new() })
 }
 
@@ -124,7 +133,9 @@ pub(crate) async fn delete(
     if !request.force {
         require_idle(state.subtasks_of_task(&task))?;
     }
+
     let ids = select(&state, &task, &[])?;
+
     // The checkpoints under the name of an unstarted task are not its own: the original DM may
     // still be using them.
     let (started, _) = split(&state, ids.clone());
@@ -132,6 +143,7 @@ pub(crate) async fn delete(
         started.iter().map(|id| config_of(context, &state, id)).collect::<Result<Vec<_>, _>>()?;
     let unfenced = if request.force { Unfenced::Forget } else { Unfenced::Keep };
     require_success(stop(context, leading, &ids, unfenced, None).await?)?;
+
     if !request.keep_meta
         && let Err(error) = release_name(leading, &configs).await
     {
@@ -141,6 +153,7 @@ pub(crate) async fn delete(
             "task deleted, but its checkpoints remain in the target"
         );
     }
+
     Ok(pb::ObjectsResponse { result: true, ..Default::default() })
 }
 
@@ -156,6 +169,7 @@ pub(super) async fn resume(
     if let Some(id) = ids.first() {
         super::direction::check_resume(&state, &id.task)?;
     }
+
     let (started, unstarted) = split(&state, ids);
     let mut done = PerSource::default();
     for (file, ids) in by_file(&state, &unstarted) {
@@ -167,8 +181,10 @@ pub(super) async fn resume(
         done.note += &new.note;
         done.sources.extend(new.sources);
     }
+
     let revision = set_stage(leading, &started, DesiredStage::Running).await?;
     done.sources.extend(wait::until_running(leading, &started, revision).await?);
+
     Ok(done)
 }
 
@@ -212,6 +228,7 @@ async fn reset(
         leading.propose(Command::ReplaceSubtasks(ReplaceSubtasks { remove, create })).await?;
         leading.statuses.forget(&ids);
     }
+
     Ok(())
 }
 

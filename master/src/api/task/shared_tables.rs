@@ -67,6 +67,7 @@ impl Neighbours {
                 })
             }
         };
+
         neighbour.as_ref()
     }
 }
@@ -96,6 +97,7 @@ impl SharedTables {
         if others.is_empty() {
             return Ok(shared);
         }
+
         let ours = routes(own).await?;
         let our_targets = TargetTables::new(ours.values());
         for destination in others {
@@ -103,10 +105,12 @@ impl SharedTables {
             if targets.is_empty() {
                 continue;
             }
+
             let other = &destination.subtask;
             let Some(neighbour) = neighbours.get(context, state, own, other).await else {
                 continue;
             };
+
             // If its tables cannot be listed, its rules decide.
             if let Some(routes) = &neighbour.routes {
                 // These are our own rows, as when one task has copied a table and the next
@@ -118,8 +122,10 @@ impl SharedTables {
                 let theirs: BTreeSet<String> = foreign.map(|(_, target)| folded(target)).collect();
                 targets.retain(|it| theirs.contains(&folded(it)));
             }
+
             shared.0.extend(targets.into_iter().map(|it| (it.clone(), other.task.clone())));
         }
+
         Ok(shared)
     }
 
@@ -150,15 +156,18 @@ pub(super) async fn warning(
             by_task.entry(other).or_default().insert(table);
         }
     }
+
     let findings = by_task.iter().map(|(other, tables)| {
         Finding::warn(format!("task {other} also writes to {}", human::first_of(1, tables)))
     });
+
     let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL. \
                        Set `extra-rows: ignore` in both, or validation reports the other task's \
                        rows, and an automatic table copy may delete them.";
     let desc = "check whether other tasks write to the same target tables";
     let check =
         Check::new("shared target tables", desc, findings.collect(), instruction, String::new());
+
     (!by_task.is_empty()).then_some(Check { is_notice: true, ..check })
 }
 
@@ -180,6 +189,7 @@ async fn destinations(
     let compile = move || {
         context.destinations.of_other_tasks(&state, &own, |id| config_of(&context, &state, id))
     };
+
     spawn_blocking(compile).await.map_err(|error| Error::Fatal { reason: error.to_string() })
 }
 
@@ -190,6 +200,7 @@ async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName
         // Before the first start there are no meta tables.
         followed => &followed.unwrap_or_default() | &tables::replicated(subtask).await?,
     };
+
     let router = subtask.rules()?.router;
     let mut routes = BTreeMap::new();
     for name in names {
@@ -198,6 +209,7 @@ async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName
             .map_err(dm_config::Error::from)?;
         routes.insert(name, routed.table);
     }
+
     Ok(routes)
 }
 
@@ -210,12 +222,15 @@ async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &Subtask
         if is_same || !(a.is_tidb && b.is_tidb) {
             return Ok::<_, Error>(is_same);
         }
+
         // The nodes of one TiDB cluster show the same progress rows.
         let here =
             stored_epoch(context, &SubtaskConfig { target: own.target.clone(), ..other.clone() })
                 .await?;
+
         Ok(here.is_some() && here == stored_epoch(context, other).await?)
     };
+
     own.target.shares_address(&other.target)
         || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
 }

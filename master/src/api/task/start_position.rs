@@ -35,6 +35,7 @@ pub(super) async fn pin(
         {
             continue;
         }
+
         let (facts, end) = timeout(LIMIT, binlog_end(subtask))
             .await
             .map_err(|_| Error::SourceSilent {
@@ -42,6 +43,7 @@ pub(super) async fn pin(
                 seconds: LIMIT.as_secs(),
             })?
             .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+
         // The precheck reports a source without a binlog; if that is skipped, the worker does.
         let Some(end) = end else { continue };
         let subtask =
@@ -55,6 +57,7 @@ pub(super) async fn pin(
             format!("Source {source} continues from the checkpoint in the target.\n")
         };
     }
+
     Ok(lines)
 }
 
@@ -69,9 +72,11 @@ pub(super) async fn resumed_copies(subtasks: &[SubtaskConfig]) -> String {
             sources.push(subtask.id.source.as_str());
         }
     }
+
     if sources.is_empty() {
         return String::new();
     }
+
     format!(
         "The task continues from an earlier checkpoint in the target for {}, \
          so copied rows are not copied again. To start over, start it with `--remove-meta` \
@@ -91,6 +96,8 @@ async fn binlog_end(subtask: &SubtaskConfig) -> dm_mysql::Result<(ServerFacts, O
         }
         end.gtid = end.gtid.take().filter(|set| subtask.enable_gtid && !set.is_empty());
     }
+
     let _closed = conn.disconnect().await;
+
     Ok((facts, end))
 }

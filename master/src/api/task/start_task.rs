@@ -73,9 +73,11 @@ impl CheckedTask {
             &dumps,
         )
         .await?;
+
         if !verdict.is_passed() {
             return Err(ApiError::PrecheckFailed { report: verdict.text() });
         }
+
         Ok(verdict.with(shared_tables::warning(context, state, subtasks).await))
     }
 }
@@ -107,6 +109,7 @@ pub(super) async fn start_latched(
 ) -> Result<StartedTask, ApiError> {
     let task = parsed.task.name.clone();
     let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
+
     // A source has no worker for a moment after its worker has left.
     wait::until_placed(leading, &sources.iter().cloned().collect::<Vec<_>>()).await;
     let state = leading.read().await?;
@@ -114,6 +117,7 @@ pub(super) async fn start_latched(
     if sources.is_empty() {
         return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
     }
+
     let client = client_seq(&request.request_id);
     if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
         // The client has lost the answer to an earlier attempt, which has created the subtasks.
@@ -129,8 +133,10 @@ pub(super) async fn start_latched(
         elements.extend(unknown);
         return Ok(StartedTask { subtasks: PerSource::new(elements), check_result: String::new() });
     }
+
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
     direction::check_start(&state, &task, &parsed.text)?;
+
     let running = state.subtasks_of_task(&task).find(|subtask| !subtask.is_unstarted());
     if let Some(running) = running
         && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
@@ -141,6 +147,7 @@ pub(super) async fn start_latched(
         }
         .into());
     }
+
     let unbound: Vec<_> = new
         .iter()
         .map(|id| &id.source)
@@ -150,11 +157,13 @@ pub(super) async fn start_latched(
     if !unbound.is_empty() {
         return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
     }
+
     password::check_target(context, leading, &parsed.task).await?;
     if !request.remove_meta {
         direction::check_checkpoints(&parsed.subtasks).await?;
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
+
     let checkpoints = if request.remove_meta { Checkpoints::Removed } else { Checkpoints::Kept };
     let verdict = parsed.precheck(context, &state, FindingLimits::default(), checkpoints).await?;
     let flags = StartFlags {
@@ -162,44 +171,54 @@ pub(super) async fn start_latched(
         discards_load: request.discard_load,
         has_start_time: parsed.start_time.is_some(),
     };
+
     let plans = if request.remove_meta {
         Vec::new()
     } else {
         from_dm::plans(&parsed.subtasks, &new, flags).await?
     };
+
     if !request.remove_meta {
         unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
     }
+
     let mut msg = from_dm::text(&plans);
     if request.shown_plan.is_some_and(|shown| shown != msg) {
         return Err(ApiError::PlanNotConfirmed { plan: msg });
     }
+
     let begun: Vec<_> =
         parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
     adopt_name(leading, &begun).await;
+
     if !request.remove_meta && plans.is_empty() {
         if !request.take_over {
             msg += &start_position::resumed_copies(&begun).await;
         }
         msg += &uncopied(&parsed.subtasks, &new).await;
     }
+
     if request.take_over && parsed.task.mode.has_target() {
         outgrow(context, leading, &parsed.subtasks).await?;
     }
+
     let foreign = if request.take_over { Foreign::TakeOver } else { Foreign::Refuse };
     for planned in &plans {
         info!(subtask = %planned.subtask.id, plan = %planned.plan, "taking over from DM");
         go_on_from_dm(leading, &planned.subtask, &planned.plan, foreign).await?;
     }
+
     if request.remove_meta {
         remove_meta(leading, &begun, foreign).await?;
     }
+
     if parsed.start_time.is_none() {
         let own = going_on(&new, &plans);
         msg +=
             &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign))
                 .await?;
     }
+
     let start = parsed
         .start_time
         .map(|time| StartArguments { start_time: Some(time), safe_mode_duration: None });
@@ -217,6 +236,7 @@ pub(super) async fn start_latched(
         desired_stage: DesiredStage::Running,
         sharding: sharding(&parsed.task),
     };
+
     let remove: Vec<_> =
         new.iter().filter(|id| state.subtask(id).is_some()).map(|id| id.source.clone()).collect();
     let command = if remove.is_empty() {
@@ -224,12 +244,15 @@ pub(super) async fn start_latched(
     } else {
         Command::ReplaceSubtasks(ReplaceSubtasks { remove, create })
     };
+
     let done = leading.cluster.propose_once(leading.token, client, command).await?;
     info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
+
     if start.is_some() && !parsed.task.mode.has_load() {
         // A search that fails belongs into the answer; one that only takes long is no failure.
         wait::until(leading, &new, done.revision, Goal::StartTimeFound).await;
     }
+
     let mut elements = wait::until_running(leading, &new, done.revision).await?;
     let state = leading.cluster.local();
     for source in sources.iter().filter(|source| !new.iter().any(|id| id.source == **source)) {
@@ -237,8 +260,10 @@ pub(super) async fn start_latched(
         let note = format!("the subtask of {source} exists already and was left alone");
         elements.push(wait::element(&state, &id, Ok(note)));
     }
+
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
+
     Ok(StartedTask {
         subtasks: PerSource { note: msg, sources: elements },
         check_result: verdict.text(),
@@ -255,10 +280,12 @@ pub(crate) async fn check(
     let mut parsed = parse(context, &state, request.task, &request.start_time)?;
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
+
     let verdict = parsed.precheck(context, &state, limits, Checkpoints::Kept).await?;
     let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
     let new: Vec<SubtaskId> =
         ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
+
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
         discards_load: request.discard_load,
@@ -266,6 +293,7 @@ pub(crate) async fn check(
     };
     let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
     unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
+
     Ok(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
 }
 
@@ -312,9 +340,11 @@ async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
             names.extend(tables.iter().map(|table| format!("{table} of {}", subtask.id.source)));
         }
     }
+
     if names.is_empty() {
         return String::new();
     }
+
     format!(
         "the task continues from its meta data, which does not know these tables; \
          use `table copy` for those that were added to the allow list after the full copy: {}",
@@ -339,12 +369,15 @@ async fn outgrow(
     for subtask in subtasks {
         newest = newest.max(stored_epoch(context, subtask).await?);
     }
+
     let Some(newest) = newest else { return Ok(()) };
+
     loop {
         let state = leading.read().await?;
         if Epoch::new(state.incarnation(), state.applied()) > newest {
             return Ok(());
         }
+
         info!(
             stored = %newest,
             incarnation = %state.incarnation(),
@@ -375,10 +408,12 @@ pub(crate) fn parse(
                 .into_iter()
                 .map(|Warning(text)| Warning(format!("source {}: {text}", source.source_id))),
         );
+
         let subtask = SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?;
         if let Some(refusal) = subtask.refusals().into_iter().next() {
             return Err(refusal.into());
         }
+
         if !subtask.sync.safe_mode_duration.is_zero()
             && foreign_key_checks(&subtask.target.session).is_some()
         {
@@ -387,8 +422,10 @@ pub(crate) fn parse(
                 "with `foreign_key_checks`, a replaced row would lose its children",
             ));
         }
+
         subtasks.push(subtask);
     }
+
     let start_time = match start_time {
         "" => None,
         text => {
@@ -397,6 +434,7 @@ pub(crate) fn parse(
         }
     };
     task.check_start(start_time.as_deref())?;
+
     Ok(CheckedTask { task, text, subtasks, start_time, warnings })
 }
 
@@ -409,6 +447,7 @@ fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, V
             Vec::new(),
         );
     }
+
     let mut wanted = BTreeSet::new();
     let mut unknown = Vec::new();
     for name in named {
@@ -417,6 +456,7 @@ fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, V
             Ok(_) | Err(_) => unknown.push(name.clone()),
         }
     }
+
     (wanted, unknown)
 }
 
@@ -435,6 +475,7 @@ fn new_subtasks(
     if (remove_meta && !existing.is_empty()) || existing.len() == sources.len() {
         return Err(Rejection::SubtasksExist { task: task.clone(), sources: existing }.into());
     }
+
     let new = sources.iter().filter(|source| !existing.contains(source));
     Ok(new.map(|source| SubtaskId::new(task.clone(), source.clone())).collect())
 }
@@ -463,6 +504,7 @@ mod tests {
                 expect: Expect::Absent,
             })
         };
+
         let create = CreateTask {
             task: TaskName::parse("t").unwrap(),
             config: ConfigText::new(""),
@@ -479,9 +521,11 @@ mod tests {
             put("b"),
             Command::CreateTask(create),
         ];
+
         for (index, command) in (1..).zip(commands) {
             apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
+
         state
     }
 
@@ -492,6 +536,7 @@ mod tests {
         let both = BTreeSet::from([source("a"), source("b")]);
         let new = new_subtasks(&state, &task, &both, false).unwrap();
         assert_eq!(new, [SubtaskId::new(task.clone(), source("b"))]);
+
         let number = |result: Result<_, Error>| result.unwrap_err().code().number;
         assert_eq!(
             number(new_subtasks(&state, &task, &BTreeSet::from([source("a")]), false)),

@@ -43,16 +43,19 @@ pub(crate) async fn store_once(
             action = command.action.as_str(),
             "table command stored"
         );
+
         if resume_after_error(leading, id).await? {
             running.push(id);
         }
     }
+
     admission::release_slot();
     let mut applied = leading.cluster.node().revision();
     let is_waiting = || running.iter().any(|id| is_pending(&leading.cluster.local(), id));
     let _late =
         timeout(wait::LIMIT, async { while is_waiting() && applied.changed().await.is_ok() {} })
             .await;
+
     Ok(())
 }
 
@@ -68,6 +71,7 @@ pub(crate) async fn resume_after_error(
         .local()
         .subtask(id)
         .is_some_and(|subtask| subtask.desired_stage == desired_stage);
+
     if is_wanted {
         let resume = SetDesiredStage {
             task: id.task.clone(),
@@ -76,6 +80,7 @@ pub(crate) async fn resume_after_error(
         };
         leading.propose(Command::SetDesiredStage(resume)).await?;
     }
+
     Ok(is_wanted)
 }
 

@@ -29,6 +29,7 @@ pub(crate) async fn set(
     let state = leading.read().await?;
     let task = lifecycle::find(&state, &request.task)?;
     let edit = |text: &str| edit_file(text, |throttle| apply(throttle, &request.settings));
+
     let mut files = Vec::new();
     let mut groups = Vec::new();
     for (text, sources) in sources_by_file(&state, task, &request.sources)? {
@@ -36,6 +37,7 @@ pub(crate) async fn set(
         groups.push(describe(&sources, &throttle));
         files.push((ConfigText::new(text), sources));
     }
+
     if !request.dry_run && !request.settings.is_empty() {
         let n_sources: usize = files.iter().map(|(_, sources)| sources.len()).sum();
         let is_whole_task = n_sources == state.subtasks_of_task(&task.name).count();
@@ -44,6 +46,7 @@ pub(crate) async fn set(
         } else {
             task.config.clone()
         };
+
         let command =
             ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
         leading.propose(Command::ThrottleTask(command)).await?;
@@ -53,6 +56,7 @@ pub(crate) async fn set(
             "throttle settings changed"
         );
     }
+
     Ok(pb::ThrottleResponse { result: true, msg: String::new(), groups })
 }
 
@@ -71,10 +75,12 @@ pub(super) fn of_update(
         is_changed |= std::mem::replace(&mut old.throttle, new.throttle.clone()) != new.throttle;
         sources.extend((old == *new).then_some(more)?);
     }
+
     let config = ConfigText::new(text);
     let files = vec![(config.clone(), sources)];
     let command =
         ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
+
     is_changed.then_some(Command::ThrottleTask(command))
 }
 
@@ -91,12 +97,14 @@ fn sources_by_file<'a>(
     {
         return Err(Error::BadArgument { what: "source of this task", text: unknown.clone() });
     }
+
     let mut files: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for subtask in
         subtasks().filter(|it| wanted.is_empty() || wanted.contains(&it.id.source.to_string()))
     {
         files.entry(subtask.config.as_str()).or_default().push(subtask.id.source.clone());
     }
+
     Ok(files)
 }
 

@@ -31,10 +31,12 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
         else {
             continue;
         };
+
         // Without copied rows, the worker makes a new plan.
         if !is_replicating && chunks.iter().all(|chunk| chunk.state == ChunkState::Planned) {
             continue;
         }
+
         // After the first round, `table copy` or a task update adds tables.
         let mut names = if is_replicating || subtask.mode.reads_dump() {
             BTreeSet::new()
@@ -42,6 +44,7 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
             tables::replicated(subtask).await?
         };
         names.extend(chunks.into_iter().map(|chunk| chunk.table));
+
         while let Some(conflict) = rules.clone().conflict(subtask, names.clone())? {
             // A task update has added it since the rules were stored.
             if is_replicating
@@ -52,5 +55,6 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
             return Err(Error::CopyRules { source_id: subtask.id.source.clone(), conflict });
         }
     }
+
     Ok(())
 }

@@ -39,6 +39,7 @@ use crate::{
 /// An update that has further steps is remembered as this part of its request. Those steps need the
 /// former configuration, so a repeated request cannot complete them.
 const WITH_TABLES: &str = "tables";
+
 const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; \
                               check with `query-status` that the tables of new `binary-columns` \
                               entries, and those that were created during the update, are copied, \
@@ -57,6 +58,7 @@ pub(crate) async fn update(
     let task = state
         .task(&name)
         .ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
+
     let ids: Vec<SubtaskId> =
         state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let plain = client_seq(&request.request_id);
@@ -71,20 +73,25 @@ pub(crate) async fn update(
             });
         }
     }
+
     let pairs = evaluate(context, leading, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
+
     let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
+
     let with_verdict = |msg: &str| format!("{msg} {}", verdict.text()).trim().to_owned();
     check_routes(&pairs).await?;
     let added = added_tables(&pairs).await?;
+
     // After `start-task -s` the subtasks have different texts.
     let texts: Vec<_> = state
         .subtasks_of_task(&name)
         .map(|it| (it.id.source.as_str(), it.config.as_str()))
         .collect();
+
     let is_same =
         task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
     let mut changes = differences(&texts, &new.text);
@@ -93,10 +100,12 @@ pub(crate) async fn update(
             tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")),
         );
     }
+
     let copies = Box::pin(copies_for_binary_columns(context, leading, &state, &pairs)).await?;
     changes.extend(copies.iter().map(|(id, copy)| {
         format!("{} of {} is emptied in the target and copied again", copy.table, id.source)
     }));
+
     if request.dry_run || is_same {
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
@@ -105,6 +114,7 @@ pub(crate) async fn update(
         leading.cluster.propose_once(leading.token, plain, command).await?;
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(""), changes });
     }
+
     let command = UpdateTask {
         task: name.clone(),
         config: ConfigText::new(new.text),
@@ -112,6 +122,7 @@ pub(crate) async fn update(
         sharding: start_task::sharding(&new.task),
         added: added.clone(),
     };
+
     let keeps_tables = copies.is_empty()
         && pairs.iter().all(|(old, new)| old.block_allow_list == new.block_allow_list);
     let client = if keeps_tables { plain } else { with_tables };
@@ -119,6 +130,7 @@ pub(crate) async fn update(
         leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
+
     let mut msg = not_running(leading, &ids, done.revision).await;
     if let Err(error) = add_late_tables(leading, &pairs, &added).await {
         msg = format!(
@@ -126,6 +138,7 @@ pub(crate) async fn update(
             error.text()
         );
     }
+
     Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
 }
 
@@ -144,6 +157,7 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
             added.extend((!tables.is_empty()).then(|| (new.id.source.clone(), tables)));
         }
     }
+
     Ok(added)
 }
 
@@ -166,6 +180,7 @@ async fn copies_for_binary_columns<'a>(
         {
             continue;
         }
+
         let shared = Box::pin(SharedTables::of(context, state, new)).await?;
         for table in tables::replicated(old).await? {
             if names.contains(&format!("{}.{}", table.schema, table.table).as_str()) {
@@ -174,6 +189,7 @@ async fn copies_for_binary_columns<'a>(
             }
         }
     }
+
     Ok(copies)
 }
 
@@ -188,6 +204,7 @@ async fn add_late_tables(
     for (_, new) in pairs {
         let mut late = now.remove(&new.id.source).unwrap_or_default();
         late.retain(|table| added.get(&new.id.source).is_none_or(|added| !added.contains(table)));
+
         if !late.is_empty() {
             let commands = late
                 .into_iter()
@@ -201,6 +218,7 @@ async fn add_late_tables(
                 .await?;
         }
     }
+
     Ok(())
 }
 
@@ -210,6 +228,7 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
         if old.routes == new.routes {
             continue;
         }
+
         let detached = tables::detached(new).await?;
         let routers = [old.rules()?.router, new.rules()?.router];
         for table in detached {
@@ -223,6 +242,7 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -238,6 +258,7 @@ pub(crate) async fn not_running(
             subtask.desired_stage == DesiredStage::Running && subtask.owner.is_some()
         })
     };
+
     let wanted: Vec<SubtaskId> = ids.iter().filter(is_wanted).cloned().collect();
     let outcomes = wait::until(leading, &wanted, revision, Goal::Running).await;
     let late: Vec<String> = outcomes
@@ -248,6 +269,7 @@ pub(crate) async fn not_running(
     if late.is_empty() {
         return String::new();
     }
+
     format!(
         "not running with the new configuration yet, please see `query-status`: {}",
         late.join(", ")
@@ -270,6 +292,7 @@ fn evaluate(
         check_in_phase(SubtaskPhase::reported(leading, subtask, &present), &present, next)?;
         pairs.push((present, next.clone()));
     }
+
     Ok(pairs)
 }
 
@@ -353,6 +376,7 @@ fn refusal(
             .peekable();
         same.peek().is_some() && same.all(|it| it.shard_column != route.shard_column)
     });
+
     let never = [
         ("shard-column", changes_shard_column),
         ("task-mode", old.mode != new.mode),
@@ -365,6 +389,7 @@ fn refusal(
     if let Some((key, _)) = never.into_iter().find(|(_, differs)| *differs) {
         return Some((key, NEW_TASK));
     }
+
     let tables = [
         ("routes", old.routes != new.routes),
         ("block-allow-list", old.block_allow_list != new.block_allow_list),
@@ -372,6 +397,7 @@ fn refusal(
         ("online-ddl and its table rules", old.online_ddl != new.online_ddl),
     ];
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
+
     match phase {
         SubtaskPhase::Copying | SubtaskPhase::LaterRounds => changed.find_map(|key| {
             if old.mode == TaskMode::All && matches!(key, "block-allow-list" | "filters") {
@@ -397,6 +423,7 @@ fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
     for (source, text) in texts {
         sources_of.entry(text).or_default().push(source);
     }
+
     let mut changes = Vec::new();
     for (old, sources) in sources_of.iter().filter(|(old, _)| **old != new) {
         changes.extend((sources_of.len() > 1).then(|| format!("on {}:", sources.join(", "))));
@@ -406,6 +433,7 @@ fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
         );
         changes.extend(lines);
     }
+
     changes
 }
 
@@ -417,6 +445,7 @@ fn difference(old: &str, new: &str) -> Vec<String> {
     let begin = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
     let old = &old[begin..];
     let new = &new[begin..];
+
     let end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
     let old = &old[..old.len() - end];
     let new = &new[..new.len() - end];
@@ -437,6 +466,7 @@ mod tests {
              mysql-instances:\n  - source-id: s\n{rest}"
         );
         let (task, _) = TaskConfig::parse(&text).unwrap();
+
         SubtaskConfig::resolve(&task, &SourceConfig::parse(source).unwrap().0, None).unwrap()
     }
 
@@ -447,6 +477,7 @@ mod tests {
         let allowed = "    block-allow-list: b\nblock-allow-list: {b: {do-dbs: [x]}}\n";
         let syncer = "    syncer: {worker-count: 3}\n";
         let word = |new: &SubtaskConfig, phase| refusal(&old, new, phase).map(|(key, _)| key);
+
         for (target, rest, copying, replicating, paused) in [
             (
                 "b",

@@ -34,6 +34,7 @@ pub(crate) async fn start(
         given = Some(Mode::Full);
         remark = "mode full compares all rows, which includes every change since --start-time";
     }
+
     let mut all = replicating(context, leading, &request.task_name, &request.sources).await?;
     for records in &mut all {
         let mode = given.unwrap_or_else(|| default_mode(&records.status, &request));
@@ -44,6 +45,7 @@ pub(crate) async fn start(
         records.store.set(Setting::Stopped(false)).await?;
         info!(subtask = %records.config.id, mode = mode.as_str(), "validation started");
     }
+
     Ok(PerSource { note: "success".to_owned(), ..outcome(leading, &all, remark) })
 }
 
@@ -78,6 +80,7 @@ pub(crate) async fn update(
     let budget = optional(&request.budget, "budget (1% to 100%)", |text| {
         ValidateOptions::parse_budget(text).and_then(Budget::from_percent)
     })?;
+
     let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
     let cutovers =
         all.iter().map(|records| cutover(records, &request)).collect::<Result<Vec<_>, _>>()?;
@@ -94,6 +97,7 @@ pub(crate) async fn update(
             records.store.set(Setting::Cutover(cutover)).await?;
         }
     }
+
     Ok(outcome(leading, &all, ""))
 }
 
@@ -147,9 +151,11 @@ async fn replicating(
         }
         return Ok(all);
     }
+
     let state = leading.read().await?;
     let ids: Vec<_> = state.subtasks().map(|subtask| subtask.id.clone()).collect();
     let mut all = Vec::new();
+
     for id in ids {
         let source = id.source.to_string();
         if (sources.is_empty() || sources.contains(&source))
@@ -158,6 +164,7 @@ async fn replicating(
             all.extend(Records::of_task(context, leading, id.task.as_str(), &[source]).await?);
         }
     }
+
     if all.is_empty() {
         Err(ApiError::ConfigNotFound { kind: "replicating task" })
     } else {

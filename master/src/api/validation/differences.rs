@@ -38,6 +38,7 @@ pub(crate) async fn show(
     states.retain(|state| {
         [ValidateErrorState::InvalidErr, dm_state_of(*state)].contains(&request.err_state())
     });
+
     let mut listing = Listing::<pb::ValidationError>::default();
     for mut records in
         Records::of_task(context, leading, &request.task_name, &request.sources).await?
@@ -47,6 +48,7 @@ pub(crate) async fn show(
             for it in &page {
                 let src_data = row_text(&it.difference.source_row);
                 let dst_data = row_text(&it.difference.target_row);
+
                 let row = std::cmp::max_by_key(
                     &it.difference.source_row,
                     &it.difference.target_row,
@@ -62,6 +64,7 @@ pub(crate) async fn show(
             }
         }
     }
+
     Ok(pb::GetValidationErrorResponse { result: true, msg: listing.note(), error: listing.items })
 }
 
@@ -83,11 +86,13 @@ pub(crate) async fn operate(
             .into());
         }
     };
+
     let ids = (!request.is_all_error).then_some(std::slice::from_ref(&request.err_id));
     let named = Selection { ids, ..Selection::default() };
     let unresolved = Selection { states: Some(UNRESOLVED), ..named };
     let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
     check_ids(&mut all, named).await?;
+
     let mut msg = "";
     for Records { store, config, .. } in &mut all {
         // Only a comparison may produce the verdict `valid`.
@@ -96,10 +101,12 @@ pub(crate) async fn operate(
         if needs_pass {
             store.request_pass().await?;
         }
+
         let n_rows = match mark {
             Some((state, note)) => store.mark(unresolved, state, note).await?,
             None => store.clear(named).await?,
         };
+
         if needs_pass {
             // The first request covers a crash, but its pass may have read the rows before they
             // were changed.
@@ -107,8 +114,10 @@ pub(crate) async fn operate(
             msg = "The rows are compared again, so the verdict is incomplete until the \
                    next pass ends.";
         }
+
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
     }
+
     Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
 }
 
@@ -127,6 +136,7 @@ pub(crate) async fn repair(
             return Err(Error::CutOver.into());
         }
     }
+
     check_ids(&mut all, open).await?;
     let state = leading.read().await?;
     for records in &mut all {
@@ -141,13 +151,16 @@ pub(crate) async fn repair(
             existing.try_for_each(|it| shared.require_exclusive(&it.difference.target))?;
         }
     }
+
     let mut targets = BTreeSet::new();
     let mut listing = Listing::<pb::RowRepair>::default();
     let mut table_copies = Vec::new();
+
     for records in &mut all {
         let source = records.config.id.source.clone();
         let mut needs_copy = BTreeSet::new();
         let mut selection = open;
+
         for table in records.tables().await? {
             if let TableState::Different(reason) = table.state {
                 table_copies.push(pb::SuggestedCopy {
@@ -158,9 +171,11 @@ pub(crate) async fn repair(
                 needs_copy.insert(table.source);
             }
         }
+
         while let Some(mut page) = records.next_page(&mut selection).await? {
             page.retain(|it| !request.all || !needs_copy.contains(&it.difference.source));
             page.iter().for_each(|it| listing.push(planned(&source, it)));
+
             if !request.dry_run && !page.is_empty() {
                 let ids: Vec<u64> = page.iter().map(|it| it.id).collect();
                 let listed =
@@ -174,12 +189,14 @@ pub(crate) async fn repair(
             }
         }
     }
+
     if let Some(task) = all.pop().map(|it| it.config.id.task).filter(|_| !targets.is_empty()) {
         // Another command, such as `pause-task`, decides the stage.
         if let Ok(_latch) = context.latches.take(&task) {
             Box::pin(refused_rows::retry(context, leading, &task, &targets)).await?;
         }
     }
+
     Ok(pb::RepairValidationResponse {
         result: true,
         msg: listing.note(),
@@ -197,6 +214,7 @@ fn planned(source: &SourceId, stored: &StoredDifference) -> pb::RowRepair {
         DifferenceKind::Extra => ("DELETE", Vec::new()),
         DifferenceKind::Changed => ("UPDATE", columns),
     };
+
     pb::RowRepair { id, source, table: dst_table, key, action: action.to_owned(), columns }
 }
 
@@ -209,5 +227,6 @@ async fn check_ids(all: &mut [Records], selection: Selection<'_>) -> Result<(), 
             unknown.remove(&found.id);
         }
     }
+
     unknown.first().map_or(Ok(()), |&id| Err(Error::DifferenceUnknown { id }.into()))
 }

@@ -48,10 +48,12 @@ pub(super) fn describe(source: &SourceId, stored: &StoredDifference) -> Validati
         DifferenceKind::Extra => "Deleted rows exist",
         DifferenceKind::Changed => "Column data not matched",
     };
+
     let mut key = difference.key.to_string();
     if let Some((end, _)) = key.char_indices().nth(MAX_KEY_CHARS) {
         key.replace_range(end.., "…");
     }
+
     ValidationError {
         id: stored.id.to_string(),
         source: source.to_string(),

@@ -45,6 +45,7 @@ impl Records {
         let task = TaskName::parse(task).map_err(|_| ApiError::task_not_found(task))?;
         let state = leading.read().await?;
         let mut all = Vec::new();
+
         for id in select(&state, &task, sources)? {
             let shown = state
                 .subtask(&id)
@@ -53,6 +54,7 @@ impl Records {
             let opened = Box::pin(Self::open(config, shown.unwrap_or_default())).await;
             all.push(opened.map_err(|error| Error::of_database(Scope::Downstream, error))?);
         }
+
         Ok(all)
     }
 
@@ -67,6 +69,7 @@ impl Records {
             Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
         settings.budget =
             settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
+
         let stage = dm_proto::convert::stage_of(subtask.stage()).unwrap_or(Stage::New);
         let is_cut_over = settings.is_cut_over;
         let status = with_settings(store.status().await?, settings);
@@ -117,6 +120,7 @@ fn with_settings(mut status: Status, settings: Settings) -> Status {
     {
         (status.tables, status.validated, status.n_pass_rows) = (None, None, 0);
     }
+
     // Without a budget of the operator's, that of the first pass depends on the source's headroom.
     let budget = settings.budget.or(status.is_first_pass().then_some(status.budget));
     Status {

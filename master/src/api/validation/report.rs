@@ -39,6 +39,7 @@ pub(crate) async fn create(
     let mut listing = Listing::<pb::ValidationError>::default();
     let mut verdict = Verdict::Valid;
     let mut is_stale = false;
+
     for mut records in Records::of_task(context, leading, &request.task_name, &[]).await? {
         if let Some(reason) = records.to_message().stale_reason() {
             is_stale = true;
@@ -49,7 +50,9 @@ pub(crate) async fn create(
         }
         verdict = verdict.max(add_subtask(&mut report, &mut listing, &mut records).await?);
     }
+
     report.caveats.extend(GENERAL_CAVEATS.map(str::to_owned));
+
     Ok(pb::ValidationReportResponse {
         result: true,
         msg: listing.note(),
@@ -75,6 +78,7 @@ async fn add_subtask(
     let mut counts = BTreeMap::<TableName, DifferenceCounts>::new();
     let mut selection = Selection::default();
     let mut n_accepted = 0;
+
     while let Some(page) = records.next_page(&mut selection).await? {
         for it in page {
             listing.push(describe(&records.config.id.source, &it));
@@ -83,15 +87,18 @@ async fn add_subtask(
             counts.entry(it.difference.source).or_default().count(it.state, 1);
         }
     }
+
     let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } =
         records.to_message();
     report
         .caveats
         .extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
+
     let from = &records.config.from;
     let target = &records.config.target;
     let address = from.address();
     report.target = target.address();
+
     let scans = tables.iter().filter(|it| it.compared_at.is_some());
     let scanned: BTreeSet<String> =
         scans.map(|it| it.replica.as_ref().unwrap_or(&address).clone()).collect();
@@ -101,6 +108,7 @@ async fn add_subtask(
              differs from {address}."
         )
     }));
+
     let scanned = Vec::from_iter(scanned);
     let source = pb::ReportedSource {
         source,
@@ -110,13 +118,16 @@ async fn add_subtask(
         validator_binlog_gtid,
         scanned,
     };
+
     let mut verdict = records.status.verdict(None);
     for table in &tables {
         let counts = counts.get(&table.source).copied().unwrap_or_default();
         verdict = verdict.max(judge(&table.state, counts).0);
         report.tables.push(reported(&source, table, counts));
     }
+
     report.sources.push(source);
+
     Ok(verdict)
 }
 
@@ -131,15 +142,18 @@ fn caveats(records: &Records, n_accepted: u64) -> Vec<String> {
         }
         Mode::Full => "changes after its position",
     };
+
     let mut caveats = vec![scope.to_owned()];
     caveats.extend(
         status.error.iter().map(|error| format!("validation is failing: {}", error.message)),
     );
+
     if n_accepted > 0 {
         caveats.push(format!(
             "differences that an operator has ignored or declared resolved: {n_accepted}"
         ));
     }
+
     caveats
 }
 
@@ -174,6 +188,7 @@ fn reported(
         notes: table.notes.clone(),
         ..pb::ReportedTable::default()
     };
+
     match &table.state {
         TableState::Compared => {
             (row.rows, row.position) = (table.n_rows, source.validator_binlog.clone());
@@ -184,5 +199,6 @@ fn reported(
         }
         TableState::Pending => {}
     }
+
     row
 }

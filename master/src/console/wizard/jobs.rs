@@ -47,12 +47,14 @@ async fn connect(context: &Context, wizard: &mut Wizard) {
             }
             other => other.map(|target| target.product()),
         };
+
         // Otherwise, a wrong password could not be replaced by an empty one.
         if result.as_ref().is_err_and(|error| error.code == LOGIN_REFUSED.number) {
             draft.sources.get_mut(idx).unwrap_or(&mut draft.target).password.0.clear();
         }
         wizard.connections.push(result);
     }
+
     if wizard.connections.iter().all(Result::is_ok) {
         draft.catalog = catalog.into();
     }
@@ -79,12 +81,14 @@ async fn add_tables(
 ) -> Result<(), Report> {
     let mut entries = source.tables().await?;
     entries.retain(|entry| BlockAllowList::default().allows_table(&entry.name));
+
     if entries.is_empty() {
         return Err(refusal(
             NO_SOURCE_TABLES,
             "the login has succeeded, but the user sees no table",
         ));
     }
+
     let keyed = source.tables_with_key().await?;
     for entry in entries {
         let lacks_key = !keyed.contains(&entry.name);
@@ -95,6 +99,7 @@ async fn add_tables(
         table.size_bytes = table.size_bytes.saturating_add(entry.data_bytes);
         table.lacks_key |= lacks_key;
     }
+
     Ok(())
 }
 
@@ -114,11 +119,13 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
                 fix,
                 ..Finding::parse(text)
             });
+
             found.into_iter().chain(later).collect()
         }
         Err(error) => vec![error.into()],
     };
     review.findings.sort_by_key(|finding| finding.severity);
+
     Ok(review)
 }
 
@@ -134,6 +141,7 @@ fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
     {
         return Err(refusal(NAME_IN_USE, format!("source `{}` exists already", source.id)));
     }
+
     Ok(migration)
 }
 
@@ -155,6 +163,7 @@ async fn preflight(
             tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect(),
         );
     }
+
     let Passed { has_checkpoint, later_fixes } =
         dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume)
             .await?;
@@ -163,6 +172,7 @@ async fn preflight(
         Intent::Resume,
         History { task: None, has_checkpoint, is_own_cluster: false },
     )?;
+
     Ok((draft.files(&migration), later_fixes))
 }
 
@@ -177,6 +187,7 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
             context.secret_key.as_ref(),
         )?);
     }
+
     let result = dm_precheck::run(
         &task,
         &subtasks,
@@ -187,6 +198,7 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
         &Dumps { context, task_yaml: &files.task },
     )
     .await?;
+
     Ok(result.shown().iter().flat_map(findings).collect())
 }
 
@@ -195,9 +207,11 @@ fn findings(check: &Check) -> Vec<Finding> {
     let convert = |it: &dm_precheck::Finding| {
         let mut parts = vec![server, it.short_error.as_str(), it.own.as_str(), it.other.as_str()];
         parts.retain(|part| !part.is_empty());
+
         let fix =
             if it.instruction.is_empty() { check.instruction } else { it.instruction.as_str() };
         let fix = fix.replacen(" run: ", " run:\n", 1);
+
         let severity = match it.severity {
             CheckState::Fail => Severity::Error,
             CheckState::Warn => Severity::Warning,
@@ -206,6 +220,7 @@ fn findings(check: &Check) -> Vec<Finding> {
         let code = if let FindingCode::Error(number) = it.code { number.cast_signed() } else { 0 };
         Finding { severity, code, text: parts.join(": "), fix }
     };
+
     check.findings.iter().map(convert).collect()
 }
 
@@ -216,6 +231,7 @@ async fn start(visit: &Visit, draft: &Draft) -> Result<(), Finding> {
     let (Files { sources, task }, _) =
         Box::pin(preflight(visit.context(), draft, migration)).await?;
     operate_sources(visit, SourceOp::StartSource, sources.clone()).await?;
+
     // The empty plan never adopts a checkpoint of the original DM.
     let request =
         pb::StartTaskRequest { task, shown_plan: Some(String::new()), ..Default::default() };
@@ -224,11 +240,13 @@ async fn start(visit: &Visit, draft: &Draft) -> Result<(), Finding> {
         .start_task(visit.caller.request(request))
         .await
         .map(tonic::Response::into_inner);
+
     let started = accepted(response.map(|it| (it.result, it.msg)));
     if started.is_err() {
         // If this fails, the next check reports the sources.
         let _left = operate_sources(visit, SourceOp::StopSource, sources).await;
     }
+
     started
 }
 
@@ -239,6 +257,7 @@ async fn operate_sources(visit: &Visit, op: SourceOp, config: Vec<String>) -> Re
         .operate_source(visit.caller.request(request))
         .await
         .map(tonic::Response::into_inner);
+
     accepted(response.map(|it| (it.result, it.msg)))
 }
 

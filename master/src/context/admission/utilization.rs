@@ -27,6 +27,7 @@ pub(super) async fn is_low(runtime: &Handle) -> bool {
     let began = Instant::now();
     let before = sample(runtime);
     sleep(INTERVAL).await;
+
     let elapsed = began.elapsed();
     let mut busy = Duration::ZERO;
     let mut capacity = Duration::ZERO;
@@ -36,6 +37,7 @@ pub(super) async fn is_low(runtime: &Handle) -> bool {
         busy += if has_never_parked { elapsed } else { after.busy.saturating_sub(before.busy) };
         capacity += elapsed;
     }
+
     busy < capacity / 2
 }
 

@@ -64,6 +64,7 @@ pub(in crate::cutover) async fn swapped_files(
 ) -> Result<SubtaskFiles> {
     let forward = revocable::migration(context, record)?;
     let task = Box::pin(reverse::swap_sides(&forward, context.secret_key.as_ref())).await??;
+
     Ok(SubtaskFiles {
         source: task.source_id,
         address: locate(&forward.target).await?.address(),
@@ -90,6 +91,7 @@ pub(super) fn add_triggers(
     programs: &mut Vec<Program>,
 ) -> Result<()> {
     let cutover = &forward_record(state, migration)?.cutover;
+
     // The target's own trigger, which the rollback only records, has the same title unless the
     // database was renamed.
     let is_missing = |trigger: &&Program| {
@@ -97,6 +99,7 @@ pub(super) fn add_triggers(
             .iter()
             .any(|program| program.role == Role::Trigger && program.title == trigger.title)
     };
+
     let own = cutover
         .programs
         .iter()
@@ -106,6 +109,7 @@ pub(super) fn add_triggers(
         .map(|trigger| Program { role: Role::Trigger, ..trigger.clone() })
         .collect();
     programs.splice(..0, own);
+
     Ok(())
 }
 
@@ -119,6 +123,7 @@ impl Comparison {
         let record = forward_record(&status.leading.cluster.local(), migration)?;
         let cutover = &record.cutover;
         let point = record.cutover.commit_point.clone().unwrap_or_default();
+
         let forward = run::migration(
             status.context,
             &cutover.task,
@@ -132,6 +137,7 @@ impl Comparison {
 
         let mut findings = repair.findings().to_vec();
         let mut summary = "The rows were not compared.".to_owned();
+
         if findings.iter().all(|finding| finding.severity != Severity::Fatal) {
             let worker = worker(status.context, &record)?;
             let Measurement { tally, elapsed } =
@@ -143,6 +149,7 @@ impl Comparison {
             );
             findings.extend(too_slow(migration, elapsed));
         }
+
         let data = Data { item: Item::new(Topic::Data, summary, findings), tables: Vec::new() };
         Ok((Self { record, forward, repair }, data))
     }
@@ -159,6 +166,7 @@ impl Comparison {
                 back.sources.iter().map(|source| source.config.clone()).collect();
             Box::pin(remove_meta(run.leading, &subtasks, Foreign::Refuse)).await?;
         }
+
         let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;
         let mut session = session::target(run).await?;
         naming_blockers(
@@ -166,6 +174,7 @@ impl Comparison {
             Box::pin(self.repair.begin(&self.forward, &mut session, block, &BTreeSet::new())),
         )
         .await?;
+
         let worker = worker(run.context, &self.record)?;
         naming_blockers(
             &self.forward,

@@ -43,6 +43,7 @@ pub(in crate::cutover) fn hand_out(
             "proxy receives an account's password hash"
         );
     }
+
     hashes
 }
 
@@ -56,6 +57,7 @@ fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash
         nonce: login.nonce.to_vec(),
         answer: login.answer.to_vec(),
     };
+
     hashes
         .iter()
         .filter(|(user, hash)| {
@@ -89,6 +91,7 @@ mod tests {
         let users = |logins: &[NativeLogin]| {
             Vec::from_iter(proven(&hashes, logins).into_iter().map(|hash| hash.user))
         };
+
         assert_eq!(users(&[login("app", "secret"), login("root", "secret")]), ["app"]);
         assert!(users(&[login("app", "wrong"), login("report", "")]).is_empty());
         assert!(

@@ -41,21 +41,26 @@ pub(super) async fn attach(
             Err(bad(what, text))
         }
     };
+
     let proxy = Proxy {
         name: word("proxy name", &hello.name)?,
         instance_uuid: word("UUID", &hello.instance_uuid)?,
         address: word("address", &hello.address)?,
     };
+
     let name = |text: &str| TaskName::parse(text).map_err(|_| bad("task name", text));
     let task = name(&hello.task)?;
     let opposite = name(&reverse_name(&hello.task))?;
+
     // `x-back-back` would share a route with `x`.
     if reverse_name(opposite.as_str()) != hello.task {
         return Err(bad("name of a task with a proxy", &hello.task));
     }
+
     let state = leading.read().await.map_err(rejected)?;
     let is_new = hello.cluster_id.is_empty();
     let cluster_id = state.cluster_id().map(ToString::to_string).unwrap_or_default();
+
     // A proxy of another cluster is attached like any other, because a cutover must not pass it.
     // Whether it obeys this cluster is the proxy's decision (ADR 116). Streams and goodbyes are
     // identified by the UUID alone, so it could be used against another task's proxy.
@@ -68,13 +73,16 @@ pub(super) async fn attach(
     {
         return Err(bad("UUID", &hello.instance_uuid));
     }
+
     let others = attached(&state, &task);
     if is_new && others.iter().any(|it| proxy.succeeds(it) && leading.proxies.hears(it)) {
         return Err(rejected(Error::ProxyRuns { name: proxy.name }));
     }
+
     // Whatever has become of the task, the proxies that carry its traffic must be able to return.
     let servers = servers(context, &state, [&task, &opposite])
         .or_else(|it| if others.is_empty() { Err(it) } else { Ok(None) })?;
+
     // A proxy that is attached carries traffic already.
     if let Some(servers) =
         servers.as_ref().filter(|_| others.iter().all(|other| other.name != proxy.name))
@@ -84,6 +92,7 @@ pub(super) async fn attach(
             Ok(()) | Err(_) => {}
         }
     }
+
     let attach =
         AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
     leading.propose(Command::AttachProxy(attach)).await.map_err(rejected)?;
@@ -92,6 +101,7 @@ pub(super) async fn attach(
     let route = state.route(&task).ok_or_else(|| rejected(Error::LeadershipLost))?;
     let [source, target] =
         databases(context, route).map_err(rejected)?.map(|database| Some(server(database)));
+
     Ok((
         task,
         proxy,
@@ -110,6 +120,7 @@ async fn check_source(
     if state.cutover_in_force(task).is_some() {
         return Ok(());
     }
+
     let migration = run::migration(
         context,
         task,
@@ -118,6 +129,7 @@ async fn check_source(
         watch::Sender::default(),
     )
     .map_err(rejected)?;
+
     for source in &migration.sources {
         let is_replica = async { source.connect().await?.is_replica().await }.await;
         let unanswered = |error: dm_mysql::Error| Rejected {
@@ -131,6 +143,7 @@ async fn check_source(
             }));
         }
     }
+
     Ok(())
 }
 
@@ -151,6 +164,7 @@ fn server(database: DbConfig) -> Server {
         verify_identity: tls.verify_identity,
         skip_verify: tls.skip_verify,
     });
+
     Server { address, tls }
 }
 
@@ -198,10 +212,12 @@ fn servers(
     } else {
         return Ok(None);
     };
+
     let target =
         run::migration(context, task, &files, Options::default(), watch::Sender::default())
             .map_err(rejected)?
             .target;
+
     let [files] = <[_; 1]>::try_from(files).map_err(|all| {
         refused(DriverProblem::SeveralSources { task: task.to_string(), n_sources: all.len() })
     })?;
@@ -209,6 +225,7 @@ fn servers(
     if target.has_several_addresses() || source.is_ok_and(|it| it.has_several_addresses()) {
         return Err(refused(DriverProblem::SeveralAddresses { task: task.to_string() }));
     }
+
     Ok(Some(Direction { task: task.clone(), files, target_address: target.address() }))
 }
 
@@ -231,6 +248,7 @@ mod tests {
             verify_identity: true,
             ..TlsConfig::default()
         };
+
         let sent =
             server(DbConfig { host: "db".into(), port: 7, tls: Some(tls), ..DbConfig::default() });
         let ca_pem = Some(format!("{first}{second}").into());

@@ -49,6 +49,7 @@ pub(crate) async fn serve(
     else {
         return;
     };
+
     let reject = |rejected: Rejected| {
         let leader_addr =
             context.cluster.leader().map(|leader| leader.api_addr).unwrap_or_default();
@@ -56,32 +57,39 @@ pub(crate) async fn serve(
         let _gone =
             outbox.try_send(Down::Rejected(Rejected { leader_addr, master_addrs, ..rejected }));
     };
+
     let Some(leading) = context.leading.borrow().clone() else {
         return reject(membership::rejected(Error::LeadershipLost));
     };
+
     // This comes first, so that the answer does not reveal whether another task exists.
     let authorize = || caller.require_proxy(context, &hello.task);
     if let Err(denial) = authorize() {
         audit(&hello, Outcome::Denied);
         return reject(membership::rejected(denial));
     }
+
     let (task, proxy, welcome) = match membership::attach(context, &leading, &hello).await {
         Ok(attached) => attached,
         Err(rejected) => return reject(rejected),
     };
+
     audit(&hello, Outcome::Done);
     let _gone = outbox.try_send(Down::Welcome(welcome));
     info!(%task, proxy = proxy.name, addr = proxy.address, "proxy attached");
+
     let conversation =
         converse(&leading, &task, &proxy, hello.version.clone(), inbox, &outbox, &authorize);
     leading.cancel.run_until_cancelled(conversation).await;
     leading.proxies.0.send_modify(|all| all.retain(|_, link| !link.questions.is_closed()));
+
     // A stream that just ends confirms a goodbye.
     if let Err(denial) = authorize() {
         reject(membership::rejected(denial));
     } else if attached(&leading.cluster.local(), &task).contains(&proxy) {
         reject(Rejected { message: "it has ended the stream".to_owned(), ..Rejected::default() });
     }
+
     info!(%task, proxy = proxy.name, "proxy's stream ended");
 }
 
@@ -98,17 +106,21 @@ async fn converse(
     let (questions, mut asked) = mpsc::channel(1);
     let links = &leading.proxies.0;
     let own = questions.downgrade();
+
     // This ends an earlier stream of the process, by closing its channel of questions.
     let link = Link { questions, version, status: Status::default(), report: Report::default() };
     links.send_modify(|all| drop(all.insert(proxy.instance_uuid.clone(), link)));
+
     let mut applied = leading.cluster.node().revision();
     let mut beat = interval(HEARTBEAT);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut sent = None;
     let mut heard_at = Instant::now();
     let mut last_id = 0;
     let mut question = None;
     let mut open: BTreeMap<u64, oneshot::Sender<_>> = BTreeMap::new();
+
     loop {
         // Every log entry wakes this loop, so a revocation ends the stream at once.
         authorize().ok()?;
@@ -118,10 +130,12 @@ async fn converse(
         if sent.replace(directive) != Some(directive) {
             outbox.try_send(Down::Directive(json(&directive))).ok()?;
         }
+
         // A question follows the directive of the step that asks it.
         if let Some(question) = question.take() {
             outbox.try_send(Down::Question(question)).ok()?;
         }
+
         tokio::select! {
             biased;
             next = asked.recv() => {

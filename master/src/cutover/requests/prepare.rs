@@ -49,6 +49,7 @@ pub(crate) async fn prepare(
         run::migration(context, &task, &subtasks, options, watch::Sender::default())?;
     migration.options.accepted =
         acceptances::update(leading, &state, &migration, &BTreeSet::new()).await?;
+
     let own_locks = run::locked_accounts(&state, &migration.target.address());
     let adoption = if request.adopt { Adoption::Adopt } else { Adoption::Refuse };
     let preparation = Preparation {
@@ -58,12 +59,14 @@ pub(crate) async fn prepare(
         is_set_by_sessions: &|_| false,
     };
     let mut preview = Box::pin(preparation.preview()).await.map_err(failed)?;
+
     // Reading the application's statements takes time, and matters only if a setting differs.
     let mut recorded = None;
     if !preview.settings.is_empty() {
         let status = LocalStatus { context, leading, task: &task };
         let inventory = Box::pin(Inventory::read(&migration)).await.map_err(failed)?;
         let last = leading.statements.last(&task);
+
         let throttles = evaluation::throttles(&state, &task);
         let proxied = leading.proxies.workloads(&state, &task).await;
         let check = dm_statement_check::checklist_item(
@@ -76,6 +79,7 @@ pub(crate) async fn prepare(
         );
         recorded = Some(Box::pin(check).await.1);
     }
+
     let is_set_by_sessions =
         |name: &str| recorded.as_ref().is_some_and(|report| report.is_set_by_sessions(name));
     let preparation = Preparation { is_set_by_sessions: &is_set_by_sessions, ..preparation };
@@ -85,6 +89,7 @@ pub(crate) async fn prepare(
         }
         return Ok(response(preview));
     }
+
     let administrator = Some(request.administrator).filter(|user| !user.is_empty());
     let consent = Consent {
         plan: request.plan,
@@ -96,6 +101,7 @@ pub(crate) async fn prepare(
             .map(|given| (given.account, Password(given.password)))
             .collect(),
     };
+
     Ok(response(Box::pin(preparation.apply(&consent)).await.map_err(failed)?))
 }
 
@@ -105,6 +111,7 @@ async fn subject(context: &Context, state: &State, name: &str) -> Result<Subject
     let tasks = Vec::from_iter(
         [name, opposite.as_str()].into_iter().filter_map(|name| TaskName::parse(name).ok()),
     );
+
     // The accounts of both sides are in flux while a write block is imposed or lifted.
     if let Some(task) = tasks
         .iter()
@@ -116,6 +123,7 @@ async fn subject(context: &Context, state: &State, name: &str) -> Result<Subject
         }
         .into());
     }
+
     let in_force = TaskName::parse(name).ok().and_then(|task| state.cutover_in_force(&task));
     let (task, rollback) = match (in_force, existing_task(state, &opposite).ok()) {
         (None, _) => (existing_task(state, name)?, None),
@@ -130,6 +138,7 @@ async fn subject(context: &Context, state: &State, name: &str) -> Result<Subject
             });
         }
     };
+
     let subtasks = primaries::pin(context, run::files_of(context, state, &task)?).await?;
     Ok(Subject { task, subtasks, rollback })
 }

@@ -71,6 +71,7 @@ pub(crate) async fn operate(
         mirror.stop.cancel();
         return Ok(response(&mirror));
     }
+
     let percent = match request.percent {
         0 => 100,
         percent @ 1..=100 => percent as u32,
@@ -78,25 +79,30 @@ pub(crate) async fn operate(
             return Err(Error::BadArgument { what: "percentage", text: other.to_string() }.into());
         }
     };
+
     let duration = match request.for_ms {
         0 => DEFAULT_DURATION,
         ms => Duration::from_millis(ms).min(MAX_DURATION),
     };
+
     if state.cutover(&task).is_some_and(|record| !record.cutover.is_settled()) {
         return Err(Rejection::CutoverRefuses { task, refusal: EventRefusal::Unsettled }.into());
     }
+
     if attached(&state, &task).is_empty() {
         return Err(Error::MirrorWithoutProxy { task: task.to_string() }.into());
     }
     if is_copying(&LocalStatus { context, leading, task: &task }.status().await) {
         return Err(Error::MirrorDuringCopy { task: task.to_string() }.into());
     }
+
     let files = run::files_of(context, &state, &task)?;
     let migration =
         run::migration(context, &task, &files, Options::default(), watch::Sender::default())?;
     let id = rand::random_range(1..u64::from(u32::MAX));
     let mirror = Arc::new(Mirror::new(id, clock::wall(), duration, leading.cancel.child_token()));
     leading.mirrors.replace(task, Arc::clone(&mirror));
+
     let started = response(&mirror);
     let leading = Arc::clone(leading);
     context.tasks.spawn("mirror", async move {
@@ -108,6 +114,7 @@ pub(crate) async fn operate(
             .run_until_cancelled(Box::pin(conduct(&leading, &migration, &mirror, percent)))
             .await;
     });
+
     Ok(started)
 }
 
@@ -124,6 +131,7 @@ pub(crate) fn get(
         .leading()
         .and_then(|leading| leading.mirrors.last(&task))
         .map(|last| last.to_message(detail));
+
     Ok(pb::MirrorResponse { result: true, msg: view.note(), mirror })
 }
 
@@ -150,11 +158,13 @@ async fn conduct(leading: &LeaderState, migration: &Migration, mirror: &Mirror, 
         Err(failure) => return mirror.fail(failure.to_report().to_string()),
     };
     info!(task = %migration.task, percent, "mirror started");
+
     tokio::select! {
         biased;
         () = Box::pin(collect(leading, migration, mirror, percent, briefing.subscribe())) => {}
         never = Box::pin(refresh(migration, &briefing)) => match never {},
     }
+
     info!(task = %migration.task, "mirror ended");
 }
 
@@ -197,6 +207,7 @@ async fn collect(
     let task = &migration.task;
     let began = Instant::now();
     let mut measurements = Measurements::default();
+
     // The processes that have the current catalog.
     let mut briefed = BTreeSet::new();
     let mut has_begun = false;
@@ -204,12 +215,14 @@ async fn collect(
         if briefings.has_changed().unwrap_or(false) {
             briefed.clear();
         }
+
         let briefing = Arc::clone(&briefings.borrow_and_update());
         let state = leading.cluster.local();
         let is_cutting_over =
             state.cutover(task).is_some_and(|record| !record.cutover.is_settled());
         let finish =
             is_cutting_over || mirror.stop.is_cancelled() || began.elapsed() >= mirror.duration;
+
         let proxies = attached(&state, task);
         let orders = proxies.iter().map(|proxy| {
             let catalog =
@@ -221,24 +234,30 @@ async fn collect(
                 &briefing.hashes,
             )
         });
+
         let answers = join_all(orders).await;
         let have_ended = !answers.is_empty()
             && answers.iter().all(|answer| matches!(answer, Ok(it) if it.ended));
+
         for (proxy, answer) in proxies.iter().zip(answers) {
             if answer.is_ok() {
                 briefed.insert(proxy.instance_uuid.clone());
             }
             measurements.record(&proxy.instance_uuid, &proxy.name, answer);
         }
+
         has_begun |= !briefed.is_empty();
+
         // Also in the last round, so that a refusal is stored before dmctl reports it.
         mirror.update(&measurements, began.elapsed());
         Box::pin(store_verdict(leading, migration, mirror)).await;
+
         // If no proxy can start, the operator learns why at once.
         if finish || have_ended || !has_begun {
             mirror.finish(&measurements);
             return Box::pin(store_verdict(leading, migration, mirror)).await;
         }
+
         let next_at = (Instant::now() + ORDER_INTERVAL).min(began + mirror.duration);
         mirror.stop.run_until_cancelled(sleep_until(next_at)).await;
     }
@@ -266,6 +285,7 @@ async fn send(
             }
         }
     };
+
     timeout(ANSWER_LIMIT, exchange)
         .await
         .unwrap_or_else(|_elapsed| Err("it does not answer".to_owned()))

@@ -12,6 +12,7 @@ pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Opt
     let target =
         if record.cutover.is_rollback() { &status.source_side } else { &status.target_side };
     let task = shell_word(record.subject().as_str());
+
     status.target_unreachable.then(|| {
         format!(
             "The application was moved to {target}, which does not answer. If it is lost, `dmctl \
@@ -32,6 +33,7 @@ pub(super) fn next_steps(
     let can_add_reverse = status.operations().any(|op| op == CutoverOp::AddReverse);
     let roll_back = format!("dmctl rollback {task}");
     let add_reverse = format!("dmctl cutover reverse {task}");
+
     if status.target_unreachable {
         advise(
             "If the target is lost, open the former source. DM first says which writes that loses:",
@@ -84,6 +86,7 @@ pub(super) fn next_steps(
     } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::FellBack) {
         steps.extend(start_again(cutover, &status.target_side));
     }
+
     steps
 }
 
@@ -107,5 +110,6 @@ fn start_again(cutover: &Cutover, target: &str) -> Vec<pb::CutoverAdvice> {
             command: "SET GLOBAL super_read_only = OFF;".to_owned(),
         });
     }
+
     steps
 }

@@ -17,6 +17,7 @@ const ARGUMENTS: &[&str] = &[
     "task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key", "errId",
     "ids",
 ];
+
 /// String fields that are shown as flags, as all numbers and switches are.
 const FLAGS: &[&str] = &[
     "sources",
@@ -44,6 +45,7 @@ const FLAGS: &[&str] = &[
     "filename",
     "subDir",
 ];
+
 /// dmctl's flag for a field, where it is not the field's name: method (empty for all), field, flag
 /// (empty for an argument).
 const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
@@ -64,8 +66,10 @@ const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
     ("update_validation", "binlogGTID", "cutover-binlog-gtid"),
     ("update_validation", "binlogPos", "cutover-binlog-pos"),
 ];
+
 /// Operations that only read.
 const LISTINGS: &[&str] = &["handle-error list", "operate-schema get-schema"];
+
 /// dmctl's spelling of a method and its operation. The first matching prefix is replaced.
 const SPELLINGS: &[(&str, &str)] = &[
     ("operate-task pause", "pause-task"),
@@ -135,12 +139,14 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     let mut arguments = Vec::new();
     let mut flags = Vec::new();
     let mut task = String::new();
+
     let message =
         descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
     let options =
         message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
     for (field, value) in message.iter().chain(&options).flat_map(DynamicMessage::fields) {
         let Some(text) = shown(&field, value) else { continue };
+
         match field.name() {
             // The dry run of `prepare` exports password hashes.
             "dryRun" if method != "prepare" => return None,
@@ -167,6 +173,7 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
                 } else if let ("ID", Some((owner, _))) = (name, text.split_once("-`")) {
                     owner.clone_into(&mut task);
                 }
+
                 match flag_of(method, name) {
                     Some(flag) if name.ends_with("Ms") => {
                         flags.push(option(&flag, &format!("{text}ms")))
@@ -178,15 +185,19 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             }
         }
     }
+
     if matches!(method, "start_validation" | "stop_validation") && task.is_empty() {
         flags.push("--all-task".to_owned());
     }
+
     // The files of a cutover contain password hashes.
     if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && !has_files) {
         return None;
     }
+
     let spelled =
         SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
+
     // A long list must not push a switch out of a truncated record.
     flags.sort_by_key(String::len);
     Some(Summary {
@@ -244,10 +255,12 @@ fn descriptor(method: &str) -> Option<MethodDescriptor> {
         DescriptorPool::decode(dm_proto::DESCRIPTORS)
             .expect("invariant: the build wrote valid descriptors")
     });
+
     let (service, method) = method
         .strip_prefix("meta_")
         .map_or(("pb.Master", method), |method| ("dm.meta.Meta", method));
     let name = method.replace('_', "");
+
     POOL.get_service_by_name(service)?
         .methods()
         .find(|method| method.name().eq_ignore_ascii_case(&name))
@@ -306,6 +319,7 @@ fn kebab_case(name: &str) -> String {
         );
         text.push(letter.to_ascii_lowercase());
     }
+
     text
 }
 
@@ -340,6 +354,7 @@ mod tests {
             "start-task shop --remove-meta [shop]"
         );
         assert!(!start("hush").contains("hush"));
+
         let binlog = |op: pb::ErrorOp| {
             command(
                 "handle_error",
@@ -351,8 +366,10 @@ mod tests {
                 },
             )
         };
+
         assert_eq!(binlog(pb::ErrorOp::Replace), "binlog replace shop [shop]");
         assert_eq!(binlog(pb::ErrorOp::List), "");
+
         let unlock = |dry_run| {
             command(
                 "unlock_ddl_lock",
@@ -363,6 +380,7 @@ mod tests {
                 },
             )
         };
+
         assert_eq!(
             [unlock(false), unlock(true)],
             ["shard-ddl-lock unlock 'a-b-`d`.`t`' [a-b]", ""]
@@ -375,6 +393,7 @@ mod tests {
             msg: "[code=38033:class=x]".into(),
             ..Default::default()
         }];
+
         let response = pb::OperateTaskResponse { result: true, ..Default::default() };
         assert_eq!(outcome("operate_task", &response), Outcome::Done);
         assert_eq!(

@@ -42,6 +42,7 @@ fn state() -> State {
             ephemeral: false,
         }),
     );
+
     let open = OpenSession {
         worker,
         instance_uuid: "i".into(),
@@ -51,16 +52,19 @@ fn state() -> State {
         keepalive_ms: 0,
     };
     run(&mut state, Command::OpenSession(open));
+
     let put = PutSource {
         source: id().source,
         config: ConfigText::new("source"),
         expect: Expect::Absent,
     };
+
     run(&mut state, Command::PutSource(put));
     run(
         &mut state,
         Command::Assign(Assign { source: id().source, session: SESSION, expect: None }),
     );
+
     let start =
         StartArguments { start_time: Some("2026-01-01 00:00:00".into()), safe_mode_duration: None };
     let create = CreateTask {
@@ -71,12 +75,14 @@ fn state() -> State {
         sharding: None,
     };
     run(&mut state, Command::CreateTask(create));
+
     let operator = PutOperator {
         subtask: id(),
         at: OperatorAt::Position(BinlogPosition::new("b.000001", 7)),
         action: OperatorAction::Skip,
     };
     run(&mut state, Command::PutOperator(operator));
+
     state
 }
 
@@ -98,7 +104,9 @@ fn an_assignment_has_all_a_worker_needs() {
     let state = state();
     let assignments = assignments::for_session(&state, SESSION);
     assert_eq!(assignments.revision, state.applied().0);
+
     let [one] = &assignments.subtasks[..] else { panic!("{assignments:?}") };
+
     assert_eq!((one.task_yaml.as_str(), one.source_yaml.as_str()), ("task", "source"));
     assert_eq!((one.epoch, one.start_time.as_str()), (owner(&state).0, "2026-01-01 00:00:00"));
     assert_eq!(one.operators[0].position, "b.000001:7");
@@ -115,6 +123,7 @@ fn a_successor_is_told_how_far_its_task_is() {
         low_watermark: Some(WatermarkRecord { sequence_number: 5, location }),
         ..report(owner(&state))
     };
+
     let heartbeat = heartbeat(0, &[report]);
     let reported = |state: &State, statuses: &Statuses| {
         let mut assignments = assignments::for_session(state, SESSION);
@@ -123,17 +132,20 @@ fn a_successor_is_told_how_far_its_task_is() {
     };
     let statuses = Statuses::default();
     assert_eq!(reported(&state, &statuses), None, "nobody has run it");
+
     let progress = progress(&state, SESSION, &heartbeat);
     run(
         &mut state,
         Command::ReportProgress(dm_state::command::ReportProgress { reports: progress }),
     );
+
     let former = reported(&state, &statuses).unwrap();
     assert_eq!(
         (former.unit(), former.low_watermark_file.as_str(), former.low_watermark_offset),
         (pb::UnitType::Sync, "b.000001", 9)
     );
     assert_eq!(former.seconds_behind, None, "a new leader has not heard it");
+
     statuses.take(&state, SESSION, &heartbeat);
     assert!(
         reported(&state, &statuses).unwrap().seconds_behind.is_some_and(|seconds| seconds >= 70)
@@ -150,6 +162,7 @@ fn what_is_used_up_is_forgotten_once_and_only_for_the_owner() {
             ObservedSubtask { consumed_operators, start_time_consumed: true, ..report(epoch) };
         commands(&state, SESSION, &heartbeat(0, &[report]), &BTreeMap::new())
     };
+
     let epoch = owner(&state);
     assert_eq!(
         used(epoch),
@@ -174,15 +187,19 @@ fn a_stopped_subtask_is_released_when_its_worker_knows_and_reports_it_no_more() 
         sources: Vec::new(),
         desired_stage: DesiredStage::Stopped,
     };
+
     let reported = run(&mut state, Command::SetDesiredStage(set)).0;
     let assignments = assignments::for_session(&state, SESSION);
     assert_eq!(assignments.subtasks, []);
+
     let [ending] = &assignments.ending[..] else { panic!("{assignments:?}") };
+
     assert_eq!(
         (ending.task.as_str(), ending.source.as_str(), ending.epoch),
         ("t", "s", epoch.0),
         "it is owned still"
     );
+
     let release = [Command::Release(Release { subtask: id(), epoch })];
     let none = BTreeMap::new();
     assert_eq!(
@@ -190,6 +207,7 @@ fn a_stopped_subtask_is_released_when_its_worker_knows_and_reports_it_no_more() 
         [],
         "it does not know yet"
     );
+
     assert_eq!(
         commands(&state, SESSION, &heartbeat(reported, &[report(epoch)]), &none),
         [],
@@ -211,6 +229,7 @@ fn a_draining_source_is_released_after_assignments_without_it() {
             ephemeral: false,
         }),
     );
+
     let reported =
         run(&mut state, Command::BeginMove(BeginMove { source: id().source, to: Some(other) })).0;
     assert_eq!(assignments::for_session(&state, SESSION).subtasks, []);
@@ -219,6 +238,7 @@ fn a_draining_source_is_released_after_assignments_without_it() {
         [],
         "not told yet"
     );
+
     let noted = BTreeMap::from([(id().source, reported)]);
     assert_eq!(commands(&state, SESSION, &heartbeat(reported - 1, &[]), &noted), []);
     assert_eq!(
@@ -238,6 +258,7 @@ fn a_leaving_worker_releases_what_it_reports_no_more_without_being_told() {
         [],
         "it is still at it"
     );
+
     let release = [Command::Release(Release { subtask: id(), epoch })];
     assert_eq!(commands(&state, SESSION, &leaving(&[]), &BTreeMap::new()), release);
     assert_eq!(
@@ -258,6 +279,7 @@ fn a_new_leader_writes_only_progress_that_the_state_lacks() {
             ObservedSubtask { stage: Some(Stage::Running), low_watermark, ..report(epoch) };
         progress(state, SESSION, &heartbeat(0, &[observed]))
     };
+
     let n_written = |state: &State, sequence_number: u64| {
         let queue = ProgressQueue::default();
         queue.inherit(state);
@@ -267,6 +289,7 @@ fn a_new_leader_writes_only_progress_that_the_state_lacks() {
         queue.drain().len()
     };
     assert_eq!(n_written(&state, 5), 1);
+
     let reports = at(&state, 5);
     run(&mut state, Command::ReportProgress(dm_state::command::ReportProgress { reports }));
     assert_eq!((n_written(&state, 5), n_written(&state, 6)), (0, 1));
@@ -278,6 +301,7 @@ fn reports_of_other_sessions_and_of_other_epochs_are_ignored() {
     let epoch = owner(&state);
     let present = heartbeat(0, &[ObservedSubtask { start_time_consumed: true, ..report(epoch) }]);
     let forged = heartbeat(0, &[report(Epoch(epoch.0 + 1)), report(Epoch(epoch.0 - 1))]);
+
     assert_eq!(n_ignored(&state, SESSION, &present), 0);
     assert_eq!(n_ignored(&state, SESSION, &forged), 2);
     assert_eq!(n_ignored(&state, SessionId(77), &present), 1);
@@ -290,12 +314,14 @@ fn a_forged_report_hides_nothing_and_is_not_kept() {
     let state = state();
     let statuses = Statuses::default();
     let epoch = owner(&state);
+
     let unknown = SubtaskId::new(TaskName::parse("nope").unwrap(), id().source);
     let forged = report(Epoch(u64::MAX));
     let foreign = [forged.clone(), report(epoch), ObservedSubtask::new(unknown.clone(), epoch)];
     statuses.take(&state, SessionId(77), &heartbeat(0, &foreign));
     statuses.take(&state, SESSION, &heartbeat(0, &[forged]));
     assert!(statuses.latest(&id()).is_none() && statuses.latest(&unknown).is_none());
+
     statuses.take(&state, SESSION, &heartbeat(0, &[report(epoch)]));
     assert_eq!(
         statuses.latest(&id()).map(|latest| (latest.session, latest.report.epoch)),
@@ -314,6 +340,7 @@ fn a_goodbye_does_not_settle_what_a_target_has_not_answered() {
     };
     let close = farewell_after(&state, report(epoch));
     assert_eq!(close, Command::CloseSession(CloseSession { session: SESSION }));
+
     let expire = farewell_after(&state, ObservedSubtask { unsettled: true, ..report(epoch) });
     run(&mut state, expire);
     assert_eq!(

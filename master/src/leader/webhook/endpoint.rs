@@ -70,6 +70,7 @@ impl Endpoint {
         if let Some(value) = &config.authorization {
             headers.insert(AUTHORIZATION, header("authorization", value)?);
         }
+
         let tls = if is_https(&url) {
             let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
             Some((
@@ -79,15 +80,18 @@ impl Endpoint {
         } else {
             None
         };
+
         let proxy = match config.proxy.as_ref().map(|text| parse_url("proxy", text)).transpose()? {
             Some((url, _)) if is_https(&url) => {
                 return Err(invalid("proxy", "it must begin with http://"));
             }
             proxy => proxy.map(|(_, address)| address),
         };
+
         let path = url
             .query()
             .map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
+
         Ok(Self { address, path, headers, tls, proxy })
     }
 
@@ -103,6 +107,7 @@ impl Endpoint {
     async fn connect_and_post(&self, id: &str, body: String) -> Result<StatusCode, BoxedError> {
         let mut request = Request::post(&self.path).header("idempotency-key", id).body(body)?;
         request.headers_mut().extend(self.headers.clone());
+
         let stream = match &self.proxy {
             Some(proxy) => {
                 Tunnel::new(proxy.clone(), HttpConnector::new())
@@ -111,6 +116,7 @@ impl Endpoint {
             }
             None => HttpConnector::new().oneshot(self.address.clone()).await?,
         };
+
         Ok(match &self.tls {
             Some((tls, name)) => {
                 exchange(tls.connect(name.clone(), stream.into_inner()).await?, request).await?
@@ -140,6 +146,7 @@ async fn exchange(
 ) -> hyper::Result<StatusCode> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let mut response = std::pin::pin!(sender.send_request(request));
+
     // When the connection ends, the response has either arrived or failed.
     let early = tokio::select! {
         response = &mut response => Some(response),
@@ -161,11 +168,13 @@ fn parse_url(key: &'static str, text: &str) -> Result<(Uri, Uri), Error> {
     if authority.contains('@') {
         return Err(invalid(key, "it must not contain a user or password"));
     }
+
     let port =
         url.port_u16().or((authority == host).then_some(if is_https(&url) { 443 } else { 80 }));
     let port = port.ok_or_else(|| invalid(key, "its port is not a number up to 65535"))?;
     let address =
         format!("http://{host}:{port}").parse::<Uri>().map_err(|error| invalid(key, error))?;
+
     Ok((url, address))
 }
 
@@ -185,11 +194,14 @@ fn tls_connector(ca_path: Option<&str>) -> Result<TlsConnector, Error> {
             );
         }
     }
+
     if roots.is_empty() {
         return Err(invalid("ssl-ca", "the file has no PEM certificate"));
     }
+
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| invalid("url", error))?;
+
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }

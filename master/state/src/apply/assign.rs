@@ -89,10 +89,12 @@ impl Transition for Assign {
         if !change.state.sessions.contains_key(&self.session) {
             return Err(Rejection::SessionNotLive { session: self.session });
         }
+
         let present = source.placement.as_ref().map(|placement| placement.session);
         if present != self.expect {
             return Err(Rejection::PlacementChanged { source_id: self.source, present });
         }
+
         Ok(Reply::Assigned(change.place(&self.source, self.session)))
     }
 }
@@ -114,6 +116,7 @@ impl Transition for ExpireAndAssign {
                 reply.not_placed.push(source);
             }
         }
+
         Ok(Reply::Expired(reply))
     }
 }
@@ -130,12 +133,15 @@ impl Transition for BeginMove {
         if source.placement.is_none() {
             return Err(Rejection::SourceNotPlaced { source_id: self.source });
         }
+
         if let Some(name) =
             self.to.as_ref().filter(|name| !change.state.workers.contains_key(*name))
         {
             return Err(Rejection::WorkerUnknown { name: name.clone() });
         }
+
         let here = change.state.worker_of(&self.source).map(|worker| &worker.name);
+
         // a move to the current worker cancels another move
         let to = self.to.filter(|name| here != Some(name));
         if source.moving_to != to {
@@ -144,6 +150,7 @@ impl Transition for BeginMove {
                 source.moving_to = to;
             }
         }
+
         Ok(Reply::Done)
     }
 }
@@ -172,6 +179,7 @@ impl Transition for FenceOff {
         let ids: BTreeSet<_> = self.subtasks.into_iter().collect();
         let epoch = change.epoch();
         let mut granted = Vec::new();
+
         for id in ids {
             if let Some(subtask) = change.state.subtasks.get_mut(&id) {
                 if let Some(owner) = subtask.owner.take() {
@@ -182,6 +190,7 @@ impl Transition for FenceOff {
             }
             granted.push(Grant { subtask: id, epoch });
         }
+
         Ok(Reply::Assigned(granted))
     }
 }
@@ -194,6 +203,7 @@ impl Transition for ConfirmFence {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let subtask = change.subtask(&self.subtask)?;
         let Some(unfenced) = subtask.unfenced else { return Ok(Reply::Done) };
+
         if self.epoch <= unfenced || self.epoch > subtask.last_epoch {
             return Err(Rejection::EpochNotPresent {
                 shown: self.epoch,
@@ -201,10 +211,12 @@ impl Transition for ConfirmFence {
                 subtask: self.subtask,
             });
         }
+
         change.touch_subtask(&self.subtask);
         if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
             subtask.unfenced = None;
         }
+
         Ok(Reply::Done)
     }
 }
@@ -217,18 +229,22 @@ impl StateUpdate<'_> {
         else {
             return Vec::new();
         };
+
         // the worker that loses the source has to be informed, too
         self.touch_source(id);
         let Some(source) = Arc::make_mut(&mut self.state.sources).get_mut(id) else {
             return Vec::new();
         };
+
         let moved = source.placement.as_ref().map(|placement| placement.session) != Some(session);
         if moved {
             source.placement = Some(Placement { session, since: index });
         }
+
         source.last_worker = Some(worker);
         source.moving_to = None;
         self.touch_source(id);
+
         let subtasks: Vec<_> =
             self.state.subtasks_of_source(id).map(|subtask| subtask.id.clone()).collect();
         let mut granted = Vec::new();
@@ -238,6 +254,7 @@ impl StateUpdate<'_> {
             }
             granted.extend(self.grant_if_placed(&subtask));
         }
+
         granted
     }
 
@@ -250,11 +267,13 @@ impl StateUpdate<'_> {
         if !has_owner || source.moving_to.is_some() {
             return None;
         }
+
         self.disown(id);
         let revision = self.index();
         if let Some(subtask) = self.state.subtasks.get_mut(id) {
             subtask.desired_revision = revision;
         }
+
         self.grant_if_placed(id)
     }
 
@@ -262,6 +281,7 @@ impl StateUpdate<'_> {
         let Some(owner) = self.state.subtasks.get(id).and_then(|subtask| subtask.owner) else {
             return;
         };
+
         self.touch_subtask(id);
         if let Some(subtask) = self.state.subtasks.get_mut(id) {
             subtask.owner = None;
@@ -279,11 +299,14 @@ impl StateUpdate<'_> {
         if subtask.owner.is_some() || !subtask.desired_stage.needs_owner() {
             return None;
         }
+
         let epoch = self.epoch();
         self.touch_subtask(id);
+
         let subtask = self.state.subtasks.get_mut(id)?;
         subtask.owner = Some(OwnershipRecord { epoch, session });
         subtask.last_epoch = epoch;
+
         Some(Grant { subtask: id.clone(), epoch })
     }
 }

@@ -46,6 +46,7 @@ impl AdvanceCutover {
                 || item.evidence.is_some()
                 || item.findings.iter().any(has_id)
         };
+
         matches!(
             &self.event,
             Event::Checked { checklist, .. } if checklist.items.iter().any(is_new)
@@ -110,9 +111,11 @@ impl Transition for BeginCutover {
                 return Err(Rejection::CutoverRunning { task: running.subject().clone() });
             }
         }
+
         if change.state.cutover_in_force(&task).is_some() {
             return Err(Rejection::CutOver { task });
         }
+
         let revision = change.index();
         let cutover = Cutover::begin(task.clone(), revision, term, options, change.metadata.time);
         let refused = |refusal| Rejection::CutoverRefuses { task: opposite.clone(), refusal };
@@ -123,12 +126,15 @@ impl Transition for BeginCutover {
             }
             None | Some(_) => {}
         }
+
         if !cutover.compares() && change.state.task(&task).is_none() {
             return Err(Rejection::TaskUnknown { task });
         }
+
         let mut record = CutoverRecord { cutover, opposite, subtasks, target_address, revision };
         change.begin_on_route(&mut record)?;
         change.put_cutover(record);
+
         Ok(Reply::Done)
     }
 }
@@ -146,12 +152,14 @@ impl Transition for AdvanceCutover {
             .cutover(&task)
             .filter(|it| it.cutover.id == id)
             .ok_or(refused(EventRefusal::Outdated))?;
+
         // A proxy may have attached since the leader has counted them.
         if let (Event::Held { instances, .. }, Some(route)) = (&event, change.state.route(&task))
             && route.proxies.iter().any(|it| !instances.contains(&it.instance_uuid))
         {
             return Err(refused(EventRefusal::Outdated));
         }
+
         // Only one direction may change the servers.
         let mut displaced = None;
         if let Some(back) = change
@@ -162,6 +170,7 @@ impl Transition for AdvanceCutover {
             if back.is_committed() {
                 return Err(refused(EventRefusal::NotCommitted));
             }
+
             if !back.is_settled() {
                 // Its undo waits for the dead target, which shall stay blocked if it returns.
                 let awaits_target = back.step == Some(Step::Unblock) && back.commit_point.is_none();
@@ -174,17 +183,21 @@ impl Transition for AdvanceCutover {
                     return Err(Rejection::CutoverRunning { task: task.clone() });
                 }
             }
+
             // An undone rollback must not hide the cutover that now changes.
             displaced = (!back.is_settled() || back.is_rollback()).then(|| back.task.clone());
         }
+
         let before = Arc::clone(record);
         let mut record = CutoverRecord { revision: change.index(), ..CutoverRecord::clone(record) };
         record.cutover.apply(event, change.metadata.time).map_err(refused)?;
         change.advance_route(&before.cutover, &record.cutover);
+
         if let Some(back) = displaced {
             Arc::make_mut(&mut change.state.cutovers).remove(&back);
             change.touched.cutovers.insert(back);
         }
+
         // The same entry that lets the repair write also keeps the former source from being opened.
         if record.cutover.step == Some(Step::Repair)
             && let Some(forward) =
@@ -195,7 +208,9 @@ impl Transition for AdvanceCutover {
             forward.cutover.has_repair_begun = true;
             change.put_cutover(forward);
         }
+
         change.put_cutover(record);
+
         Ok(Reply::Done)
     }
 }
@@ -214,6 +229,7 @@ impl Transition for ForgetCutover {
                 refusal: EventRefusal::Outdated,
             });
         };
+
         // An operator has finished or undone it by hand, so the side is unknown.
         if record.cutover.order().is_some() {
             if change.state.route(&self.task).is_some_and(|it| !it.proxies.is_empty()) {
@@ -224,15 +240,19 @@ impl Transition for ForgetCutover {
             }
             change.remove_route(&self.task);
         }
+
         let cutovers = Arc::make_mut(&mut change.state.cutovers);
+
         // A cutover that this one has superseded must not come into force again.
         let is_older =
             cutovers.get(&record.opposite).is_some_and(|it| it.cutover.id < record.cutover.id);
         if is_older && record.cutover.is_committed() {
             cutovers.remove(&record.opposite);
         }
+
         cutovers.remove(&self.task);
         change.touched.cutovers.insert(self.task);
+
         Ok(Reply::Done)
     }
 }

@@ -89,23 +89,28 @@ impl Transition for Bootstrap {
                 Err(Rejection::AlreadyBootstrapped { cluster_id: present.clone() })
             };
         }
+
         if self.founders.len() > MAX_FOUNDERS {
             return Err(Rejection::TooMany {
                 what: "founding masters".to_owned(),
                 present: self.founders.len() as u64,
             });
         }
+
         let cluster = Arc::make_mut(&mut change.state.cluster);
         cluster.id = Some(self.cluster_id);
         cluster.bootstrapped_at = change.metadata.time;
+
         let by_name: BTreeMap<_, _> =
             self.founders.into_iter().map(|founder| (founder.name, founder.addresses)).collect();
         let masters = Arc::make_mut(&mut change.state.masters);
         for (node, (name, addresses)) in (1..).map(NodeId).zip(by_name) {
             masters.insert(name.clone(), Master::founder(name, node, addresses));
         }
+
         change.touched.cluster = true;
         change.touched.masters = true;
+
         Ok(Reply::Done)
     }
 }
@@ -120,10 +125,12 @@ impl Transition for SetClusterVersion {
         if self.version < present {
             return Err(Rejection::ClusterVersionFalls { asked: self.version, present });
         }
+
         if self.version > present {
             Arc::make_mut(&mut change.state.cluster).version = self.version;
             change.touched.cluster = true;
         }
+
         Ok(Reply::Done)
     }
 }
@@ -138,12 +145,15 @@ impl Transition for BumpIncarnation {
         if next > MAX_INCARNATION.0 {
             return Err(Rejection::IncarnationsUsedUp);
         }
+
         Arc::make_mut(&mut change.state.cluster).incarnation = Incarnation(next);
         change.touched.cluster = true;
+
         let live: Vec<_> = change.state.sessions.keys().copied().collect();
         for session in live {
             change.end_session(session, Letting::Unheard);
         }
+
         change.forget_reports();
         match self.tasks {
             RestoredTasks::Keep => {}
@@ -163,6 +173,7 @@ impl Transition for BumpIncarnation {
                 }
             }
         }
+
         Ok(Reply::Done)
     }
 }
@@ -176,6 +187,7 @@ impl Transition for RegisterMaster {
         if change.state.is_store_retired(&self.store_uuid) {
             return Err(Rejection::MasterStoreRetired { store_uuid: self.store_uuid });
         }
+
         let holder = change
             .state
             .masters()
@@ -186,6 +198,7 @@ impl Transition for RegisterMaster {
                 name: holder.name.clone(),
             });
         }
+
         let known = change.state.masters.get(&self.name);
         if let Some(known) =
             known.and_then(|master| master.store_uuid.as_ref()).filter(|u| **u != self.store_uuid)
@@ -196,6 +209,7 @@ impl Transition for RegisterMaster {
                 shown: self.store_uuid,
             });
         }
+
         let node = known.map_or(NodeId(FIRST_JOINER + change.index().0), |master| master.node);
         let master = Master {
             name: self.name,
@@ -209,6 +223,7 @@ impl Transition for RegisterMaster {
             Arc::make_mut(&mut change.state.masters).insert(master.name.clone(), master);
             change.touched.masters = true;
         }
+
         Ok(Reply::MasterRegistered(node))
     }
 }
@@ -222,10 +237,12 @@ impl Transition for SetEvicted {
         let Some(master) = Arc::make_mut(&mut change.state.masters).get_mut(&self.name) else {
             return Err(Rejection::MasterUnknown { name: self.name });
         };
+
         if master.evicted != self.evicted {
             master.evicted = self.evicted;
             change.touched.masters = true;
         }
+
         Ok(Reply::Done)
     }
 }
@@ -242,11 +259,13 @@ impl Transition for RetireMaster {
         if change.state.masters.len() == 1 {
             return Err(Rejection::MasterIsLast { name: self.name });
         }
+
         let retired = Arc::make_mut(&mut change.state.masters).remove(&self.name);
         if let Some(store_uuid) = retired.and_then(|master| master.store_uuid) {
             Arc::make_mut(&mut change.state.retired_stores).insert(store_uuid);
         }
         change.touched.masters = true;
+
         Ok(Reply::Done)
     }
 }

@@ -56,6 +56,7 @@ impl Transition for CasMeta {
                 present: present.map(|present| present.revision),
             });
         }
+
         change.write_meta(self.key, self.value)
     }
 }
@@ -86,6 +87,7 @@ impl StateUpdate<'_> {
                 return Err(Rejection::TooLarge { what: what.to_owned(), n_bytes, max_bytes });
             }
         }
+
         let n_keys = self.state.meta.len();
         if n_keys >= MAX_KEYS && !self.state.meta.contains_key(&key) {
             return Err(Rejection::TooMany {
@@ -93,11 +95,14 @@ impl StateUpdate<'_> {
                 present: n_keys as u64,
             });
         }
+
         let value = MetaValue { value, revision: self.index() };
         self.state.meta_bytes += n_bytes(&key, Some(&value));
+
         let old = Arc::make_mut(&mut self.state.meta).insert(key.clone(), value);
         self.state.meta_bytes -= n_bytes(&key, old.as_ref());
         self.touched.meta_keys.insert(key);
+
         Ok(Reply::Done)
     }
 }

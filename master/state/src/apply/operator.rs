@@ -61,6 +61,7 @@ impl Transition for PutOperator {
             }
             OperatorAction::Skip | OperatorAction::Replace(_) | OperatorAction::Inject(_) => {}
         }
+
         let n_others = subtask.operators.values().filter(|operator| operator.at != self.at).count();
         if n_others >= MAX_OPERATORS {
             return Err(Rejection::TooMany {
@@ -68,12 +69,15 @@ impl Transition for PutOperator {
                 present: n_others as u64,
             });
         }
+
         let id = OperatorId(change.index());
         change.touch_subtask(&self.subtask);
+
         if let Some(subtask) = change.state.subtasks.get_mut(&self.subtask) {
             subtask.operators.retain(|_, operator| operator.at != self.at);
             subtask.operators.insert(id, Operator { at: self.at, action: self.action });
         }
+
         Ok(Reply::OperatorPut(id))
     }
 }
@@ -94,7 +98,9 @@ impl Transition for RemoveOperators {
         if ids.is_empty() {
             return Err(Rejection::NoOperator { subtask: self.subtask });
         }
+
         change.drop_operators(&self.subtask, &ids);
+
         Ok(Reply::OperatorsRemoved(ids))
     }
 }
@@ -130,6 +136,7 @@ impl StateUpdate<'_> {
         if ids.is_empty() {
             return;
         }
+
         self.touch_subtask(id);
         if let Some(subtask) = self.state.subtasks.get_mut(id) {
             for id in ids {

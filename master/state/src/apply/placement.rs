@@ -34,10 +34,12 @@ impl Transition for SetDrained {
         let Some(worker) = Arc::make_mut(&mut change.state.workers).get_mut(&self.worker) else {
             return Err(Rejection::WorkerUnknown { name: self.worker });
         };
+
         if worker.drained != self.drained {
             worker.drained = self.drained;
             change.touched.workers.insert(self.worker);
         }
+
         Ok(Reply::Done)
     }
 }

@@ -46,6 +46,7 @@ impl Transition for ReportProgress {
             n_taken += 1;
             change.take_report(report);
         }
+
         Ok(Reply::ProgressTaken { n_taken, n_ignored })
     }
 }
@@ -55,11 +56,13 @@ impl StateUpdate<'_> {
         let reported_at = self.metadata.time;
         let Some(subtask) = self.state.subtasks.get_mut(&report.subtask) else { return };
         let known = subtask.progress.take();
+
         // after a restore the target decides how far the subtask is, so the watermark of an older
         // incarnation does not count
         let bound = known
             .filter(|known| known.epoch.incarnation() == report.epoch.incarnation())
             .and_then(|known| known.low_watermark);
+
         let holds_target =
             report.low_watermark.is_some() || report.chunks.total > 0 || report.finished;
         let low = match (bound, report.low_watermark) {
@@ -74,18 +77,21 @@ impl StateUpdate<'_> {
             chunks: report.chunks,
             reported_at,
         });
+
         // this owner has read the target, so it has taken it over: no earlier one can write any
         // more
         if holds_target {
             subtask.unfenced = None;
             subtask.take_over = false;
         }
+
         if report.finished && !subtask.finished {
             subtask.finished = true;
             self.touched.workers.extend(
                 self.state.worker_of(&report.subtask.source).map(|worker| worker.name.clone()),
             );
         }
+
         self.touched.tasks.insert(report.subtask.task.clone());
         self.touched.subtasks.insert(report.subtask);
     }

@@ -73,10 +73,12 @@ impl Transition for AttachProxy {
             .into_iter()
             .flatten()
             .find(|it| it.step.is_some_and(|step| step != Step::Watch));
+
         // That cutover would not wait for this proxy.
         if let Some(cutover) = running.filter(|it| it.holds.is_none()) {
             return Err(Rejection::CutoverRunning { task: cutover.task.clone() });
         }
+
         let is_cut_over = |it: &Direction| state.cutover_in_force(&it.task).is_some();
         let servers = servers
             .filter(|it| running.is_none() && (state.task(&it.task).is_some() || is_cut_over(it)));
@@ -96,6 +98,7 @@ impl Transition for AttachProxy {
                 } else {
                     Side::Source
                 };
+
                 Route {
                     task,
                     opposite,
@@ -106,22 +109,27 @@ impl Transition for AttachProxy {
                 }
             }
         };
+
         route.proxies.retain(|it| {
             !(it.instance_uuid == proxy.instance_uuid || (is_new && proxy.succeeds(it)))
         });
+
         if route.proxies.len() >= MAX_PROXIES {
             return Err(Rejection::TooMany {
                 what: "the list of the task's proxies".into(),
                 present: MAX_PROXIES as u64,
             });
         }
+
         route.proxies.push(proxy);
         for task in [&route.task, &route.opposite] {
             if let Some(record) = Arc::make_mut(&mut change.state.cutovers).get_mut(task) {
                 Arc::make_mut(record).cutover.involve_proxies();
             }
         }
+
         change.put_route(route);
+
         Ok(Reply::Done)
     }
 }
@@ -154,6 +162,7 @@ impl StateUpdate<'_> {
             files,
             target_address: record.target_address.clone(),
         });
+
         match servers.filter(|it| route.has_servers(it) && route.side == route.source_of(&task)) {
             Some(servers) => {
                 if !route.proxies.is_empty() {
@@ -168,6 +177,7 @@ impl StateUpdate<'_> {
                 return Err(Rejection::RouteDiffers { task, from, to });
             }
         }
+
         Ok(())
     }
 

@@ -95,8 +95,10 @@ impl Transition for RegisterWorker {
                 ephemeral,
             },
         };
+
         change.touched.workers.insert(worker.name.clone());
         Arc::make_mut(&mut change.state.workers).insert(worker.name.clone(), worker);
+
         Ok(Reply::Done)
     }
 }
@@ -113,6 +115,7 @@ impl Transition for RetireWorker {
         if worker.session.is_some() {
             return Err(Rejection::WorkerOnline { name: self.name });
         }
+
         Arc::make_mut(&mut change.state.workers).remove(&self.name);
         for source in Arc::make_mut(&mut change.state.sources).values_mut() {
             for field in [&mut source.last_worker, &mut source.moving_to] {
@@ -122,6 +125,7 @@ impl Transition for RetireWorker {
                 }
             }
         }
+
         let workers: Vec<_> = change
             .touched
             .sources
@@ -130,6 +134,7 @@ impl Transition for RetireWorker {
             .collect();
         change.touched.workers.extend(workers);
         change.touched.workers.insert(self.name);
+
         Ok(Reply::Done)
     }
 }
@@ -143,6 +148,7 @@ impl Transition for OpenSession {
         let Some(worker) = change.state.workers.get(&self.worker) else {
             return Err(Rejection::WorkerUnknown { name: self.worker });
         };
+
         if let Some(other) = worker.session {
             let instance =
                 change.state.sessions.get(&other).map(|session| session.instance_uuid.as_str());
@@ -150,6 +156,7 @@ impl Transition for OpenSession {
                 change.touched.workers.insert(self.worker);
                 return Ok(Reply::SessionOpened { session: other, opened: Opened::Resumed });
             }
+
             match self.takeover {
                 SessionTakeover::Refuse => {
                     return Err(Rejection::SessionOfOtherInstance {
@@ -160,6 +167,7 @@ impl Transition for OpenSession {
                 SessionTakeover::EndOther => change.end_session(other, Letting::Unheard),
             }
         }
+
         let id = SessionId(change.index().0);
         let session = WorkerSession {
             id,
@@ -170,12 +178,15 @@ impl Transition for OpenSession {
             opened_at: change.metadata.time,
             keepalive_ms: self.keepalive_ms,
         };
+
         Arc::make_mut(&mut change.state.sessions).insert(id, session);
         if let Some(worker) = Arc::make_mut(&mut change.state.workers).get_mut(&self.worker) {
             worker.session = Some(id);
         }
+
         change.touched.sessions.insert(id);
         change.touched.workers.insert(self.worker);
+
         Ok(Reply::SessionOpened { session: id, opened: Opened::New })
     }
 }
@@ -222,15 +233,18 @@ impl StateUpdate<'_> {
             return;
         }
         let Some(session) = Arc::make_mut(&mut self.state.sessions).remove(&id) else { return };
+
         if let Some(worker) = Arc::make_mut(&mut self.state.workers).get_mut(&session.worker) {
             worker.session = None;
         }
+
         for source in Arc::make_mut(&mut self.state.sources).values_mut() {
             if source.placement.as_ref().is_some_and(|placement| placement.session == id) {
                 source.placement = None;
                 self.touched.sources.insert(source.id.clone());
             }
         }
+
         for subtask in self.state.subtasks.values_mut() {
             if let Some(owner) = subtask.owner.filter(|owner| owner.session == id) {
                 subtask.owner = None;
@@ -242,6 +256,7 @@ impl StateUpdate<'_> {
                 self.touched.subtasks.insert(subtask.id.clone());
             }
         }
+
         self.touched.sessions.insert(id);
         self.touched.workers.insert(session.worker);
     }

@@ -51,6 +51,7 @@ impl Transition for ReportShards {
             locks.on_report(&self.subtask.source, self.epoch, self.report);
             change.touched.tasks.insert(self.subtask.task);
         }
+
         Ok(Reply::Done)
     }
 }
@@ -84,8 +85,10 @@ impl StateUpdate<'_> {
             task.locks = None;
             return;
         };
+
         sources.extend(started);
         let locks = Arc::make_mut(task.locks.get_or_insert_with(|| Arc::new(Locks::new(mode))));
+
         // Sources first, so that a milder mode decides nothing without a new source.
         locks.set_sources(sources);
         locks.set_mode(mode);

@@ -60,6 +60,7 @@ impl Transition for SetRelay {
         let Some(source) = Arc::make_mut(&mut change.state.sources).get_mut(&source_id) else {
             return Err(Rejection::SourceUnknown { source_id });
         };
+
         if source.config_revision != self.changed_at {
             return Err(Rejection::SourceChanged {
                 source_id,
@@ -67,9 +68,11 @@ impl Transition for SetRelay {
                 present: source.config_revision,
             });
         }
+
         (source.config, source.config_revision, source.is_relay_paused) =
             (self.config, revision, self.is_paused);
         change.touch_source(&source_id);
+
         Ok(Reply::Done)
     }
 }
@@ -94,6 +97,7 @@ impl Transition for PutSource {
                 return Err(Rejection::SourceChanged { source_id: self.source, expected, present });
             }
         }
+
         let revision = change.index();
         let time = change.metadata.time;
         let source = Arc::make_mut(&mut change.state.sources)
@@ -108,9 +112,11 @@ impl Transition for PutSource {
                 moving_to: None,
                 is_relay_paused: false,
             });
+
         source.config = self.config;
         source.config_revision = revision;
         change.touch_source(&self.source);
+
         let subtasks: Vec<_> = change
             .state
             .subtasks_of_source(&self.source)
@@ -119,6 +125,7 @@ impl Transition for PutSource {
         for id in subtasks {
             change.renew(&id);
         }
+
         Ok(Reply::Done)
     }
 }
@@ -132,6 +139,7 @@ impl Transition for DeleteSource {
         if !change.state.sources.contains_key(&self.source) {
             return Err(Rejection::SourceUnknown { source_id: self.source });
         }
+
         let tasks: Vec<_> = change
             .state
             .subtasks_of_source(&self.source)
@@ -140,8 +148,10 @@ impl Transition for DeleteSource {
         if !tasks.is_empty() {
             return Err(Rejection::SourceHasTasks { source_id: self.source, tasks });
         }
+
         change.touch_source(&self.source);
         Arc::make_mut(&mut change.state.sources).remove(&self.source);
+
         Ok(Reply::Done)
     }
 }

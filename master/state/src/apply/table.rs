@@ -44,6 +44,7 @@ impl StateUpdate<'_> {
                 present: n_all as u64,
             });
         }
+
         Ok(())
     }
 
@@ -53,11 +54,13 @@ impl StateUpdate<'_> {
         commands: impl IntoIterator<Item = TableCommand>,
     ) {
         self.touch_subtask(id);
+
         // Like epochs, the ids also grow across a restore. The offset keeps them above those of
         // binlog operators.
         let floor = self.epoch().0.saturating_add(1 << Epoch::INDEX_BITS);
         let last = &mut Arc::make_mut(&mut self.state.cluster).last_table_command;
         let Some(subtask) = self.state.subtasks.get_mut(id) else { return };
+
         for command in commands {
             let next = last.unwrap_or(0).max(floor).saturating_add(1);
             *last = Some(next);

@@ -120,6 +120,7 @@ impl Transition for CreateTask {
         if self.subtasks.is_empty() {
             return Err(Rejection::NoSources { task: self.task });
         }
+
         // if a source is named twice, the last arguments count
         let asked: BTreeMap<_, _> =
             self.subtasks.into_iter().map(|new| (new.source.clone(), new)).collect();
@@ -128,6 +129,7 @@ impl Transition for CreateTask {
         {
             return Err(Rejection::SourceUnknown { source_id: source.clone() });
         }
+
         let id = |source: SourceId| SubtaskId::new(self.task.clone(), source);
         let (existed, new): (Vec<_>, Vec<_>) = asked
             .into_iter()
@@ -138,6 +140,7 @@ impl Transition for CreateTask {
             let sources = existed.into_iter().map(|id| id.source).collect();
             return Err(Rejection::SubtasksExist { task: self.task, sources });
         }
+
         let revision = change.index();
         let time = change.metadata.time;
         let task =
@@ -150,9 +153,11 @@ impl Transition for CreateTask {
                     locks: None,
                 }
             });
+
         task.config = self.config.clone();
         task.config_revision = revision;
         change.touched.tasks.insert(self.task.clone());
+
         let mut reply = TaskCreated { existed, ..TaskCreated::default() };
         for (id, NewSubtask { start, take_over, .. }) in new {
             let subtask = Subtask {
@@ -172,12 +177,15 @@ impl Transition for CreateTask {
                 operators: BTreeMap::new(),
                 table_commands: BTreeMap::new(),
             };
+
             change.state.subtasks.insert(subtask);
             change.touch_subtask(&id);
             reply.granted.extend(change.grant_if_placed(&id));
             reply.created.push(id);
         }
+
         change.set_sharding(&self.task, self.sharding);
+
         Ok(Reply::TaskCreated(reply))
     }
 }
@@ -190,20 +198,25 @@ impl Transition for UpdateTask {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_config_revision(&self.task, self.expect)?;
         let ids = change.select(&self.task, Vec::new())?;
+
         for (source, tables) in &self.added {
             change.check_room(&SubtaskId::new(self.task.clone(), source.clone()), tables.len())?;
         }
+
         for (source, tables) in self.added {
             let commands =
                 tables.into_iter().map(|table| TableCommand { table, action: TableAction::Add });
             change.push_table_commands(&SubtaskId::new(self.task.clone(), source), commands);
         }
+
         change.set_sharding(&self.task, self.sharding);
         change.set_task_config(&self.task, &self.config);
+
         for id in ids {
             change.set_subtask_config(&id, &self.config);
             change.renew(&id);
         }
+
         Ok(Reply::Done)
     }
 }
@@ -216,11 +229,13 @@ impl Transition for ThrottleTask {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_config_revision(&self.task, Some(self.expect))?;
         change.set_task_config(&self.task, &self.config);
+
         for (config, sources) in self.files {
             for source in sources {
                 change.set_subtask_config(&SubtaskId::new(self.task.clone(), source), &config);
             }
         }
+
         Ok(Reply::Done)
     }
 }
@@ -236,9 +251,11 @@ impl Transition for DeleteSubtasks {
             change.touch_subtask(id);
             change.state.subtasks.remove(id);
         }
+
         if change.state.subtasks_of_task(&self.task).next().is_none() {
             Arc::make_mut(&mut change.state.tasks).remove(&self.task);
         }
+
         Ok(Reply::SubtasksDeleted(ids))
     }
 }
@@ -255,19 +272,23 @@ impl Transition for ReplaceSubtasks {
         if self.create.subtasks.is_empty() {
             return Err(Rejection::NoSources { task });
         }
+
         for NewSubtask { source, .. } in &self.create.subtasks {
             if !change.state.sources.contains_key(source) {
                 return Err(Rejection::SourceUnknown { source_id: source.clone() });
             }
+
             let exists =
                 change.state.subtasks.contains_key(&SubtaskId::new(task.clone(), source.clone()));
             if exists && !self.remove.contains(source) {
                 return Err(Rejection::SubtasksExist { task, sources: vec![source.clone()] });
             }
         }
+
         if !self.remove.is_empty() {
             DeleteSubtasks { task, sources: self.remove }.apply(change)?;
         }
+
         self.create.apply(change)
     }
 }
@@ -281,6 +302,7 @@ impl Transition for SetDesiredStage {
         let ids = change.select(&self.task, self.sources)?;
         let revision = change.index();
         let mut granted = Vec::new();
+
         for id in &ids {
             if let Some(subtask) = change.state.subtasks.get_mut(id) {
                 subtask.desired_stage = self.desired_stage;
@@ -289,6 +311,7 @@ impl Transition for SetDesiredStage {
             change.touch_subtask(id);
             granted.extend(change.grant_if_placed(id));
         }
+
         Ok(Reply::Assigned(granted))
     }
 }
@@ -306,6 +329,7 @@ impl Transition for ClearStartTime {
                 subtask.start = None;
             }
         }
+
         Ok(Reply::Done)
     }
 }
@@ -346,6 +370,7 @@ impl StateUpdate<'_> {
         if !self.state.tasks.contains_key(task) {
             return Err(Rejection::TaskUnknown { task: task.clone() });
         }
+
         if sources.is_empty() {
             return Ok(self
                 .state
@@ -353,6 +378,7 @@ impl StateUpdate<'_> {
                 .map(|subtask| subtask.id.clone())
                 .collect());
         }
+
         let ids: BTreeSet<_> =
             sources.into_iter().map(|source| SubtaskId::new(task.clone(), source)).collect();
         let unknown: Vec<_> = ids

@@ -35,6 +35,7 @@ impl Departures {
                 (worker.name.clone(), self.offline_since.get(&worker.name).copied().unwrap_or(now))
             })
             .collect();
+
         let overdue =
             self.offline_since.iter().filter(|(_, since)| now.0.saturating_sub(since.0) >= GRACE.0);
         overdue.map(|(name, _)| name.clone()).collect()
@@ -57,12 +58,14 @@ mod tests {
             drained: false,
             ephemeral: true,
         };
+
         let online = Worker { session: Some(SessionId(2)), ..offline.clone() };
         let permanent = Worker {
             name: WorkerName::parse("host").unwrap(),
             ephemeral: false,
             ..offline.clone()
         };
+
         let mut departures = Departures::default();
         for (pod, now) in [(&offline, 0), (&online, 9_000), (&offline, 11_000), (&offline, 20_999)]
         {

@@ -145,6 +145,7 @@ pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -
                     (ttl.broken, ExpiryCause::StreamBroken)
                 }
             };
+
             let by_break = broke.plus(span);
             let by_silence = at.plus(ttl.silent);
             if by_break <= by_silence {
@@ -154,9 +155,11 @@ pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -
             }
         }
     };
+
     if now >= expires_at {
         return Expiry::Expired(cause);
     }
+
     let heard_at = match heard {
         Heard::NotSince(at) | Heard::At(at) => at,
     };

@@ -44,6 +44,7 @@ impl fmt::Display for Move {
                 write!(f, "take the move of {source} back")?
             }
         }
+
         write!(f, ": {}", self.reason)
     }
 }
@@ -112,8 +113,10 @@ pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
             if loads.choose(view, source).is_some() {
                 return Explanation::AboutToBePlaced;
             }
+
             let count =
                 |health| view.workers.values().filter(|worker| worker.health == health).count();
+
             Explanation::NoRoom {
                 // `choose` would have picked any healthy worker with room, so all healthy ones are
                 // at their capacity.

@@ -50,6 +50,7 @@ impl Moves {
             |source| self.deadlines.get(source).copied().unwrap_or(Millis(now.0 + LIMIT.0));
         self.deadlines =
             moving.into_iter().map(|source| (source.clone(), deadline(source))).collect();
+
         self.deadlines
             .iter()
             .filter(|(_, deadline)| now.0 >= deadline.0)

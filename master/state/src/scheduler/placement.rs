@@ -41,6 +41,7 @@ impl Loads {
                 loads.add(worker);
             }
         }
+
         loads
     }
 
@@ -52,6 +53,7 @@ impl Loads {
                 loads.add(worker);
             }
         }
+
         loads
     }
 
@@ -88,6 +90,7 @@ impl Loads {
         source: &SourceView,
     ) -> Option<(WorkerName, Choice)> {
         let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
+
         // A pending move is already counted in its destination's load, so capacity is not checked
         // again.
         let ordered =
@@ -95,10 +98,12 @@ impl Loads {
         if let Some(name) = ordered.filter(is_elsewhere) {
             return Some((name.clone(), Choice::Ordered));
         }
+
         let last = source.last_worker.as_ref().filter(is_elsewhere);
         if let Some(name) = last.filter(|last| self.open(view).any(|(name, _)| name == *last)) {
             return Some((name.clone(), Choice::LastWorker));
         }
+
         self.open(view)
             .filter(|(name, _)| is_elsewhere(name))
             .min_by_key(|(name, load)| (*load, *name))

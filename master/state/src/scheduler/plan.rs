@@ -154,6 +154,7 @@ pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
         plan: PlacementPlan::default(),
     };
     planner.expire();
+
     for (id, source) in &view.sources {
         match source.on.as_ref().and_then(|name| Some((name, view.workers.get(name)?.health))) {
             None => planner.place(id, source),
@@ -164,10 +165,12 @@ pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
             }
         }
     }
+
     match balance {
         Balance::Never => {}
         Balance::AtGap(gap) => planner.even_out(gap.max(2)),
     }
+
     planner.plan
 }
 
@@ -204,6 +207,7 @@ impl Planner<'_> {
         if lost.is_empty() {
             return;
         }
+
         let mut places = Vec::new();
         for (id, source) in &self.view.sources {
             if !source.on.as_ref().is_some_and(|on| lost.contains_key(on)) {
@@ -214,6 +218,7 @@ impl Planner<'_> {
             self.take_load(&worker, choice);
             places.push(ChosenPlacement { source: id.clone(), worker, session, choice });
         }
+
         let workers = lost.keys().map(|name| (*name).clone()).collect();
         self.push(
             PlacementStep::Expire { sessions: lost.values().copied().collect(), places },
@@ -224,6 +229,7 @@ impl Planner<'_> {
     fn place(&mut self, id: &SourceId, source: &SourceView) {
         let Some((worker, choice)) = self.loads.choose(self.view, source) else { return };
         let Some(session) = self.session(&worker) else { return };
+
         self.take_load(&worker, choice);
         self.push(
             PlacementStep::Assign { source: id.clone(), worker, session, expect: None },
@@ -260,6 +266,7 @@ impl Planner<'_> {
                         (_, true) => Reason::DrainOverdue,
                         (_, false) => return,
                     };
+
                     self.push(
                         PlacementStep::Assign {
                             source: id.clone(),
@@ -281,6 +288,7 @@ impl Planner<'_> {
                 }
             };
         }
+
         if health == Health::Draining
             && let Some((worker, choice)) = self.loads.choose(self.view, source)
             && (self.arriving.get(&worker) < MAX_ARRIVING
@@ -292,6 +300,7 @@ impl Planner<'_> {
             return self
                 .push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
         }
+
         // Some subtasks have no owner, for example those of a new task. Assigning the source to the
         // same session again gives them one, and does not affect the others.
         if source.n_waiting > 0
@@ -311,6 +320,7 @@ impl Planner<'_> {
         {
             return;
         }
+
         // `open` yields the healthy workers that are below their capacity, each with its number of
         // sources.
         let Some((to, least)) =
@@ -318,6 +328,7 @@ impl Planner<'_> {
         else {
             return;
         };
+
         let healthy =
             self.view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
         let Some((from, most)) =
@@ -325,10 +336,13 @@ impl Planner<'_> {
         else {
             return;
         };
+
         if most < least + gap {
             return;
         }
+
         let to = to.clone();
+
         // An `unsettled` source is starting, is in its full copy, or has an error. It is not moved
         // just for balance.
         let source = self

@@ -89,9 +89,11 @@ impl SchedulerView {
                     capacity: known.capacity,
                     is_leaving: facts.leaving.contains(&session.id),
                 };
+
                 (session.worker.clone(), view)
             })
             .collect();
+
         let mut sources: BTreeMap<_, _> = state
             .sources()
             .map(|source| {
@@ -108,6 +110,7 @@ impl SchedulerView {
                 (source.id.clone(), view)
             })
             .collect();
+
         for subtask in state.subtasks() {
             let Some(source) = sources.get_mut(&subtask.id.source) else { continue };
             if subtask.owner.is_some() {
@@ -116,6 +119,7 @@ impl SchedulerView {
                 source.n_waiting += 1;
             }
         }
+
         Self { workers, sources }
     }
 

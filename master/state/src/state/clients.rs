@@ -50,10 +50,12 @@ impl Clients {
                 max_bytes: MAX_CLIENT_ID_BYTES as u64,
             }));
         }
+
         let client = self.by_id.get(&request.client)?;
         if let Ok(at) = client.answers.binary_search_by_key(&request.seq, |(seq, _)| *seq) {
             return Some(client.answers[at].1.clone());
         }
+
         (request.seq <= client.forgotten).then(|| {
             Reply::Rejected(Rejection::RequestForgotten {
                 client: request.client.0.clone(),
@@ -70,17 +72,21 @@ impl Clients {
             forgotten: 0,
             answers: Vec::new(),
         });
+
         self.by_age.remove(&(client.last_seen, id.clone()));
         client.last_seen = index;
         self.by_age.insert((index, id.clone()));
+
         match client.answers.binary_search_by_key(&request.seq, |(seq, _)| *seq) {
             Ok(at) => client.answers[at].1 = reply,
             Err(at) => client.answers.insert(at, (request.seq, reply)),
         }
+
         if client.answers.len() > MAX_ANSWERS {
             let (seq, _) = client.answers.remove(0);
             client.forgotten = client.forgotten.max(seq);
         }
+
         while self.by_id.len() > MAX_CLIENTS {
             let Some((_, oldest)) = self.by_age.pop_first() else { break };
             self.by_id.remove(&oldest);

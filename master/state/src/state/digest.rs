@@ -25,6 +25,7 @@ impl State {
             // those of healthy states
             Err(Never) => debug_assert!(false, "a record refused to be walked"),
         }
+
         hasher.0
     }
 }
@@ -253,6 +254,7 @@ elements!(
     SerializeTupleStruct: serialize_field,
     SerializeTupleVariant: serialize_field,
 );
+
 fields!(SerializeStruct, SerializeStructVariant);
 
 impl ser::SerializeMap for &mut Fnv {

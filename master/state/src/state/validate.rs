@@ -92,14 +92,17 @@ impl State {
         )?;
         self.validate_masters()?;
         self.validate_sessions()?;
+
         for source in self.sources.values() {
             self.validate_source(source)?;
         }
+
         let mut tasks_seen = BTreeSet::new();
         for subtask in self.subtasks.values() {
             self.validate_subtask(subtask)?;
             tasks_seen.insert(&subtask.id.task);
         }
+
         for task in self.tasks.values() {
             hold(Invariant::TaskHasSubtask, tasks_seen.contains(&task.name), || {
                 task.name.to_string()
@@ -108,11 +111,13 @@ impl State {
                 task.name.to_string()
             })?;
         }
+
         for record in self.cutovers.values() {
             hold(Invariant::CutoverValid, record.cutover.validate().is_ok(), || {
                 record.cutover.task.to_string()
             })?;
         }
+
         self.validate_bounds()
     }
 
@@ -126,6 +131,7 @@ impl State {
                 hold(Invariant::StoresUnique, unique, || master.name.to_string())?;
             }
         }
+
         Ok(())
     }
 
@@ -137,6 +143,7 @@ impl State {
             let holds = self.sessions.get(&id).is_some_and(|session| session.worker == worker.name);
             hold(Invariant::SessionOfWorker, holds, object)?;
         }
+
         for session in self.sessions.values() {
             let object = || format!("session {}", session.id);
             hold(Invariant::FromTheLog, session.id.0 <= self.applied.0, object)?;
@@ -146,12 +153,14 @@ impl State {
                 .is_some_and(|worker| worker.session == Some(session.id));
             hold(Invariant::SessionOfWorker, holds, object)?;
         }
+
         Ok(())
     }
 
     fn validate_source(&self, source: &Source) -> Result<(), Broken> {
         let object = || format!("source {}", source.id);
         hold(Invariant::FromTheLog, source.config_revision <= self.applied, object)?;
+
         let mut owner = None;
         if let Some(placement) = &source.placement {
             let session = self.sessions.get(&placement.session);
@@ -159,9 +168,11 @@ impl State {
             hold(Invariant::FromTheLog, placement.since <= self.applied, object)?;
             owner = session.map(|session| &session.worker);
         }
+
         for worker in source.last_worker.iter().chain(&source.moving_to) {
             hold(Invariant::WorkersKnown, self.workers.contains_key(worker), object)?;
         }
+
         let moves = source.moving_to.is_none() || source.moving_to.as_ref() != owner;
         hold(Invariant::WorkersKnown, moves, object)
     }
@@ -171,6 +182,7 @@ impl State {
         let source = self.sources.get(&subtask.id.source);
         let has_parents = source.is_some() && self.tasks.contains_key(&subtask.id.task);
         hold(Invariant::SubtaskHasParents, has_parents, object)?;
+
         if let Some(owner) = subtask.owner {
             let placed = source
                 .and_then(|source| source.placement.as_ref())
@@ -180,6 +192,7 @@ impl State {
             let ours = owner.epoch.incarnation() == self.cluster.incarnation;
             hold(Invariant::FromTheLog, ours && owner.epoch > Epoch::default(), object)?;
         }
+
         // after a restore indexes may be lower, but only epochs of an older incarnation may have a
         // higher index
         let newest = Epoch::new(self.cluster.incarnation, self.applied);
@@ -188,27 +201,33 @@ impl State {
             && subtask.config_revision <= self.applied
             && subtask.operators.keys().all(|id| id.0 <= self.applied);
         hold(Invariant::FromTheLog, from_log, object)?;
+
         if let Some(unfenced) = subtask.unfenced {
             let holds = unfenced <= subtask.last_epoch
                 && subtask.owner.is_none_or(|owner| owner.epoch > unfenced);
             hold(Invariant::UnfencedIsOlder, holds, object)?;
         }
+
         if let Some(progress) = &subtask.progress {
             hold(Invariant::ProgressOfGrantedEpoch, progress.epoch <= subtask.last_epoch, object)?;
         }
+
         let newest_command = subtask.table_commands.keys().next_back().map(|id| id.0.0);
         let bounded = newest_command <= self.cluster.last_table_command
             && subtask.table_commands.len() <= limits::MAX_TABLE_COMMANDS;
         hold(Invariant::TableCommandsBounded, bounded, object)?;
+
         if let Some(locks) = self.locks(&subtask.id.task) {
             let is_early =
                 locks.has_report(&subtask.id.source, Epoch(newest.0.saturating_add(1)), 0);
             hold(Invariant::ReportOfGrantedEpoch, !is_early, object)?;
         }
+
         let places: BTreeSet<&OperatorAt> =
             subtask.operators.values().map(|operator| &operator.at).collect();
         let bounded =
             places.len() == subtask.operators.len() && places.len() <= limits::MAX_OPERATORS;
+
         hold(Invariant::OperatorsBounded, bounded, object)
     }
 
@@ -216,6 +235,7 @@ impl State {
         hold(Invariant::MetaBounded, self.meta.len() <= limits::MAX_KEYS, || {
             "key-value space".to_owned()
         })?;
+
         let mut n_bytes = 0;
         for (key, value) in self.meta.iter() {
             n_bytes += (key.len() + value.value.len()) as u64;
@@ -224,6 +244,7 @@ impl State {
             hold(Invariant::MetaBounded, bounded, || format!("key {key:?}"))?;
             hold(Invariant::FromTheLog, value.revision <= self.applied, || format!("key {key:?}"))?;
         }
+
         hold(Invariant::MetaCounted, n_bytes == self.meta_bytes, || "key-value space".to_owned())?;
         let mut n_clients = 0;
         for client in self.clients.iter() {
@@ -235,6 +256,7 @@ impl State {
                 && client.last_seen <= self.applied;
             hold(Invariant::ClientsBounded, bounded, || format!("client {}", client.id))?;
         }
+
         hold(Invariant::ClientsBounded, n_clients <= clients::MAX_CLIENTS, || "clients".to_owned())
     }
 }

@@ -20,6 +20,7 @@ fn begin(t: usize) -> Command {
     let options = Options::default();
     let subtasks = vec![servers(t).files];
     let target_address = servers(t).target_address;
+
     Command::BeginCutover(BeginCutover {
         task: task(t),
         opposite: task(3 - t),
@@ -38,6 +39,7 @@ fn servers(t: usize) -> Direction {
         source_file: file.clone(),
         task_file: file,
     };
+
     Direction { task: task(t), files, target_address: format!("db{}", 3 - t) }
 }
 
@@ -98,6 +100,7 @@ impl World {
             } else {
                 Event::Completed(step)
             };
+
             self.ok(self.advance(t, event));
         }
     }
@@ -156,6 +159,7 @@ fn a_discard_ends_a_rollback_whose_undo_waits_for_the_dead_target() {
     world.ok(world.advance(2, Event::Undo(Cause::Failed(Step::Drain))));
     let abandon = world.advance(1, Event::Undo(Cause::Abandoned));
     assert_eq!(world.refused(abandon), Rejection::CutoverRunning { task: task(1) });
+
     world.ok(world.advance(1, Event::Undo(Cause::FellBack)));
     assert!(world.state.cutover(&task(2)).is_none());
 }
@@ -164,6 +168,7 @@ fn a_discard_ends_a_rollback_whose_undo_waits_for_the_dead_target() {
 fn an_event_of_an_earlier_attempt_is_refused() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
+
     let abort = world.advance(1, Event::Undo(Cause::Cancelled));
     world.ok(abort.clone());
     world.ok(begin(1));
@@ -178,10 +183,12 @@ fn a_cutover_from_a_backup_needs_a_decision() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
     world.run_until(1, Some(Step::Prepare));
+
     let needs_decision = |world: &World| {
         world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40))
     };
     assert!(!needs_decision(&world));
+
     world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Pause }));
     assert!(needs_decision(&world));
 }
@@ -197,12 +204,15 @@ fn the_side_changes_at_the_commit_point_and_outlives_the_task_its_cutover_and_it
         world.refused(world.forget(1)),
         Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::ProxiesAttached }
     );
+
     world.run_until(1, Some(Step::Open));
     assert_eq!(world.directive(), (Side::Target, Order::Wait));
+
     world.finish(1);
     world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(1), sources: vec![] }));
     world.ok(world.forget(1));
     world.ok(Command::DetachProxies(DetachProxies { instances: vec!["a".into()] }));
+
     // The leader has read these servers before the task ended.
     world.ok(attach("b", "host1", Some(servers(1))));
     assert_eq!(world.directive(), (Side::Target, Order::Forward));
@@ -217,6 +227,7 @@ fn a_hold_needs_every_process_except_one_whose_port_a_successor_has_bound() {
     world.ok(attach("b", "host2", None));
     world.refused(world.advance(1, held(&["a"])));
     world.refused(world.advance(1, held(&["b"])));
+
     world.ok(attach("c", "host1", None));
     world.ok(world.advance(1, held(&["b", "c"])));
 }
@@ -229,11 +240,14 @@ fn a_first_proxy_waits_for_the_end_of_a_cutover_and_is_recalled_when_that_is_aba
         world.refused(attach("a", "host1", Some(servers(1)))),
         Rejection::CutoverRunning { task: task(1) }
     );
+
     world.finish(1);
     world.ok(attach("a", "host1", Some(servers(1))));
     assert_eq!(world.directive(), (Side::Target, Order::Forward));
+
     world.ok(world.advance(1, Event::Undo(Cause::Abandoned)));
     assert_eq!(world.directive(), (Side::Source, Order::Close));
+
     world.finish(1);
     assert_eq!(world.directive(), (Side::Source, Order::Forward));
 }
@@ -247,6 +261,7 @@ fn a_task_with_other_servers_neither_redirects_nor_moves_attached_proxies() {
         world.refused(begin(1)),
         Rejection::RouteDiffers { task: task(1), from: "db1".into(), to: "old".into() }
     );
+
     world.ok(Command::DetachProxies(DetachProxies { instances: vec!["b".into()] }));
     world.ok(attach("c", "host1", Some(servers(1))));
     world.ok(begin(1));
@@ -259,6 +274,7 @@ fn a_repair_outlives_its_rollback_and_keeps_the_former_source_closed() {
         command.options.rollback = Some(method);
         Command::BeginCutover(command)
     };
+
     let discard = |accepts_partial_repair| {
         Event::Discard(Discard {
             cause: Cause::FellBack,
@@ -266,25 +282,30 @@ fn a_repair_outlives_its_rollback_and_keeps_the_former_source_closed() {
             accepts_partial_repair,
         })
     };
+
     let refusal = |refusal| Rejection::CutoverRefuses { task: task(1), refusal };
     let mut world = World::with_both_directions();
     world.ok(Command::SetClusterVersion(SetClusterVersion { version: 8 }));
     assert_eq!(world.refused(roll_back(Method::Compare)), refusal(EventRefusal::NotCommitted));
+
     world.ok(begin(1));
     world.finish(1);
     world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(2), sources: vec![] }));
+
     // The second attempt replaces the record of the first, and ends before its own repair.
     for last_step in [Step::Repair, Step::Check] {
         world.ok(roll_back(Method::Compare));
         world.run_until(2, Some(last_step));
         world.ok(world.advance(2, Event::Undo(Cause::LeaderChanged)));
     }
+
     assert!(world.state.last_move(&task(1)).unwrap().cutover.compares());
     assert_eq!(world.refused(roll_back(Method::Reverse)), refusal(EventRefusal::PartlyRepaired));
     assert_eq!(
         world.refused(world.advance(1, discard(false))),
         refusal(EventRefusal::PartlyRepaired)
     );
+
     world.ok(world.advance(1, discard(true)));
     assert!(world.state.last_move(&task(1)).unwrap().cutover.is_discarded());
 }

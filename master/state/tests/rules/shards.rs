@@ -43,8 +43,10 @@ impl World {
         world.ok(assign(2, W2, None));
         world.ok(create(1, &[1, 2], DesiredStage::Running));
         assert_eq!(world.refused(Command::UpdateTask(update(&[1, 2]))).code().number, 60418);
+
         world.ok(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
         assert_eq!(world.refused(world.waiting(1, 5)).code().number, 60620);
+
         world.ok(Command::UpdateTask(update(&[1, 2])));
         world.ok(world.waiting(1, 5));
         world
@@ -73,10 +75,12 @@ fn only_a_new_report_of_the_present_owner_counts() {
     for version in [4, 5] {
         assert!(world.apply(world.waiting(1, version)).touched.is_empty());
     }
+
     let of_former_owner = world.waiting(2, 9);
     world.ok(Command::UpdateTask(update(&[1, 2])));
     assert_eq!(world.refused(of_former_owner).code().number, 60407);
     assert_eq!(world.n_executions(), 0);
+
     world.ok(world.waiting(2, 1));
     assert_eq!(world.n_executions(), 1);
 }
@@ -86,8 +90,10 @@ fn a_stopped_source_is_waited_for_until_it_leaves_the_task_file() {
     let mut world = World::sharded();
     world.ok(stop(2));
     assert_eq!(world.locks().list()[0].missing_sources, [source(2)]);
+
     world.ok(Command::UpdateTask(update(&[1])));
     assert_eq!(world.n_executions(), 1);
+
     world.ok(stop(1));
     assert_eq!(world.state.locks(&task(1)), None);
 }
@@ -103,12 +109,15 @@ fn a_snapshot_keeps_a_decision_and_a_restore_forgets_it() {
         })
     };
     assert_eq!(world.refused(unlock(9)).code().number, 60621);
+
     let tasks_before = world.state.to_parts().tasks;
     world.ok(unlock(2));
     let undecided = dm_state::state::Parts { tasks: tasks_before, ..world.state.to_parts() };
     assert_ne!(State::from_parts(undecided).unwrap().digest(), world.state.digest());
+
     world.state = State::from_parts(world.state.to_parts()).unwrap();
     assert_eq!(world.n_executions(), 1);
+
     world.ok(restore());
     assert_eq!(world.n_executions(), 0);
 }
@@ -118,6 +127,7 @@ fn ids_of_table_commands_grow_also_after_a_stop_and_a_restore() {
     let mut world = World::sharded();
     let mut restored = World { state: world.state.clone(), index: world.index };
     world.ok(copies(100));
+
     let mut ids = world.command_ids();
     let epoch = Epoch(world.epoch(1, 1).unwrap());
     world.ok(Command::ConsumeOperators(ConsumeOperators {
@@ -126,9 +136,11 @@ fn ids_of_table_commands_grow_also_after_a_stop_and_a_restore() {
         ids: ids[..99].to_vec(),
     }));
     assert_eq!(world.command_ids(), ids[99..]);
+
     world.ok(stop(1));
     world.ok(create(1, &[1], DesiredStage::Running));
     restored.ok(restore());
+
     for mut world in [world, restored] {
         world.ok(copies(1));
         ids.extend(world.command_ids());
@@ -145,6 +157,7 @@ fn a_new_text_and_its_new_tables_come_together_or_not_at_all() {
     });
     world.ok(add.clone());
     assert_eq!(world.command_ids().len(), 1);
+
     world.ok(copies(MAX_TABLE_COMMANDS - 1));
     assert_eq!(world.refused(add).code().number, 60422);
 }

@@ -22,14 +22,17 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
         since: UnixMillis(0),
         positions: Vec::new(),
     };
+
     let member = Member {
         table: table(),
         target: table(),
         table_def: Some(before.hash()),
         state: MemberState::Waiting(announcement),
     };
+
     let table_defs = [before, after].map(|table| (table.hash(), table)).into();
     let report =
         ShardReport { version, members: vec![member], table_defs, merged_tables: Vec::new() };
+
     Command::ReportShards(ReportShards { subtask, epoch, report })
 }

@@ -72,6 +72,7 @@ impl Coded for MirrorProblem {
                 (63502, "Repeat `dmctl mirror TASK` while the application uses dm-proxy.")
             }
         };
+
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
@@ -91,10 +92,12 @@ impl Mirror {
         let is_final = report.state() != Some(StatementCheckState::Running);
         let mut verdict = Verdict::of(report, task, stored);
         verdict.item.findings.truncate(MAX_STORED_FINDINGS);
+
         let is_new = |refusal: &Finding| {
             !stored.is_some_and(|stored| has_id_of(&stored.item.findings, refusal))
         };
         let has_new_refusal = verdict.refusals().any(is_new);
+
         (is_final || has_new_refusal).then_some(verdict)
     }
 }
@@ -127,6 +130,7 @@ impl Verdict {
             BTreeSet<String>,
             u64,
         ) = serde_json::from_slice(bytes).ok()?;
+
         (tried == target).then_some(Self {
             began_at,
             item,
@@ -138,20 +142,24 @@ impl Verdict {
         let command = format!("dmctl mirror {}", shell_word(task.as_str()));
         let mut findings =
             Vec::from_iter(report.findings.iter().map(|group| finding(group, &command)));
+
         let earlier = earlier.filter(|earlier| earlier.outlasts(&report));
         let basis = Basis::of(&report, earlier.map(|earlier| &earlier.basis));
         let refusals = earlier.into_iter().flat_map(Self::refusals);
         let inherited =
             Vec::from_iter(refusals.filter(|refusal| !has_id_of(&findings, refusal)).cloned());
+
         let mut summary = super::report::coverage(&report);
         if !inherited.is_empty() && report.state() != Some(StatementCheckState::Running) {
             summary = format!("{summary} {NOT_RETRIED}");
         }
+
         findings.extend(inherited);
         findings.extend(report.gaps.iter().take(MAX_GAPS).map(|group| Finding {
             fix: group.fix.clone(),
             ..Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(with_calls(group)))
         }));
+
         let began_at = UnixMillis(report.began_at);
         if report.tried_calls == 0 {
             findings
@@ -162,9 +170,11 @@ impl Verdict {
                 basis,
             };
         }
+
         let evidence =
             format!("{}% of {}", report.tried_percent, plural(report.calls, "mirrored call"));
         let item = Item::new(Topic::Mirror, summary, findings).with_evidence(evidence);
+
         Self { began_at, item, basis }
     }
 
@@ -192,6 +202,7 @@ impl Basis {
         let failed = report.digests.iter().filter(|digest| digest.errors > 0);
         let n_free = MAX_FAILED_DIGESTS.saturating_sub(failed_digests.len());
         failed_digests.extend(failed.map(|digest| digest.id.clone()).take(n_free));
+
         Self {
             failed_digests,
             n_tried_calls: report
@@ -221,6 +232,7 @@ fn finding(group: &pb::StatementGroup, command: &str) -> Finding {
         Finding::new(Severity::Blocks, &MirrorProblem::Refused(with_calls(group)))
             .about([&group.msg])
     };
+
     let fix = format!(
         "{} `{command} --stop` prints the details. After the fix, repeat `{command}`.",
         group.fix

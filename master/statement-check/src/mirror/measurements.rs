@@ -73,6 +73,7 @@ impl Measurements {
         {
             by_id.entry(part.id).or_default().add(part);
         }
+
         let mut digests = Vec::from_iter(by_id.into_values());
         digests.sort_by_key(|digest| std::cmp::Reverse((digest.added_micros(), digest.n_calls)));
         digests
@@ -93,6 +94,7 @@ impl<'a> Digest<'a> {
         self.errors.extend(&part.errors);
         self.source.add(part.source.as_ref());
         self.target.add(part.target.as_ref());
+
         // Both plans must be for the same values, so they come from one proxy.
         if self.source.plan.is_empty()
             || !(part.source_plan.is_empty() || part.target_plan.is_empty())

@@ -19,6 +19,7 @@ const MAX_STATEMENTS: usize = 5;
 const COMPARE_PLANS: &str = "Compare the plans. Add a missing index, or run ANALYZE TABLE in \
                              the target. If the plans are alike, the round trip is longer, \
                              and the application should combine its many short queries.";
+
 const MIRROR_LONGER: &str = "Mirror for longer, or repeat the action in the application.";
 const CHECK_LOGIN: &str = "`dmctl prepare TASK` creates the account. If it exists, \
                            give dm-proxy its password with --password-file.";
@@ -33,6 +34,7 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
     let mut gaps = Groups::default();
     let mut proxies = Vec::new();
     let mut n_calls = 0_u64;
+
     for proxy in measurements.contributions() {
         if let Some(reason) = &proxy.error {
             let text =
@@ -45,8 +47,10 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
             add_untried(&mut gaps, &proxy.name, result);
         }
     }
+
     proxies.sort();
     proxies.dedup();
+
     let digests = measurements.digests();
     let mut n_tried = 0_u64;
     let mut ranking = Vec::new();
@@ -57,8 +61,10 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
         add_unmeasured(&mut gaps, digest, speed);
         ranking.push(ranked(digest, speed));
     }
+
     let mut findings = refusals.into_sorted();
     findings.extend(slower(&ranking));
+
     let gaps = gaps.into_sorted();
     let (state, verdict) = match (findings.len(), gaps.len(), n_tried) {
         (0, _, 0) => (StatementCheckState::NotChecked, "No verdict.".to_owned()),
@@ -68,6 +74,7 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
         }
         (n_findings, _, _) => (StatementCheckState::Findings, plural(n_findings, "finding") + "."),
     };
+
     let calls = n_calls.max(n_tried);
     let report = pb::MirrorReport {
         state: state.into(),
@@ -80,6 +87,7 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
         digests: ranking,
         ..Default::default()
     };
+
     pb::MirrorReport { summary: format!("{verdict} {}", coverage(&report)), ..report }
 }
 
@@ -88,10 +96,12 @@ pub(super) fn coverage(report: &pb::MirrorReport) -> String {
     if report.proxies.is_empty() {
         return "No dm-proxy has sent measurements.".to_owned();
     }
+
     let proxies = human::short_list(&report.proxies);
     if report.calls == 0 {
         return format!("No statement on the task's tables has passed through dm-proxy {proxies}.");
     }
+
     let n_timed = report.digests.iter().filter(|digest| digest.target.is_some()).count();
     format!(
         "Tried {}% of {} from dm-proxy {proxies}; timed {} of {}.",
@@ -111,6 +121,7 @@ fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
             0,
         );
     }
+
     if result.unsampled > 0 {
         gaps.gap(
             "The statements were outside the sample".to_owned(),
@@ -118,6 +129,7 @@ fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
             result.unsampled,
         );
     }
+
     if result.dropped > 0 {
         let fix =
             "The target may be too slow for this load. A lower --percent gives an unbiased sample.";
@@ -127,6 +139,7 @@ fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
             result.dropped,
         );
     }
+
     for gap in &result.gaps {
         let fix = if gap.refused_user.is_empty() { "" } else { CHECK_LOGIN };
         gaps.gap(format!("The statements were not tried: {}", gap.reason), fix, gap.calls);
@@ -142,6 +155,7 @@ fn add_errors(refusals: &mut Groups, gaps: &mut Groups, digest: &Digest<'_>) -> 
             message: error.message.clone(),
         };
         let example = (digest, reply.observation());
+
         if let Some(cause) = reply.of_mirrored(digest.text, &error.user) {
             refusals.add(
                 StatementEffect::Refused,
@@ -165,6 +179,7 @@ fn add_errors(refusals: &mut Groups, gaps: &mut Groups, digest: &Digest<'_>) -> 
             );
         }
     }
+
     n_hindered
 }
 
@@ -183,6 +198,7 @@ fn add_unmeasured(gaps: &mut Groups, digest: &Digest<'_>, speed: Speed) {
         ),
         Speed::Comparable | Speed::Slower => return,
     };
+
     let [source, target] = [&digest.source, &digest.target]
         .map(|timing| human::micros(timing.histogram.percentile(50)));
     let observation = format!("median: {source} in the source, {target} in the target");
@@ -204,6 +220,7 @@ fn ranked(digest: &Digest<'_>, speed: Speed) -> pb::MirroredDigest {
             plan: timing.plan.to_owned(),
         })
     };
+
     pb::MirroredDigest {
         id: format!("{:016x}", digest.id),
         database: digest.database.to_owned(),
@@ -228,6 +245,7 @@ fn slower(ranking: &[pb::MirroredDigest]) -> Option<pb::StatementGroup> {
         };
         added_micros = added_micros.saturating_add(digest.added_micros);
     }
+
     (count.kinds > 0).then(|| pb::StatementGroup {
         effect: StatementEffect::Slower.into(),
         msg: format!(
@@ -263,6 +281,7 @@ impl Groups {
         });
         let count = group.count.get_or_insert_default();
         count.calls = count.calls.saturating_add(n_calls);
+
         if let Some((digest, observation)) = example
             && ids.insert(digest.id)
         {
@@ -276,6 +295,7 @@ impl Groups {
                 observation,
                 ..Default::default()
             };
+
             group.statements.push(statement);
             group.statements.sort_by_key(|statement| std::cmp::Reverse(statement.calls));
             group.statements.truncate(MAX_STATEMENTS);

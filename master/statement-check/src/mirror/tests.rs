@@ -10,6 +10,7 @@ fn query(id: u64, calls: u64, source_micros: u64, target_micros: u64) -> MirrorD
     let latency = |micros: u64| {
         Some(MirrorLatency { total_micros: micros * calls, calls: [(micros, calls)].into() })
     };
+
     let source = latency(source_micros);
     let target = latency(target_micros);
     let text = format!("SELECT secret{id}");
@@ -37,6 +38,7 @@ fn finished(answers: Vec<(&str, Result<MirrorResult, String>)>) -> Mirror {
     for (name, answer) in answers {
         measurements.record(name, name, answer);
     }
+
     let mirror = Mirror::new(1, UnixMillis(0), Duration::from_secs(600), CancellationToken::new());
     mirror.finish(&measurements);
     mirror
@@ -64,6 +66,7 @@ fn proxies_are_added_up_and_many_short_calls_outrank_a_few_long_ones() {
         ),
         ("b", Ok(result(vec![query(1, 1_000, 100, 400), query(2, 2, 100, 90_000)]))),
     ]);
+
     let report = mirror.to_message(Detail::Statements);
     let ranking =
         Vec::from_iter(report.digests.iter().map(|it| (it.calls, it.added_micros, it.slower)));
@@ -79,6 +82,7 @@ fn proxies_are_added_up_and_many_short_calls_outrank_a_few_long_ones() {
 fn refusals_block_and_only_operators_see_values() {
     let mut counting = failing(3, "SELECT SQL_CALC_FOUND_ROWS secret FROM t", 1, 1235);
     counting.errors[0].message += ", use tidb_enable_noop_functions to enable these functions";
+
     let digests = vec![
         failing(1, "UPDATE secret SET a = ?", 3, 1142),
         failing(2, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", 2, 8048),
@@ -86,6 +90,7 @@ fn refusals_block_and_only_operators_see_values() {
         query(4, 20, 100, 100),
     ];
     let mirror = finished(vec![("a", Ok(result(digests)))]);
+
     let report = mirror.to_message(Detail::Statements);
     assert_eq!(
         Vec::from_iter(report.findings.iter().map(|group| group.msg.as_str())),
@@ -130,9 +135,11 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
         mirror.update(&measurements, Duration::ZERO);
         mirror
     };
+
     let first = running(failing(1, "UPDATE t SET a = ?", 3, 1142));
     let bytes = first.verdict_to_store(&shop(), None).unwrap().encode("db2:3306");
     assert_eq!(Verdict::decode(&bytes, "db3:3306"), None);
+
     let stored = Verdict::decode(&bytes, "db2:3306");
     assert_eq!(stored, Some(first.verdict(&shop(), stored.as_ref())));
     assert_eq!(first.verdict_to_store(&shop(), stored.as_ref()), None);
@@ -142,6 +149,7 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
     };
     assert_eq!(severity(running(query(2, 20, 100, 100))), Some(Severity::Blocks));
     assert_eq!(severity(finished(Vec::new())), Some(Severity::Blocks));
+
     let clean = finished(vec![("a", Ok(result(vec![query(2, 20, 100, 100)])))]);
     assert!(clean.verdict_to_store(&shop(), stored.as_ref()).is_some());
     assert_eq!(severity(clean), None);

@@ -31,6 +31,7 @@ impl Outcome {
         if !response.result {
             return Self::new(false, response.msg);
         }
+
         let plan = pb::PrepareResponse { scripts: Vec::new(), ..response };
         let settings =
             plan.setting_changes.iter().map(|sql| format!("Only with --change-settings: {sql}"));
@@ -38,11 +39,13 @@ impl Outcome {
             .findings
             .iter()
             .map(|finding| format!("{}: {}. {}", finding.severity, finding.msg, finding.fix));
+
         let changes = plan.account_changes.iter().chain(&plan.object_changes).cloned();
         let details =
             changes.chain(settings).chain(findings).chain(plan.notes.iter().cloned()).collect();
         let remainder = (was_applied && !plan.complete)
             .then(|| format!("The following remains on {}.", plan.server));
+
         Self { errors: Vec::from_iter(remainder), details, plan: Some(Box::new(plan)) }
     }
 
@@ -102,6 +105,7 @@ impl From<pb::RepairValidationResponse> for Outcome {
             };
             format!("{} {}{columns}, row {}", it.action, format::table(&it.table), it.key)
         });
+
         Self::new(response.result, response.msg).with_details(copies.chain(repairs))
     }
 }
@@ -130,9 +134,11 @@ impl From<pb::ShowRefusedRowsResponse> for Outcome {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
+
         let rows = response.rows.iter().map(|it| {
             let key = list(&it.key);
             let values = list(&it.values);
+
             format!(
                 "{} in {}: {}\nKey: {key}\nValues: {values}",
                 it.operation,
@@ -140,10 +146,12 @@ impl From<pb::ShowRefusedRowsResponse> for Outcome {
                 it.error
             )
         });
+
         let none = response
             .rows
             .is_empty()
             .then(|| "No worker has a refused row of this task.".to_owned());
+
         Self::new(response.result, response.msg).with_details(rows.chain(none))
     }
 }

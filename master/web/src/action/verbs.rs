@@ -558,6 +558,7 @@ fn unlock(action: &Action) -> Request {
         "skip" => pb::UnlockDdlLockOp::SkipLock,
         _ => pb::UnlockDdlLockOp::InvalidLockOp,
     };
+
     Request::UnlockDdlLock(pb::UnlockDdlLockRequest {
         id: action.get("lock").into(),
         op: op.into(),

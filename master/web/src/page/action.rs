@@ -27,6 +27,7 @@ pub fn failed_statement(action: &Action, status: &pb::QueryStatusListResponse) -
         .iter()
         .flat_map(TaskProblem::all)
         .find(|problem| problem.actions.iter().any(is_same))?;
+
     Some(Parts::of(&problem.error).statement.to_owned()).filter(|it| !it.is_empty())
 }
 
@@ -39,6 +40,7 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
         !asked.contains(&name)
             && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
     };
+
     let url = action.url();
     let draft =
         statement.filter(|_| action.verb.name == verbs::REPLACE.name && !action.has("statements"));
@@ -65,6 +67,7 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
             }
         }
     };
+
     document(frame, action, "Nothing changes until you confirm on the next page.", body)
 }
 
@@ -113,6 +116,7 @@ pub fn confirm(
             }
         }
     };
+
     document(frame, action, "Nothing has changed yet.", body)
 }
 
@@ -132,6 +136,7 @@ pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
             }
         }
     };
+
     document(
         frame,
         action,
@@ -174,6 +179,7 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
         "max-downtime" => "Limit".to_owned(),
         _ => format::sentence(name),
     };
+
     html! {
         dl.facts {
             @for name in
@@ -243,6 +249,7 @@ fn input(name: &str, value: &str, workers: &[String]) -> Markup {
         }
         _ => ("", html! { input name=(name) required; }),
     };
+
     form::field(&format::sentence(&name.replace('-', " ")), hint, control)
 }
 

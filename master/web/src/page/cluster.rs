@@ -37,6 +37,7 @@ impl From<pb::ListMemberResponse> for Members {
                 Member::Proxy(list) => all.proxies = list.proxies,
             }
         }
+
         all
     }
 }
@@ -60,6 +61,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     } else {
         "?".into()
     };
+
     let n_online = workers.iter().filter(|it| it.is_online()).count();
     let body = html! {
         (layout::heading(
@@ -114,6 +116,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
         (super::proxies::card(frame, proxies))
         @if !status.sources.is_empty() { (sources(frame, members, status)) }
     };
+
     layout::document(frame, Kind::Live, "Cluster", body)
 }
 
@@ -134,6 +137,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
         None if master.learner => (Tone::Busy, "Learner"),
         None => (Tone::Neutral, "Follower"),
     };
+
     let can_lead = frame.leaderless_since_ms.is_none()
         && master.name != leader
         && master.alive
@@ -241,6 +245,7 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
         }
         (listing.pager(shown.len()))
     };
+
     ui::card("sources", "Sources", listing.search("Search sources"), table)
 }
 

@@ -35,6 +35,7 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
             (listing.pager(audit.total as usize))
         }
     };
+
     let body = html! {
         (layout::heading(
             "History",
@@ -48,6 +49,7 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
             records,
         ))
     };
+
     layout::document(frame, Kind::Live, "History", body)
 }
 
@@ -58,6 +60,7 @@ fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
         Some(AuditOutcome::Denied) => Tone::Warn,
         Some(AuditOutcome::Failed) | None => Tone::Bad,
     };
+
     html! {
         tr data-audit=(record.outcome) {
             th.mono scope="row" { (ui::unbroken(&record.command)) }

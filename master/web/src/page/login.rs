@@ -37,5 +37,6 @@ pub fn render(frame: &Frame, next: &Url, error: Option<&str>) -> String {
             (ui::command("dmctl access create-token admin --role admin"))
         }
     };
+
     layout::document(frame, Kind::Public, "Log in", body)
 }

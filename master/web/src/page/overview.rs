@@ -40,6 +40,7 @@ pub fn render(
     let cutovers = cutovers::select(cutovers, &tasks);
     let n_urgent_cutovers = cutovers.iter().filter(|it| it.needs_attention()).count();
     let n_urgent = urgent.len() + n_urgent_cutovers;
+
     let subtitle =
         format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
@@ -57,6 +58,7 @@ pub fn render(
             (list(frame, &tasks))
         }
     };
+
     let title = if n_urgent == 0 { "Tasks".to_owned() } else { format!("({n_urgent}) Tasks") };
     layout::document(frame, Kind::Live, &title, body)
 }
@@ -86,6 +88,7 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
         0 => format!("of {}", plural(tasks.len(), "task")),
         _ => format!("including {}", plural(n_urgent_cutovers, "cutover")),
     };
+
     // The lag of a full copy rises in every round, and would hide that of the other tasks.
     let (lag, slowest) = tasks
         .iter()
@@ -102,6 +105,7 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
         0 => "behind the source".to_owned(),
         n_unknown => format!("unknown for {}", plural(n_unknown, "task")),
     };
+
     let rate: i64 = tasks.iter().map(|task| task.rate().max(0)).sum();
     let copy_rate = bytes(tasks.iter().map(|task| task.copied(|it| it.bps)).sum::<i64>());
     let n_copying = tasks.iter().filter(|task| task.is_copying()).count();
@@ -127,6 +131,7 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
             }
         }
     };
+
     let items = html! {
         @for task in urgent.iter().take(MAX_PROBLEMS) {
             @if let Some(problem) = TaskProblem::all(task).first() {
@@ -155,6 +160,7 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
             }
         }
     };
+
     ui::card("attention", "Needs attention", more, items)
 }
 
@@ -166,6 +172,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
         let sources = task.subtasks.iter().map(|it| it.source.source.as_str());
         filter(task) && listing.matches(sources.chain([task.name, task.state().look().1]))
     };
+
     let mut shown: Vec<&Task> = tasks.iter().filter(matches).collect();
     match frame.param("sort") {
         "lag" => shown.sort_by_cached_key(|task| Reverse(task.lag())),
@@ -173,6 +180,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
         "left" => shown.sort_by_cached_key(|task| Reverse(task.time_left())),
         _ => {}
     }
+
     let tools = html! {
         (ui::segments(
             "Filter",
@@ -181,6 +189,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
         ))
         (listing.search("Search tasks"))
     };
+
     let table = html! {
         table.tasks {
             thead {
@@ -198,6 +207,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
         }
         (listing.pager(shown.len()))
     };
+
     ui::card("tasks", "All tasks", tools, table)
 }
 
@@ -211,6 +221,7 @@ fn row(task: &Task) -> Markup {
         (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => UNKNOWN,
         (_, Some(explanation)) => explanation.title.as_str(),
     };
+
     html! {
         tr data-key=(task.name) data-task=(task.name) data-state=(task.state().look().1) {
             th scope="row" {

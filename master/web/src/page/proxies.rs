@@ -42,6 +42,7 @@ fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
         Some(ProxyState::Forwarding) => (Tone::Good, "Forwarding"),
         Some(ProxyState::Unknown) | None => (Tone::Neutral, "Unknown"),
     };
+
     let is_removable =
         frame.leaderless_since_ms.is_none() && proxy.state() == Some(ProxyState::Silent);
     html! {

@@ -88,6 +88,7 @@ fn name_of<'a>(servers: impl IntoIterator<Item = &'a Server>, fallback: &str) ->
         products.insert(server.product.as_str());
         databases.extend(server.databases.iter().map(String::as_str));
     }
+
     match Vec::from_iter(products).join(", ") {
         products if products.is_empty() => fallback.to_owned(),
         products if databases.is_empty() => products,
@@ -136,6 +137,7 @@ pub fn render(
         let Tab::Cutover(past, details) = tab else { return None };
         return Some(cutover::render_stopped(frame, past.cutover.as_deref()?, details));
     };
+
     let (current, content) = match tab {
         Tab::Summary(past) => ("", summary::render(frame, &task, setup, past)),
         Tab::Tables(tables) => ("tables", tables::render(frame, &task, tables)),
@@ -159,11 +161,13 @@ pub fn render(
             )
         }
     };
+
     let is_cutting_over = matches!(
         tab,
         Tab::Cutover(past, _)
             if past.cutover.as_deref().map(Cutover).is_some_and(Cutover::is_running)
     );
+
     // Beside a running cutover, they would compete with Abort.
     let buttons = if is_cutting_over {
         html! {}
@@ -171,12 +175,14 @@ pub fn render(
         buttons(frame, &task)
     };
     let body = html! { (heading(&task, setup, buttons)) (tabs(&task, setup, current)) (content) };
+
     Some(layout::document(frame, Kind::Live, task.name, body))
 }
 
 fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
     let from = name_of(setup.servers.sources.values(), &first_of(1, setup.sources.keys()));
     let to = name_of(&setup.servers.target, &setup.target);
+
     layout::heading(
         html! {
             bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " "
@@ -228,6 +234,7 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
         setup.replicates.then_some(("cutover", "Cutover", 0)),
         Some(("config", "Task file", 0)),
     ];
+
     html! {
         nav.tabs id="tabs" aria-label="Task" {
             @for (tab, text, n_open) in tabs.into_iter().flatten() {

@@ -101,6 +101,7 @@ impl Cutover<'_> {
         } else {
             first_of(1, self.0.sources.iter().map(|source| &source.side))
         };
+
         (self.0.stage() != CutoverStage::Blocking).then_some((side, address))
     }
 

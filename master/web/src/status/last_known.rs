@@ -34,8 +34,10 @@ impl LastKnown {
             else {
                 continue;
             };
+
             for status in one.sub_task_status.iter_mut().filter(|status| lacks_report(status)) {
                 let Some((time_ms, last)) = known.get(&status.name).cloned() else { continue };
+
                 if !is_from_leader {
                     *status = last;
                 } else if !one.result {
@@ -46,6 +48,7 @@ impl LastKnown {
                     // arrive.
                     continue;
                 }
+
                 status.report_age_ms = now_ms - time_ms;
                 status.state.iter_mut().for_each(|it| it.caught_up = false);
                 status

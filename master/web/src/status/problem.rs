@@ -99,14 +99,17 @@ pub(crate) fn suggested(
             .filter(is_unnamed)
             .map(|verb| (error.workaround.find("resume").unwrap_or(usize::MAX), verb)),
     );
+
     if !parts.statement.is_empty() {
         verbs.extend(
             [&SKIP, &REPLACE].into_iter().filter(is_unnamed).map(|verb| (usize::MAX, verb)),
         );
     }
+
     verbs.sort_by_key(|(at, verb)| {
         (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at)
     });
+
     // With the position, a click on an outdated page cannot affect a later statement.
     let position = BinlogPosition::parse(parts.position)
         .map(|at| format!("{}:{}", at.file, at.offset))
@@ -121,12 +124,14 @@ pub(crate) fn suggested(
         let action = known
             .filter(|(name, _)| takes(name))
             .fold(Action::new(verb), |it, (name, value)| it.with(name, value));
+
         match proposed_statements(&error.workaround) {
             Some(statements) if verb.name == REPLACE.name => action.with("statements", &statements),
             _ if verb.name == SET_SCHEMA.name => action.with("table", ""),
             _ => action,
         }
     };
+
     verbs.into_iter().map(|(_, verb)| verb).map(action).collect()
 }
 
@@ -155,12 +160,14 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         link: error.workaround.contains("shard-ddl-lock").then(shards),
         ..TaskProblem::of_error(state, error.clone(), suggested(error, &scope, fallback))
     };
+
     let errors = subtask
         .errors()
         .iter()
         .map(|error| TaskProblem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
     let of_validation = subtask.validation_errors().iter().filter(|_| subtask.errors().is_empty());
     let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, None));
+
     let tables = subtask.detached().iter().filter_map(|table| {
         let (verb, what) = match table.state() {
             DetachedState::Suspended => (&RESUME_TABLE, "is suspended"),
@@ -169,13 +176,16 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         };
         let mut error = error_text::parse_or_plain(&table.reason);
         error.workaround = error.workaround.replace(RESUME.name, verb.name);
+
         let actions =
             suggested(&error, &[scope[0], scope[1], ("table", table.table.as_str())], Some(verb));
         let message = Parts::of(&error).message;
         error.message =
             error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
+
         Some(TaskProblem::of_error(State::TableStopped, error, actions))
     });
+
     let binlog = subtask.binlog_at_risk().map(|it| {
         let resume = (subtask.is_paused() && subtask.errors().is_empty())
             .then(|| Action::on_task(&RESUME, scope[0].1));
@@ -185,6 +195,7 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         }
     });
     let problems = errors.chain(binlog).chain(of_validation).chain(tables);
+
     problems.chain(of_state(subtask)).map(|it| TaskProblem { source, ..it }).collect()
 }
 
@@ -198,6 +209,7 @@ fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
             ..TaskProblem::new(State::NoWorker, "no worker runs this source".into(), advice)
         });
     }
+
     if subtask.state == State::Silent {
         let message = format!(
             "worker {} has not reported for {}",
@@ -208,9 +220,11 @@ fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
             "Check its process and network. Another worker takes over when its session expires.";
         return Some(TaskProblem { link, ..TaskProblem::new(State::Silent, message, advice) });
     }
+
     let explanation =
         subtask.status.explanation.as_ref().filter(|_| subtask.state == State::Slow)?;
     let actions = Action::parse(&explanation.command).into_iter().collect();
+
     Some(TaskProblem {
         actions,
         ..TaskProblem::new(State::Slow, explanation.summary.clone(), &explanation.advice)
@@ -235,6 +249,7 @@ fn differences(task: &Task) -> Option<TaskProblem<'static>> {
             "tables",
         ),
     };
+
     Some(TaskProblem {
         actions: vec![Action::on_task(verb, task.name)],
         link: Some(("Show differences", Url::task(task.name, tab))),
@@ -257,5 +272,6 @@ fn shard_ddl(task: &Task) -> Option<TaskProblem<'static>> {
         "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
     let mut problem = TaskProblem::new(State::ShardDdl, message, advice);
     problem.error.raw_cause = table.reason.replace('`', "");
+
     Some(TaskProblem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })
 }

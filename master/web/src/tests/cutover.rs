@@ -54,6 +54,7 @@ fn a_form_chooses_options_but_no_traffic_command() {
         "do=cutover&task=t&accept=1-a&accept=1-a,2-b&max-downtime=2m&pause-command=id&commands=id",
     );
     assert_eq!(start.command_line(), "dmctl cutover t --accept '1-a,2-b' --max-downtime 2m");
+
     let accept = vec!["1-a".into(), "2-b".into()];
     let options =
         Some(pb::CutoverOptions { accept, max_downtime_ms: 120_000, ..Default::default() });
@@ -64,6 +65,7 @@ fn a_form_chooses_options_but_no_traffic_command() {
         commands: Vec::new(),
     };
     assert_eq!(start.request(), Request::StartCutover(request));
+
     for limit in ["0s", "5", "-1s", "1h", "999999999999999999m"] {
         assert!(!start.clone().with("max-downtime", limit).is_complete(), "{limit}");
     }
@@ -73,12 +75,14 @@ fn a_form_chooses_options_but_no_traffic_command() {
 fn only_the_button_that_says_so_discards_writes() {
     let discard = action("do=rollback+--method%3Ddiscard&task=t&cutover-id=7");
     assert_eq!(discard.command_line(), "dmctl rollback --method=discard t");
+
     let lossless = pb::RollbackRequest {
         task: "t".into(),
         id: 7,
         options: Some(Default::default()),
         ..Default::default()
     };
+
     let request =
         pb::RollbackRequest { method: "discard".into(), confirmed: true, ..lossless.clone() };
     assert_eq!(
@@ -101,12 +105,14 @@ fn a_reverse_task_that_is_behind_or_broken_is_shown_in_the_overview_and_the_tab(
             msg: "Its cause".into(),
             ..Default::default()
         };
+
         let status = pb::CutoverStatus {
             reverse_trouble: Some(trouble),
             ..cutover(CutoverStage::Done, &[])
         };
         let html = tab(&frame(""), status.clone(), None);
         assert!(html.contains(state) && html.contains("Its cause"), "{html}");
+
         let html = overview::render(&frame(""), &response(Vec::new()), &[status]);
         assert!(html.contains(state), "{html}");
         assert_eq!(html.contains("<title>(1) Tasks"), severity == "blocks");
@@ -145,6 +151,7 @@ fn only_the_newest_checklist_offers_the_cutover() {
         time_ms,
         response: response.clone(),
     };
+
     let refused = pb::CutoverStatus {
         checklist: Some(Default::default()),
         ..cutover(CutoverStage::Undone, &[])
@@ -163,14 +170,17 @@ fn a_cutover_lists_its_proxies_and_only_a_silent_one_can_be_removed() {
         state: state.into(),
         ..Default::default()
     };
+
     let held = pb::ProxyInfo {
         side: "source".into(),
         server: "db1:3306".into(),
         sessions: 2,
         ..proxy("a", "held")
     };
+
     let blocking = cutover(CutoverStage::Blocking, &[]);
     assert!(!tab(&frame(""), blocking.clone(), None).contains("Proxies"));
+
     let html = tab(
         &frame(""),
         pb::CutoverStatus { proxies: vec![held, proxy("b", "silent")], ..blocking },
@@ -188,6 +198,7 @@ fn a_form_chooses_what_the_proxies_do() {
         move_idle_transactions: true,
         ..Default::default()
     });
+
     let request = pb::StartCutoverRequest { task: "t".into(), options, ..Default::default() };
     assert_eq!(start.request(), Request::StartCutover(request));
     assert!(!start.with("max-hold", "3").is_complete());
@@ -200,12 +211,14 @@ fn each_finding_that_can_be_accepted_has_its_own_checkbox() {
         id: id.into(),
         ..Default::default()
     };
+
     let findings = vec![
         finding("blocks", ""),
         finding("blocks", "1-a"),
         finding("blocks", "1-b"),
         finding("accepted", "1-c"),
     ];
+
     let items = vec![pb::CutoverItem { state: "blocks".into(), findings, ..Default::default() }];
     let checklist = Some(pb::CutoverChecklist { items, ..Default::default() });
     let response = pb::CheckCutoverResponse { checklist, ..Default::default() };
@@ -214,6 +227,7 @@ fn each_finding_that_can_be_accepted_has_its_own_checkbox() {
         time_ms: 9_000,
         response,
     };
+
     let html = tab(&frame(""), cutover(CutoverStage::Undone, &[]), Some(dry_run));
     let values = |name: &str| -> Vec<String> {
         let start = format!("name=\"{name}\" value=\"");
@@ -251,6 +265,7 @@ fn the_stage_bar_gives_the_address_that_its_commands_need() {
 #[test]
 fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
     use CutoverStage::{Blocking, Done, Undone};
+
     let rollback = |stage| pb::CutoverStatus { rollback: "reverse".into(), ..cutover(stage, &[]) };
     let revocable = |status| pb::CutoverStatus { can_roll_back: true, ..status };
     let discarded = pb::CutoverStatus { cause: "fell-back".into(), ..cutover(Undone, &[]) };
@@ -273,6 +288,7 @@ fn the_summary_follows_the_application_through_a_cutover_and_each_rollback() {
         ] {
             assert!(html.contains(&part), "{part} in {html}");
         }
+
         assert_eq!(html.contains("data-action=\"rollback\""), can_roll_back, "{html}");
     }
 }
@@ -286,11 +302,13 @@ fn a_refused_rollback_does_not_call_the_source_writable() {
         sources: vec![pb::CutoverSource { block: "accounts".into(), ..Default::default() }],
         ..cutover(CutoverStage::Undone, &[])
     };
+
     // The cutover has stopped the task, so it has no subtasks.
     let tab = Tab::Cutover(
         Past { cutover: Some(Box::new(refused)), ..Past::default() },
         Details::default(),
     );
+
     let html = task::render(&frame(""), &response(Vec::new()), &Setup::default(), &tab).unwrap();
     assert!(
         html.contains("The rollback was refused") && html.contains("only the target is writable"),
@@ -321,6 +339,7 @@ fn a_passed_checklist_is_ready_only_while_the_task_replicates() {
         Past::default(),
         Details { dry_run: Some(dry_run.into()), ..Details::default() },
     );
+
     for (condition, readiness) in [("replicating", "Ready"), ("retrying", "Outdated")] {
         let mut subtask = running("t", 0);
         subtask.state.as_mut().unwrap().condition = condition.into();

@@ -71,6 +71,7 @@ impl Measure {
                 .partition_point(|it| it.time_ms.saturating_sub(it.span_ms) < until_ms);
             series.samples.get(first_idx..end_idx).filter(|samples| !samples.is_empty())
         });
+
         match self {
             Self::Lag => windows.flatten().map(|it| it.lag_seconds).max().filter(|lag| *lag >= 0),
             Self::Rows => windows
@@ -104,6 +105,7 @@ impl Chart {
         let reach_ms = step_ms.max(timeline.interval_ms * 3 / 2);
         let value = |time_ms| measure.between(&timeline.series, time_ms - reach_ms, time_ms);
         let points = (0..=N_STEPS).map(|step| (step, value(start_ms + step * step_ms))).collect();
+
         Self { measure, start_ms, step_ms, points }
     }
 
@@ -113,6 +115,7 @@ impl Chart {
         let summary = peak
             .map_or("not measured".to_owned(), |peak| format!("peak {}", self.measure.text(peak)));
         let x = |step: i64| format!("{:.2}%", step as f64 * 100.0 / N_STEPS as f64);
+
         let pattern =
             if self.step_ms * N_STEPS > DATED_SPAN_MS { "%b %-d %H:%M" } else { "%H:%M:%S" };
         let time = |step: i64| format::time(self.start_ms + step * self.step_ms, pattern);

@@ -11,6 +11,7 @@ const MAX_QUOTES: usize = 64;
 /// must stay exact.
 pub fn prose(text: &str) -> Markup {
     let text = format::sentence(text);
+
     // Plain and backticked parts alternate. A backticked statement can contain backticked names.
     let mut parts = Vec::new();
     let mut part = String::new();
@@ -40,8 +41,10 @@ pub fn prose(text: &str) -> Markup {
             }
             depth += if opens { 1 } else { -1 };
         }
+
         rest = &rest[n_bytes..];
     }
+
     parts.push(part);
     html! {
         @for (idx, part) in parts.iter().enumerate() {

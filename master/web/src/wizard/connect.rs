@@ -20,6 +20,7 @@ const MAX_SOURCES: usize = 64;
 /// Before a login, the server is not known. The statements that every product accepts are written
 /// for this one.
 const ASSUMED: Platform = Platform::new(Product::MySql, (8, 4, 0));
+
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
     ("REQUIRED", "Required"),
@@ -55,8 +56,10 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
     for (idx, login) in draft.sources.iter_mut().chain([&mut draft.target]).enumerate() {
         login.update(read(form, &prefix(idx, n_sources)));
     }
+
     draft.catalog = Arc::default();
     wizard.connections.clear();
+
     match form.get("remove").parse::<usize>() {
         Ok(idx) if idx < n_sources && n_sources > 1 => drop(draft.sources.remove(idx)),
         _ if form.get("do") == "add" && n_sources < MAX_SOURCES => {
@@ -64,6 +67,7 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
         }
         _ => return wizard.begin(Job::Connect),
     }
+
     wizard.url(Step::Connect)
 }
 
@@ -89,6 +93,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
         1 => ("Source".to_owned(), "MySQL or MariaDB", "host:3306"),
         _ => (format!("Source {}", idx + 1), "MySQL or MariaDB", "host:3306"),
     };
+
     let tools = html! {
         @match connection {
             Some(Ok(product)) => { (ui::badge(Tone::Good, &format!("Connected to {product}"))) }
@@ -103,6 +108,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             }
         }
     };
+
     let body = html! {
         div.pad.stack role="group" aria-label=(title) {
             @if let Some(Err(error)) = connection { (refusal(error)) }
@@ -148,6 +154,7 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             (tls(&id, login))
         }
     };
+
     ui::card(&id, &title, tools, body)
 }
 
@@ -156,6 +163,7 @@ fn source_grants() -> Markup {
     let mut lines = Grants::none(ASSUMED).statements_for(&duties, &Databases::all());
     let listing = [Duty::ReadTriggers, Duty::ReadEvents];
     lines.extend(Grants::none(ASSUMED).statements_for(&listing, &Databases::named(["mydb"])));
+
     html! {
         (ui::code(&lines.join("\n")))
         (product_grants("MySQL 8.0 and later", ASSUMED, &[Duty::ListPreparedXa]))
@@ -204,6 +212,7 @@ fn tls(id: &str, login: &Login) -> Markup {
             }
         }
     };
+
     let is_used = [&login.tls_mode, &login.ca_pem, &login.cert_pem].iter().any(|it| !it.is_empty());
     html! {
         details open[is_used] {

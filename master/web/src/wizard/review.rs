@@ -67,6 +67,7 @@ impl Finding {
         } else {
             [error.message, error.raw_cause].join(": ")
         };
+
         Self { severity: Severity::Error, code: error.err_code, text, fix: error.workaround }
     }
 
@@ -76,6 +77,7 @@ impl Finding {
             Severity::Warning => (Tone::Warn, "Warning"),
             Severity::Note => (Tone::Neutral, "Note"),
         };
+
         let lines: Vec<&str> = self.fix.lines().map(str::trim).collect();
         let parts = lines
             .chunk_by(|_, next| next.starts_with("--") || !next.ends_with(':'))
@@ -116,8 +118,10 @@ impl Review {
         };
         let selected: Vec<Vec<TableName>> = (0..draft.sources.len()).map(of_source).collect();
         migration.check_selection(&selected)?;
+
         let show = |name: &TableName| format::table(&name.to_string());
         let routes = migration.by_target(&selected)?.into_iter();
+
         Ok(Self {
             findings: Vec::new(),
             name: migration.name.clone(),
@@ -140,12 +144,14 @@ impl Review {
             }
             _ => ui::badge(Tone::Bad, &plural(n_errors, "error")),
         };
+
         let again = html! {
             (verdict)
             button.button.primary[n_errors > 0] form="start" name="do" value="check" {
                 "Check again"
             }
         };
+
         let findings = html! {
             @if self.findings.is_empty() {
                 p.pad.muted {
@@ -158,6 +164,7 @@ impl Review {
                 p.pad.muted { "… and " (count(self.findings.len() - MAX_FINDINGS)) " more" }
             }
         };
+
         let until = if wizard.draft.copy_only {
             "and then finishes."
         } else {
@@ -226,16 +233,19 @@ impl Review {
 
     fn routes(&self, url: &Url) -> Markup {
         let listing = Listing::new(url);
+
         // Tables that keep their names would push the Start button off the screen.
         let is_unfolded = url.params.has("q") || url.params.has("show");
         let (unchanged, mut shown): (Vec<_>, Vec<_>) =
             self.routes.iter().partition(|(target, tables)| {
                 !is_unfolded && tables.len() == 1 && tables[0] == *target
             });
+
         shown.retain(|(target, tables)| {
             listing.matches(tables.iter().chain([target]).map(String::as_str))
         });
         shown.sort_by_key(|(_, tables)| tables.len() == 1);
+
         let table = html! {
             table.routes {
                 thead { tr { th { "Target table" } th { "From" } } }
@@ -266,6 +276,7 @@ impl Review {
             }
             (listing.pager(shown.len()))
         };
+
         let body = html! {
             @if !shown.is_empty() || unchanged.is_empty() { (table) }
             @if !unchanged.is_empty() {
@@ -275,6 +286,7 @@ impl Review {
                 }
             }
         };
+
         ui::card("routes", "What goes where", listing.search("Search tables"), body)
     }
 }
@@ -282,6 +294,7 @@ impl Review {
 fn command(request: &Request, master_addrs: &str) -> String {
     let mut lines = vec![format!("dmctl migrate --master-addr={}", shell_word(master_addrs))];
     lines.extend(request.urls.iter().map(|url| shell_word(url)));
+
     let lists = [
         ("tables", request.tables.join(",")),
         ("exclude", request.exclude.join(",")),
@@ -295,5 +308,6 @@ fn command(request: &Request, master_addrs: &str) -> String {
             .map(|(flag, value)| format!("--{flag}={}", shell_word(&value))),
     );
     lines.extend(request.copy_only.then(|| "--copy-only".to_owned()));
+
     lines.join(" \\\n    ")
 }

@@ -66,6 +66,7 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
             }
         }
     };
+
     let task = html! {
         div.pad.stack {
             div.fields {
@@ -90,6 +91,7 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
             ))
         }
     };
+
     html! {
         form.stack method="post" action=(wizard.url(Step::Routes)) {
             (default_button())
@@ -110,5 +112,6 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
         ["rules", "task", "database"].map(|it| form.get(it).trim().to_owned());
     draft.shard_column = form.has("shard-keys").then(|| form.get("shard-column").trim().to_owned());
     draft.copy_only = form.has("copy-only");
+
     if form.get("do") == "back" { wizard.url(Step::Tables) } else { wizard.begin(Job::Check) }
 }

@@ -35,6 +35,7 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
     let items = items(draft, url);
     let database = url.params.get("db");
     let is_top = database.is_empty();
+
     let tools = html! {
         div.search {
             input type="search" name="q" value=(url.params.get("q")) aria-label="Search by name"
@@ -44,6 +45,7 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
         button.button name="do" value="all" { "Select all" }
         button.button name="do" value="none" { "Select none" }
     };
+
     let list = html! {
         @if items.is_empty() {
             (ui::empty("Nothing matches", "Search for another name."))
@@ -65,6 +67,7 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
         }
         (pager(listing.offset(items.len()), items.len()))
     };
+
     html! {
         form.stack method="post" action=(url) {
             (ui::card("picks", if is_top { "Databases" } else { database }, tools, list))
@@ -91,12 +94,14 @@ pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
     let values = |field: &str| {
         form.iter().filter(|it| it.0 == field).map(|it| it.1).collect::<BTreeSet<_>>()
     };
+
     let shown = values("shown");
     let picked = values("pick");
     let before = wizard.draft.clone();
     for item in items(&before, url).iter().filter(|item| shown.contains(item.name)) {
         select(&mut wizard.draft, database, item.name, picked.contains(item.name));
     }
+
     if ["all", "none"].contains(&command) {
         for item in items(&before, &searched) {
             // Clears a partial selection first.
@@ -104,6 +109,7 @@ pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
             select(&mut wizard.draft, database, item.name, command == "all");
         }
     }
+
     match command {
         "back" => wizard.url(Step::Connect),
         "close" => wizard.url(Step::Tables),
@@ -138,6 +144,7 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
     let listing = Listing::new(url);
     let open = url.params.get("db");
     let mut items = Vec::new();
+
     for (database, tables) in draft.catalog.iter() {
         let is_selected = |name: &str| draft.selects(&TableName::new(database.as_str(), name));
         if open.is_empty() {
@@ -153,6 +160,7 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
             }
         }
     }
+
     items.retain(|item| listing.matches([item.name]));
     items
 }
@@ -163,6 +171,7 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
     let n_rows = sum(|it| it.n_rows);
     let size_bytes = sum(|it| it.size_bytes);
     let n_keyless = sum(|it| it.lacks_key.into());
+
     let sources: BTreeSet<usize> =
         item.tables.iter().flat_map(|it| it.sources.iter().copied()).collect();
     let only_source =
@@ -172,6 +181,7 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
     } else {
         "No key".to_owned()
     };
+
     html! {
         tr data-pick=(item.name) {
             th scope="row" {

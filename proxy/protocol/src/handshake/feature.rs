@@ -75,10 +75,12 @@ impl Feature {
     ) -> impl Iterator<Item = Self> {
         let flags = flags - other.capabilities;
         let mut extended = extended - other.extended;
+
         // The proxy adds it to the column definitions of the other products.
         if Dialect::of(&other.version) != Dialect::MariaDb {
             extended.remove(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
         }
+
         Self::ALL.into_iter().filter(move |feature| {
             let (own_flag, own_extended) = feature.flags();
             flags.intersects(own_flag) || extended.intersects(own_extended)

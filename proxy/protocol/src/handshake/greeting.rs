@@ -63,12 +63,14 @@ impl Greeting {
         let head = fields.bytes(8)?;
         let _filler = fields.u8()?;
         let low = fields.u16()?;
+
         let collation = fields.u8()?;
         let status = fields.u16()?;
         let high = fields.u16()?;
         let _reserved = fields.bytes(7)?;
         let extended = fields.u32()?;
         let tail = fields.bytes(12)?;
+
         let _nul = fields.u8()?;
         let capabilities =
             Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED;
@@ -77,6 +79,7 @@ impl Greeting {
         } else {
             ExtendedFlags::empty()
         };
+
         Some(Self {
             version,
             connection_id,
@@ -110,6 +113,7 @@ impl Greeting {
             self.plugin.name().as_bytes(),
             &[0],
         ];
+
         fields.concat()
     }
 

@@ -70,6 +70,7 @@ impl ErrorPacket {
         let state =
             if fields.0.starts_with(b"#") { fields.bytes(6)?.last_chunk().copied() } else { None };
         let text = String::from_utf8_lossy(fields.0);
+
         Some(Self {
             code,
             state,

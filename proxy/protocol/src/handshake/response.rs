@@ -49,17 +49,20 @@ impl HandshakeResponse {
         let claimed = Flags::from_bits_truncate(fields.u32()?);
         let max_packet_bytes = fields.u32()?;
         let collation = fields.u8()?.into();
+
         let _filler = fields.bytes(19)?;
         let extended = decode_extended(claimed, fields.u32()?) & greeting.extended;
         let user = name(&mut fields)?;
         let is_lenenc = claimed.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA);
         let len = if is_lenenc { u8::try_from(fields.lenenc_int()?).ok()? } else { fields.u8()? };
         let answer = fields.bytes(len.into())?.to_vec();
+
         let database = if claimed.contains(Flags::CLIENT_CONNECT_WITH_DB) {
             name(&mut fields)?
         } else {
             Vec::new()
         };
+
         let (plugin, attributes) = decode_tail(fields, claimed);
         let proof = Proof { plugin, nonce: greeting.nonce.to_vec(), answer };
         let capabilities = claimed & greeting.capabilities;
@@ -73,6 +76,7 @@ impl HandshakeResponse {
             max_packet_bytes,
             attributes,
         };
+
         capabilities.contains(REQUIRED).then_some(response)
     }
 
@@ -85,6 +89,7 @@ impl HandshakeResponse {
         let user = name(&mut fields)?;
         let len = fields.u8()?;
         let answer = fields.bytes(len.into())?.to_vec();
+
         let database = name(&mut fields)?;
         let collation = fields.u16().unwrap_or(self.collation);
         let (plugin, attributes) = decode_tail(fields, self.capabilities);
@@ -97,6 +102,7 @@ impl HandshakeResponse {
         } else {
             Proof { plugin, nonce: self.proof.nonce.clone(), answer }
         };
+
         Some(Self { collation, user, database, proof, attributes, ..*self })
     }
 
@@ -108,6 +114,7 @@ impl HandshakeResponse {
             .find_map(|plugin| Some((plugin.clone(), secret.answer(plugin, &greeting.nonce)?)))
             .expect("invariant: every secret answers mysql_native_password");
         let unwanted = Flags::CLIENT_CONNECT_WITH_DB | Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS;
+
         Self {
             capabilities: (self.capabilities | Flags::CLIENT_PLUGIN_AUTH)
                 & (greeting.capabilities - unwanted),
@@ -130,6 +137,7 @@ impl HandshakeResponse {
             | Flags::CLIENT_PLUGIN_AUTH
             | Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA
             | Flags::CLIENT_CONNECT_ATTRS;
+
         Self {
             capabilities: self.capabilities & kept,
             extended: ExtendedFlags::empty(),
@@ -176,14 +184,17 @@ impl HandshakeResponse {
     pub fn encode(&self) -> Vec<u8> {
         let mut packet = self.encode_preamble();
         packet.extend(self.user.iter().chain(&[0]));
+
         if self.capabilities.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA) {
             packet.put_lenenc_str(&self.proof.answer);
         } else {
             packet.put_u8_str(&self.proof.answer);
         }
+
         if self.capabilities.contains(Flags::CLIENT_CONNECT_WITH_DB) {
             packet.extend(self.database.iter().chain(&[0]));
         }
+
         self.with_tail(packet)
     }
 
@@ -203,6 +214,7 @@ impl HandshakeResponse {
         if self.capabilities.contains(Flags::CLIENT_CONNECT_ATTRS) {
             packet.put_lenenc_str(&self.attributes);
         }
+
         packet
     }
 }
@@ -218,6 +230,7 @@ fn decode_tail(mut fields: Fields<'_>, capabilities: Flags) -> (Plugin, Vec<u8>)
     } else {
         &[]
     });
+
     let attributes =
         fields.lenenc_int().filter(|len| *len <= u16::MAX.into()).and_then(|len| fields.bytes(len));
     (plugin, attributes.unwrap_or_default().to_vec())

@@ -25,6 +25,7 @@ fn greeting_of(version: &str, capabilities: Flags, extended: u32) -> Greeting {
         status: 2,
         plugin,
     };
+
     Greeting::decode(&full.encode()).unwrap()
 }
 
@@ -47,6 +48,7 @@ fn client_cannot_claim_what_was_not_offered() {
         HandshakeResponse::decode(&response().encode(), &greeting()).unwrap().capabilities;
     let unsupported = Flags::CLIENT_COMPRESS | Flags::CLIENT_OPTIONAL_RESULTSET_METADATA;
     assert!(!negotiated.intersects(unsupported));
+
     let old = Greeting {
         capabilities: negotiated - Flags::CLIENT_DEPRECATE_EOF - Flags::CLIENT_SSL,
         ..greeting()
@@ -61,6 +63,7 @@ fn only_what_the_other_server_lacks_is_lost() {
     let new = greeting_of("11.8.9-MariaDB", of_mariadb, 0x3d);
     let mysql = greeting();
     let tidb = greeting_of("8.0.11-TiDB", Flags::from_bits_truncate(0x051b_a6af), 0);
+
     assert_eq!(Feature::lost(&old, &new), []);
     assert_eq!(Feature::lost(&new, &old), [Feature::BulkUnitResults]);
     assert_eq!(Feature::lost(&old, &mysql), [Feature::BulkExecution]);
@@ -73,12 +76,14 @@ fn only_what_the_other_server_lacks_is_lost() {
 
     let mut client = response();
     (client.capabilities, client.extended) = (of_mariadb, ExtendedFlags::all());
+
     let mut offer = old;
     let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
     assert_eq!(
         (session.extended.bits(), Feature::obstacle(&session, &mysql)),
         (0x0d, Some(Feature::BulkExecution))
     );
+
     Feature::BulkExecution.withhold(&mut offer);
     let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
     assert_eq!((session.extended.bits(), Feature::obstacle(&session, &mysql)), (0x09, None));
@@ -89,6 +94,7 @@ fn session_gets_only_the_secret_that_it_proved() {
     let mut keyring = Keyring::default();
     keyring.set_passwords(vec![("root".into(), "secret".into())]);
     keyring.add_native_hashes(vec![("root".into(), STORED.into())]);
+
     for plugin in [Plugin::Native, Plugin::CachingSha2, Plugin::Ed25519] {
         let find = |user: &[u8], password| keyring.find(user, &proof(plugin.clone(), password));
         assert_eq!(find(b"root", "secret"), Some(Secret::Password("secret".into())));
@@ -96,6 +102,7 @@ fn session_gets_only_the_secret_that_it_proved() {
         assert_eq!(find(b"root", "other"), None);
         assert_eq!(find(b"app", "secret"), None);
     }
+
     let unknown =
         Proof { plugin: Plugin::Other("dialog".into()), nonce: Vec::new(), answer: Vec::new() };
     assert_eq!(keyring.find(b"root", &unknown), None);
@@ -106,6 +113,7 @@ fn stored_hash_and_one_answer_give_all_native_answers() {
     let mut keyring = Keyring::default();
     keyring
         .add_native_hashes(["$A$005$", "*", STORED].map(|hash| ("app".into(), hash.into())).into());
+
     let hash = keyring.find(b"app", &proof(Plugin::Native, "secret")).unwrap();
     let password = Secret::Password("secret".into());
     assert_eq!(hash.answer(&Plugin::Native, &[9; 20]), password.answer(&Plugin::Native, &[9; 20]));
@@ -121,6 +129,7 @@ fn the_newest_native_login_of_a_user_is_shown_until_its_hash_is_known() {
     {
         keyring.note_unknown(b"app", &proof(plugin, password));
     }
+
     assert_eq!(keyring.unknown_logins(), [(b"app".to_vec(), proof(Plugin::Native, "secret"))]);
     keyring.add_native_hashes(vec![("app".into(), STORED.into())]);
     keyring.add_native_hashes(Vec::new());
@@ -150,9 +159,11 @@ proptest! {
                 vec![0, 0, 0, 2, 0, 0, 0],
             ])
             .clone();
+
         for (at, byte) in edits {
             *at.get_mut(&mut packet) = byte;
         }
+
         packet.truncate(cut.map_or(usize::MAX, |cut| cut.index(packet.len())));
         packet.extend(tail);
 
@@ -160,6 +171,7 @@ proptest! {
             session.repeat(&read, &Secret::FirstHash(vec![1; 20]));
             prop_assert_eq!(Greeting::decode(&read.encode()), Some(read));
         }
+
         if let Some(read) = HandshakeResponse::decode(&packet, &greeting) {
             let sent = HandshakeResponse::decode(&read.encode(), &greeting).unwrap();
             prop_assert_eq!(
@@ -167,9 +179,11 @@ proptest! {
                 (read.user, read.database, read.proof)
             );
         }
+
         if let Some(read) = session.decode_change_user(&packet) {
             prop_assert_eq!(session.decode_change_user(&read.encode_change_user()), Some(read));
         }
+
         if let Some(AuthReply::Refused(refusal)) = AuthReply::decode(&packet, &Plugin::CachingSha2)
         {
             prop_assert!(!refusal.message.contains(char::is_control));

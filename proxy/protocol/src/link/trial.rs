@@ -43,10 +43,12 @@ pub async fn send(
         Command::Reset => (code::RESET_CONNECTION, ""),
         Command::Quit => (code::QUIT, ""),
     };
+
     let mut bytes = Vec::new();
     packet::command(code, text.as_bytes(), &mut bytes);
     link.send(&bytes).await?;
     bytes.clear();
+
     let mut response = Response::to(code, &[], 0);
     let mut is_whole = true;
     while !response.is_done() {
@@ -54,23 +56,28 @@ pub async fn send(
             bytes.drain(..bytes.len() - KEPT_BYTES);
             is_whole = false;
         }
+
         let offset = bytes.len();
         if link.receive(&mut bytes).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+
         response.feed(&mut bytes[offset..])?;
         if response.wants_file {
             return Err(MALFORMED.into());
         }
     }
+
     if let Some(number) = response.outcome.error {
         return Ok(Err(last_error(&bytes, number)));
     }
+
     if code == code::PREPARE {
         bytes.clear();
         packet::command(code::CLOSE, &response.outcome.statement_id.to_le_bytes(), &mut bytes);
         link.send(&bytes).await?;
     }
+
     let has_table = is_whole && matches!(command, Command::Fetch(_));
     Ok(Ok(if has_table { table(&bytes).ok_or(MALFORMED)? } else { Table::new() }))
 }
@@ -91,6 +98,7 @@ fn table(bytes: &[u8]) -> Option<Table> {
         let _sequence = stream.integer(1)?;
         stream.bytes(size_bytes as usize).map(Fields)
     });
+
     let mut names = Vec::new();
     for _ in 0..packets.next()?.length()? {
         let mut definition = packets.next()?;
@@ -98,6 +106,7 @@ fn table(bytes: &[u8]) -> Option<Table> {
         (0..4).try_for_each(|_| definition.string().map(drop))?;
         names.push(text(definition.string()?));
     }
+
     let n_columns = names.len();
     let mut table = vec![names];
     for mut row in packets.filter(|packet| !packet.0.starts_with(&[0xfe])) {
@@ -107,5 +116,6 @@ fn table(bytes: &[u8]) -> Option<Table> {
         };
         table.push((0..n_columns).map(value).collect::<Option<_>>()?);
     }
+
     Some(table)
 }

@@ -34,6 +34,7 @@ impl SessionTracker {
         self.pin(idle_transactions).map_or(Ok(()), Err)?;
         let footprint = programs.state(&self.footprint);
         footprint.untracked().map(Pin::Untracked).map_or(Ok(()), Err)?;
+
         let snapshot =
             match self.snapshot.take().filter(|snapshot| snapshot.0.footprint == footprint) {
                 Some(snapshot) => snapshot,
@@ -46,11 +47,13 @@ impl SessionTracker {
                     .await?,
                 )),
             };
+
         self.snapshot = Some(snapshot.clone());
         let reads_lock = snapshot.0.settings.variables["transaction_isolation"] == "'SERIALIZABLE'";
         if self.transaction.is_open() && (reads_lock || programs.may_write(&self.footprint)) {
             return Err(Pin::Transaction.into());
         }
+
         Ok(snapshot)
     }
 
@@ -65,14 +68,17 @@ impl SessionTracker {
         if footprint.has(&Trace::DependsOnCharset) && self.diagnostics.has_ambiguous_charset {
             return Err(Pin::Untracked(Untracked::Charset).into());
         }
+
         self.probe(client, &footprint).await?.map_or(Ok(()), Err)?;
         settings
             .variables
             .extend(snapshot::variables(client, &footprint, &mut self.footprint).await?);
+
         let user_variables = snapshot::user_variables(client, &footprint).await?;
         let mut role = None;
         if footprint.has(&Trace::Role) && self.dialect != Dialect::MySql5 {
             let [current] = client.values(["CURRENT_ROLE()"]).await?;
+
             // MySQL returns a quoted list, MariaDB one name.
             let quote = |name: Vec<u8>| {
                 if self.dialect == Dialect::MariaDb {
@@ -83,6 +89,7 @@ impl SessionTracker {
             };
             role = Some(current.bytes.map_or(b"NONE".to_vec(), quote));
         }
+
         let mut statements = BTreeMap::new();
         for (id, statement) in &self.statements.by_id {
             if statement.definition.text.is_empty() {
@@ -90,8 +97,10 @@ impl SessionTracker {
             }
             statements.insert(*id, (statement.definition.clone(), statement.context.clone()));
         }
+
         let capabilities = self.capabilities;
         let option = self.option.clone();
+
         Ok(State {
             capabilities,
             footprint,
@@ -114,14 +123,17 @@ impl SessionTracker {
         } else {
             Vec::new()
         };
+
         let [isolation, read_only] = ["transaction_isolation", "transaction_read_only"]
             .map(|name| format!("@@session.{}", self.dialect.variable(name)));
+
         // A login changes it without a statement, by `CLIENT_IGNORE_SPACE` or `init_connect`.
         let sql_mode = if self.footprint.has_variable("sql_mode") {
             "@@sql_mode"
         } else {
             "NULLIF(@@sql_mode,@@global.sql_mode)"
         };
+
         let [
             found_rows,
             last_insert_id,
@@ -147,6 +159,7 @@ impl SessionTracker {
                 &format!("({read_only}+0)"),
             ])
             .await?;
+
         self.transaction.on_status(client.status);
         let results_charset = Some(word(&results)).filter(|name| !name.is_empty());
         self.diagnostics.save(
@@ -157,11 +170,13 @@ impl SessionTracker {
         self.diagnostics.has_ambiguous_charset =
             AMBIGUOUS_CHARSETS.contains(&setting(&charset).as_str());
         (self.database, self.is_database_uncertain) = (database.bytes, false);
+
         if self.database.as_ref().is_some_and(|name| !name.is_ascii()) {
             let [converted] =
                 client.values([&format!("CONVERT(DATABASE() USING {})", word(&charset))]).await?;
             self.database = converted.bytes;
         }
+
         let mut variables = BTreeMap::new();
         let mut keep = |name: &str, literal| variables.insert(name.to_owned(), literal);
         keep("character_set_client", setting(&charset));
@@ -172,16 +187,19 @@ impl SessionTracker {
         keep("collation_connection", setting(&collation));
         keep("autocommit", setting(&autocommit));
         keep("transaction_isolation", setting(&isolation));
+
         if sql_mode.bytes.is_some() {
             keep("sql_mode", setting(&sql_mode));
         }
         if read_only.to_text() == "1" {
             keep("transaction_read_only", setting(&read_only));
         }
+
         let last_insert_id = last_insert_id
             .to_text()
             .parse::<i128>()
             .map_err(|_| Violation("LAST_INSERT_ID() is no integer"))?;
+
         Ok((Settings { database: self.database.clone(), variables }, last_insert_id as u64))
     }
 
@@ -194,12 +212,14 @@ impl SessionTracker {
     ) -> Result<Option<Pin>, Error> {
         let mut found = None;
         self.n_unprobed = 0;
+
         for resource in footprint.resources() {
             match snapshot::probe(client, resource, self.transaction.escapes()).await? {
                 None => drop(self.footprint.0.remove(resource)),
                 pin => found = found.or(pin),
             }
         }
+
         Ok(found)
     }
 
@@ -237,11 +257,13 @@ impl SessionTracker {
         if !matches!(self.phase, Phase::Prelude) {
             return Ok(());
         }
+
         let client = &mut Client::new(link, self.capabilities);
         if let Some(restart) = self.transaction.restart.take() {
             client.run(code::QUERY, restart.as_bytes()).await?.accepted(|| restart.to_owned())?;
             self.transaction.on_status(client.status);
         }
+
         if self.needs_settings() {
             match self.refresh(client).await {
                 // The client's command does not depend on it. A context that is lost pins the
@@ -250,6 +272,7 @@ impl SessionTracker {
                 Err(error) => return Err(error),
             }
         }
+
         if self.command.code == code::EXECUTE
             && self.diagnostics.concern(&self.command.effects)
             && let Some(statement) = self.statements.by_id.get_mut(&self.command.statement_id)
@@ -265,6 +288,7 @@ impl SessionTracker {
                         .context
                         .as_ref()
                         .is_some_and(|context| context.database != self.database);
+
                 let is_possible =
                     text == definition.text && !statement.has_long_data && !is_elsewhere;
                 let id = if is_possible {
@@ -275,6 +299,7 @@ impl SessionTracker {
                 (statement.substitute_id, statement.server_has_types) = (Some(id), false);
             }
         }
+
         Ok(self.dispatch(to_server)?)
     }
 
@@ -284,9 +309,11 @@ impl SessionTracker {
         for statement in self.statements.by_id.values_mut() {
             statement.context.get_or_insert_with(|| context.clone());
         }
+
         if self.needs_probe() {
             self.probe(client, &self.footprint.clone()).await?;
         }
+
         // The command was examined with the assumed database.
         if let Some(database) = self.database.as_ref().filter(|_| self.database != assumed_database)
         {
@@ -296,6 +323,7 @@ impl SessionTracker {
                 }
             }
         }
+
         Ok(())
     }
 }

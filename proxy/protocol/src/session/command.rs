@@ -51,12 +51,14 @@ impl Command {
         if attributes.as_slice() != packet::NO_ATTRIBUTES {
             self.attributes = attributes.collect();
         }
+
         Ok(())
     }
 
     pub(super) fn on_tail(&mut self, payload: &[u8]) {
         let Some(scanner) = &mut self.scanner else { return };
         scanner.feed(payload);
+
         if let Some(Definition { text, .. }) = &mut self.definition {
             if text.is_empty() || text.len() + payload.len() > MAX_EXCHANGE_BYTES {
                 *text = Vec::new();
@@ -106,6 +108,7 @@ impl SessionTracker {
             }
             _ => {}
         }
+
         match command.code {
             code::QUERY | code::PREPARE => self.examine_text(&mut command),
             code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH => {
@@ -136,8 +139,10 @@ impl SessionTracker {
             // Such as replication, whose response never ends.
             _ => (command.code, command.head[0]) = (code::UNKNOWN, code::UNKNOWN),
         }
+
         // A prepared KILL or BEGIN runs as text; the response is the same.
         let statement = self.statements.by_id.get(&command.statement_id);
+
         // In GBK, the tokens of this statement may be others, and a parameter could end up inside a
         // string.
         let is_ambiguous =
@@ -152,6 +157,7 @@ impl SessionTracker {
             {
                 statement.bind(&mut command.head);
             }
+
             command.head = [
                 &[code::QUERY],
                 &sql::redirect_kill(&text, self.transaction.escapes(), kill_id)[..],
@@ -159,7 +165,9 @@ impl SessionTracker {
             .concat();
             command.code = code::QUERY;
         }
+
         self.command = command;
+
         Ok(())
     }
 
@@ -174,15 +182,18 @@ impl SessionTracker {
         let has_attributes = packet::has_attributes(self.capabilities);
         let definition =
             || Definition { text: text.to_vec(), escapes, has_attributes, ..Definition::default() };
+
         if command.code == code::PREPARE {
             (command.statement_id, command.definition) =
                 (self.statements.next_id(), Some(definition()));
         }
+
         if !command.is_complete() {
             *command.effects_of_text() = Arc::new(scanner.feed(text).clone());
             command.scanner = Some(Box::new(scanner));
             return;
         }
+
         let mut effects = scanner.finish(text);
         let dynamic = Trace::Untracked(Untracked::DynamicSql);
         if command.code == code::QUERY
@@ -202,11 +213,13 @@ impl SessionTracker {
                 [verb, name, ..] if verb.is("execute") && !name.is("immediate") => {
                     let mut arguments = mem::take(&mut effects.footprint);
                     arguments.0.remove(&dynamic);
+
                     if let Some(statement) =
                         self.statements.by_id.get(&self.statements.id_of(&name.text))
                     {
                         effects = Effects::clone(&statement.definition.effects);
                     }
+
                     effects.footprint.merge(&arguments);
                 }
                 [verb, _, name] if verb.is("deallocate") || verb.is("drop") => {
@@ -216,17 +229,21 @@ impl SessionTracker {
                 _ => {}
             }
         }
+
         *command.effects_of_text() = Arc::new(effects);
     }
 
     fn examine_prepared(&mut self, command: &mut Command, to_server: &mut Vec<u8>) {
         let Some(statement) = self.statements.by_id.get_mut(&command.statement_id) else { return };
+
         if let Some(id) = statement.substitute_id.take_if(|_| command.code != code::FETCH) {
             packet::command(code::CLOSE, &id.to_le_bytes(), to_server);
         }
+
         if command.code == code::EXECUTE {
             (command.effects, command.has_long_data) =
                 (statement.definition.effects.clone(), statement.has_long_data);
+
             // The name in `GET_LOCK(?, 10)` is known now.
             let computed = Trace::Untracked(Untracked::ComputedLock);
             if command.effects.footprint.has(&computed)
@@ -253,12 +270,15 @@ impl SessionTracker {
                     statement.bind(&mut command.head);
                 }
             }
+
             command.head[1..5].copy_from_slice(&server_id.to_le_bytes());
         }
+
         let body = &command.head[1..];
         command.response = Response::to(command.code, body, self.capabilities);
         command.response.client_statement_id = command.statement_id;
         self.phase = Phase::Receiving;
+
         let own_attributes = mem::take(&mut command.attributes);
         let is_counted = command.code == code::QUERY && packet::has_attributes(self.capabilities);
         let attributes = if is_counted && own_attributes.is_empty() {
@@ -266,6 +286,7 @@ impl SessionTracker {
         } else {
             &own_attributes[..]
         };
+
         if !command.is_complete() {
             let head = [&command.head[..1], attributes, body].concat();
             self.phase = Phase::Sending(Tail::after(&head, command.packet_bytes, to_server));
@@ -278,6 +299,7 @@ impl SessionTracker {
         } else {
             packet::query(attributes, body, to_server);
         }
+
         self.advance()
     }
 
@@ -292,14 +314,17 @@ impl SessionTracker {
             code::RESET_CONNECTION if has_succeeded => self.on_reset(),
             _ => {}
         }
+
         if matches!(command, code::QUERY | code::EXECUTE) || !has_succeeded {
             self.diagnostics.on_statement(&self.command.effects, &outcome, self.dialect);
         }
+
         self.transaction.on_command(&self.command.effects, &outcome);
         self.record_effects();
         if self.command.head.len() > MAX_SAMPLE_BYTES {
             self.command.head = Vec::new();
         }
+
         self.record_statement()
     }
 
@@ -312,6 +337,7 @@ impl SessionTracker {
     fn record_effects(&mut self) {
         let effects = &*self.command.effects;
         let has_succeeded = self.command.response.outcome.error.is_none();
+
         // A refused SET assigns no system variable, and the other server would refuse it, too.
         let is_refused = !has_succeeded && effects.is_set && effects.n_statements == 1;
         for trace in &effects.footprint.0 {
@@ -321,14 +347,17 @@ impl SessionTracker {
                 self.footprint.add(trace.clone());
             }
         }
+
         if effects.database.is_some() && has_succeeded {
             self.database.clone_from(&effects.database);
         }
+
         self.is_database_uncertain |=
             effects.database.is_some() && !has_succeeded && effects.n_statements > 1;
         if effects.changes_charset && self.footprint.has_non_ascii_resource() {
             self.footprint.add(Trace::Untracked(Untracked::Reencoded));
         }
+
         // The change was in the tail of a long command, or the prelude has failed.
         if effects.changes_context && self.statements.use_current_context() {
             self.footprint.add(Trace::Untracked(Untracked::Size));
@@ -346,10 +375,12 @@ impl SessionTracker {
                 Definition { n_parameters: outcome.n_parameters, ..definition },
             );
         }
+
         let Some(statement) = self.statements.by_id.get_mut(&id) else { return Ok(()) };
         let cursor_flags =
             outcome.status.unwrap_or(0) & (status::CURSOR_EXISTS | status::LAST_ROW_SENT);
         let has_cursor = cursor_flags == status::CURSOR_EXISTS;
+
         match self.command.code {
             code::EXECUTE => {
                 (statement.has_cursor, statement.has_long_data) = (has_cursor, false);
@@ -363,6 +394,7 @@ impl SessionTracker {
             code::CLOSE if statement.definition.name.is_none() => self.statements.remove(id),
             _ => {}
         }
+
         Ok(())
     }
 }

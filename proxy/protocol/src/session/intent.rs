@@ -24,6 +24,7 @@ impl SessionTracker {
         let mut fields = Fields(input);
         let size_bytes = fields.integer(3).unwrap_or(0);
         let _sequence = fields.integer(1);
+
         match take(&mut fields.0, size_bytes as usize).split_first() {
             Some((&code::QUERY, body)) => {
                 let n_skipped = if packet::has_attributes(self.capabilities) {
@@ -49,6 +50,7 @@ impl SessionTracker {
         let begins_implicitly = effects.uses_tables && !self.transaction.autocommits();
         let has_state = effects.footprint.resources().next().is_some()
             || effects.footprint.untracked().is_some();
+
         if effects.xa_steps.first().is_some_and(|step| !step.is_prepare) {
             Intent::XaDecision
         } else if effects.begins_transaction

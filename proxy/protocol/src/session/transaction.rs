@@ -50,14 +50,17 @@ impl Transaction {
     pub(super) fn on_command(&mut self, effects: &Effects, outcome: &Outcome) {
         let writes = effects.writes || effects.configures_transaction || self.is_next_configured;
         self.has_written |= writes;
+
         if outcome.error.is_none() {
             self.has_table_lock = effects.table_lock.unwrap_or(self.has_table_lock);
             self.is_next_configured =
                 effects.next_transaction.unwrap_or(self.is_next_configured && !effects.uses_tables);
         }
+
         if let Some(flags) = outcome.status {
             self.on_status(flags);
         }
+
         if outcome.error.is_some() {
             // The flags, if any, are those of an earlier statement.
             let has_run_in_part = effects.n_statements > 1;

@@ -41,6 +41,7 @@ pub(crate) fn tokens(text: &[u8], escapes: Escapes) -> Vec<Token> {
     for part in [text, b"\n"] {
         lexer.feed(part, &mut |token| tokens.push(token.clone()));
     }
+
     tokens.pop_if(|token| token.is(";"));
     tokens
 }
@@ -104,6 +105,7 @@ impl Lexer {
             {
                 self.ambiguous_at.get_or_insert(self.offset);
             }
+
             self.state = self.next(byte, emit);
             self.previous = byte;
             self.offset += 1;
@@ -168,6 +170,7 @@ impl Lexer {
     fn begin(&mut self, byte: u8) -> State {
         self.token.text.clear();
         self.token.span.start = self.offset;
+
         let (kind, state) = match byte {
             ..=b' ' => return State::Between,
             b'#' => return State::LineComment,
@@ -178,6 +181,7 @@ impl Lexer {
             _ => (Kind::Symbol, self.push(byte, State::Symbol(byte))),
         };
         self.token.kind = kind;
+
         state
     }
 

@@ -41,20 +41,24 @@ impl Programs {
         for (kind, database, name, body) in rows {
             let mut footprint =
                 Scanner::program(database.as_bytes(), body.as_deref().unwrap_or_default());
+
             // MariaDB's packages have variables that only they can read.
             if body.is_none() || kind.starts_with("PACKAGE") {
                 footprint.add(Trace::Untracked(Untracked::Program));
             }
+
             footprint.0.retain(|trace| match trace {
                 Trace::Variable(name) => variables.contains(name),
                 other => !matches!(other, Trace::Table(..) | Trace::DependsOnCharset),
             });
+
             match kind.as_str() {
                 "TRIGGER" => programs.triggers.merge(&footprint),
                 "VIEW" => programs.views.merge(&footprint),
                 _ => programs.routines.entry(name.to_lowercase()).or_default().merge(&footprint),
             }
         }
+
         programs
     }
 
@@ -82,6 +86,7 @@ impl Programs {
                 }
             }
         }
+
         all
     }
 }

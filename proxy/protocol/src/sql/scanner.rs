@@ -72,11 +72,13 @@ impl Scanner {
             scanner.reader.is_program = true;
             scanner.finish(text.as_bytes()).footprint
         };
+
         let mut footprint = scan(&body.replace(['\'', '"', '#', '/', '-'], " "));
         footprint
             .0
             .retain(|trace| !matches!(trace, Trace::Untracked(cause) if *cause != Untracked::Size));
         body.split(';').chain([body]).for_each(|part| footprint.merge(&scan(part)));
+
         footprint
     }
 
@@ -112,6 +114,7 @@ impl Keyword {
             bytes.make_ascii_lowercase();
             keyword.n_bytes = bytes.len();
         }
+
         keyword
     }
 
@@ -165,6 +168,7 @@ impl Reader {
     fn on_token(&mut self, token: &Token) {
         let keyword = Keyword::of(token);
         let word = keyword.as_bytes();
+
         if token.kind == Kind::UserVariable {
             let name = token.text.to_ascii_lowercase();
             self.add(if name.len() < MAX_NAME_BYTES {
@@ -175,17 +179,21 @@ impl Reader {
         } else if token.kind == Kind::SystemVariable {
             self.effects.reads_diagnostics |= token.text.to_ascii_lowercase().ends_with(b"_count");
         }
+
         let is_table = self.on_expected(token, word);
         if self.verb.is_none() && !matches!(word, b";" | b"(") {
             self.verb = Some(keyword);
             self.on_verb(word);
         }
+
         if self.verb.is_some_and(|verb| verb.as_bytes() == b"xa") {
             self.on_xa(token, word);
         }
+
         self.on_word(word);
         self.previous = keyword;
         self.previous_name.clear();
+
         if !is_table && token.kind != Kind::Symbol {
             self.previous_name.extend_from_slice(&token.text);
         }
@@ -209,6 +217,7 @@ impl Reader {
                 | b"describe"
                 | b"desc"
         );
+
         match verb {
             b"set" => {
                 effects.is_set = true;
@@ -236,6 +245,7 @@ impl Reader {
         let verb = self.verb.unwrap_or_default();
         let previous = self.previous;
         let effects = &mut self.effects;
+
         match (verb.as_bytes(), previous.as_bytes(), word) {
             (_, _, b";") => {
                 (self.verb, self.depth, self.set_depth, self.from_depth) = (None, 0, None, None)
@@ -338,6 +348,7 @@ impl Reader {
     fn on_parenthesis(&mut self) {
         self.depth += 1;
         self.previous_name.make_ascii_lowercase();
+
         match &self.previous_name[..] {
             b"" | b"values" | b"in" | b"and" | b"or" | b"where" => {}
             b"get_lock" => self.expected = Expected::LockName,
@@ -386,6 +397,7 @@ impl Reader {
             }
             (Expected::Anything | Expected::Name(..), _) => {}
         }
+
         false
     }
 
@@ -412,6 +424,7 @@ impl Reader {
         let name = name
             .replace("tx_isolation", "transaction_isolation")
             .replace("tx_read_only", "transaction_read_only");
+
         // "SET TRANSACTION Statement" in the MySQL manual has the table of these scopes.
         let is_for_next_transaction = match name.as_str() {
             "transaction" => self.previous.as_bytes() == b"set",
@@ -424,6 +437,7 @@ impl Reader {
             (self.effects.next_transaction, self.effects.configures_transaction) =
                 (Some(true), true);
         }
+
         match name.as_str() {
             _ if token.kind == Kind::UserVariable || !matches!(scope, "" | "session" | "local") => {
             }

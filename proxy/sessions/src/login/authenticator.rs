@@ -48,8 +48,10 @@ impl Authenticator {
             ClientTls::SelfSigned => Some(tls::self_signed()?),
             ClientTls::Certificate(config) => Some(config),
         };
+
         let mark = OnceLock::new();
         let withheld = OnceLock::new();
+
         Ok(Self(Arc::new(Shared {
             certificate,
             is_self_signed,
@@ -103,6 +105,7 @@ impl Authenticator {
             let mut socket = socket;
             let peer = Peer::Client;
             stream::configure(&socket).map_err(|cause| Error::Connection(peer, cause))?;
+
             let greeted = Packets { stream: &mut socket, peer, sequence: 0 }
                 .report(Greeted::open(server).await)
                 .await?;
@@ -110,6 +113,7 @@ impl Authenticator {
                 connection_id: announce(greeted.greeting.connection_id),
                 ..greeted.greeting.clone()
             };
+
             let (mut stream, login) =
                 match limited(peer, async { Ok(self.greet(socket, offer, on_response).await) })
                     .await
@@ -118,6 +122,7 @@ impl Authenticator {
                     Ok(Err(error)) => return greeted.abandon(error).await,
                     Err(timeout) => return greeted.abandon(Error::Connection(peer, timeout)).await,
                 };
+
             let mut client =
                 Packets { sequence: 2 + u8::from(stream.is_tls()), stream: &mut stream, peer };
             let tls = greeted.tls_for(login.capabilities).and_then(|tls| {
@@ -127,6 +132,7 @@ impl Authenticator {
                 }
                 Ok(tls)
             });
+
             let mut connection = match client.report(tls).await {
                 Ok(tls) => client.report(greeted.respond(&login, tls).await).await?,
                 Err(error) => return greeted.abandon(error).await,
@@ -134,6 +140,7 @@ impl Authenticator {
             let server = Challenge::new(&mut connection.stream, &login.proof);
             let (identity, status) =
                 Relay { keys: &self.0.keys, client, server, login }.run().await?;
+
             Ok((stream, Connection { status, ..connection }, identity))
         })
         .await
@@ -181,11 +188,14 @@ impl Authenticator {
         if let Some((name, value)) = self.0.mark.get() {
             login.add_attribute(name, value);
         }
+
         let mut server = Challenge::new(server, &login.proof);
         client.report(server.send(&login.encode_change_user()).await).await?;
+
         let (changed, status) =
             Box::pin(Relay { keys: &self.0.keys, client, server, login }.run()).await?;
         *identity = changed;
+
         Ok(status)
     }
 
@@ -201,12 +211,15 @@ impl Authenticator {
         for feature in self.0.withheld.get().into_iter().flatten() {
             feature.withhold(&mut offer);
         }
+
         let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
         let certificate =
             self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
         offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
+
         let first = Packets { stream: &mut socket, peer, sequence: 0 }.ask(&offer.encode()).await?;
         on_response();
+
         let mut stream = match certificate.filter(|_| HandshakeResponse::is_tls_request(&first)) {
             Some(config) => {
                 let stream = Box::pin(TlsAcceptor::from(config).accept(socket)).await;
@@ -214,17 +227,20 @@ impl Authenticator {
             }
             None => Stream::Plain(socket),
         };
+
         let mut client = Packets { stream: &mut stream, peer, sequence: 2 };
         let packet = if client.stream.is_tls() { client.read().await? } else { first };
         let mut login = client
             .report(HandshakeResponse::decode(&packet, &offer).ok_or(Error::Protocol(peer)))
             .await?;
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, stream.is_tls());
+
         if let Some((name, value)) = self.0.mark.get() {
             // No answer of the server depends on this capability, so the client need not have it.
             login.capabilities |= offer.capabilities & CapabilityFlags::CLIENT_CONNECT_ATTRS;
             login.add_attribute(name, value);
         }
+
         Ok((stream, login))
     }
 }
@@ -238,12 +254,14 @@ async fn repeat(
     if let Some(feature) = Feature::obstacle(original, &greeted.greeting) {
         return greeted.abandon(Error::Feature(feature)).await;
     }
+
     let lacking = greeted.greeting.lacks(original.capabilities);
     let tls = if lacking.is_empty() {
         greeted.tls_for(original.capabilities)
     } else {
         Err(Error::Capabilities(lacking))
     };
+
     let login = original.repeat(&greeted.greeting, secret);
     let mut connection = match tls {
         Ok(tls) => greeted.respond(&login, tls).await?,
@@ -252,6 +270,7 @@ async fn repeat(
     let mut challenge = Challenge::new(&mut connection.stream, &login.proof);
     let status = challenge.pass(secret).await;
     challenge.finish().await;
+
     Ok(Connection { status: status?, ..connection })
 }
 

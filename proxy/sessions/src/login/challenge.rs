@@ -39,6 +39,7 @@ impl<'a> Challenge<'a> {
     pub(crate) async fn next(&mut self) -> Result<(AuthReply, Vec<u8>)> {
         self.turn = Turn::Nobody;
         self.n_replies += 1;
+
         let packet = self.packets.read().await?;
         let reply =
             AuthReply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
@@ -52,6 +53,7 @@ impl<'a> Challenge<'a> {
                 Turn::Proxy
             }
         };
+
         Ok((reply, packet))
     }
 
@@ -69,7 +71,9 @@ impl<'a> Challenge<'a> {
         if self.packets.stream.is_tls() {
             return self.send(&terminated).await;
         }
+
         self.send(KEY_REQUEST).await?;
+
         // TiDB has no RSA key, and takes the request for a wrong password.
         let (_, packet) = self.next().await?;
         let pem = packet.strip_prefix(&[MORE_DATA]).ok_or(Error::NoRsaKey)?;

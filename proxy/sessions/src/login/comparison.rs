@@ -50,6 +50,7 @@ async fn compare(
     let decide = async {
         let (Ok(of_source), Ok(of_target)) = (source_rx.await, target_rx.await) else { return };
         let mut withheld = Vec::new();
+
         // The second direction is that of a rollback.
         for (active, other, lacking) in
             [(&of_source, &of_target, &target), (&of_target, &of_source, &source)]
@@ -63,6 +64,7 @@ async fn compare(
                 withheld.push(feature);
             }
         }
+
         if let Some(feature) = Feature::emptied(&of_source, &of_target) {
             warn!(
                 "{} has no {feature}: after the cutover, {}",
@@ -70,9 +72,11 @@ async fn compare(
                 feature.consequence()
             );
         }
+
         authenticator.withhold(withheld);
         attempted.cancel();
     };
+
     tokio::join!(
         read_greeting(&source, source_tx, &attempted),
         read_greeting(&target, target_tx, &attempted),
@@ -94,9 +98,11 @@ async fn read_greeting(
                 debug!(address = %server.address, %error, "cannot read the server's capabilities")
             }
         }
+
         attempted.cancel();
         sleep(RETRY_PAUSE).await;
     };
+
     let _receiver_outlives_this = greeting_tx.send(greeted.greeting.clone());
     Box::pin(greeted.decline()).await;
 }

@@ -29,14 +29,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Packets<'_, S> {
         let read = async {
             let header = self.stream.read_u32_le().await?;
             self.sequence = header.to_le_bytes()[3].wrapping_add(1);
+
             let len = header as usize & 0xff_ffff;
             if len > MAX_PACKET_BYTES {
                 return Ok(None);
             }
+
             let mut packet = vec![0; len];
             self.stream.read_exact(&mut packet).await?;
             Ok(Some(packet))
         };
+
         limited(peer, read)
             .await
             .map_err(|cause| Error::Connection(peer, cause))?
@@ -46,10 +49,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Packets<'_, S> {
     pub(crate) async fn write(&mut self, packet: &[u8]) -> Result<()> {
         let frame = [&packet.len().to_le_bytes()[..3], &[self.sequence], packet].concat();
         self.sequence = self.sequence.wrapping_add(1);
+
         let write = async {
             self.stream.write_all(&frame).await?;
             self.stream.flush().await
         };
+
         limited(self.peer, write).await.map_err(|cause| Error::Connection(self.peer, cause))
     }
 

@@ -41,6 +41,7 @@ impl Relay<'_> {
 
     async fn exchange(&mut self) -> Result<(Option<Secret>, u16)> {
         let mut revealed = None;
+
         // The client waits to be told whether it gets a fast or a full authentication.
         let mut awaits_path = false;
         loop {
@@ -73,11 +74,13 @@ impl Relay<'_> {
                     if let Some(secret) = &revealed {
                         self.keys.keyring().learn(&self.login.user, secret.clone());
                     }
+
                     let secret = revealed.or_else(|| self.known());
                     if secret.is_none() {
                         self.keys.keyring().note_unknown(&self.login.user, &self.login.proof);
                     }
                     self.client.write(&packet).await?;
+
                     return Ok((secret, status));
                 }
             }
@@ -104,8 +107,10 @@ impl Relay<'_> {
             self.client.write(FAST_AUTH).await?;
             return Ok(None);
         }
+
         let password =
             self.ask_password().await.inspect_err(|_| self.keys.keyring().decline(&self.login))?;
+
         Ok(match password {
             Password::Revealed(secret) => self.login.proof.is_of(&secret).then_some(secret),
             Password::Encrypted(_) => None,
@@ -118,19 +123,25 @@ impl Relay<'_> {
             if answer != KEY_REQUEST {
                 return Ok(Password::Encrypted(answer));
             }
+
             let pem = self.keys.public_pem().await?;
             let ciphertext = self.client.ask(&[&[MORE_DATA], pem.as_bytes()].concat()).await?;
             let _turn = self.keys.turn.acquire().await;
+
             // A pool opens its connections at once, and only the first needs to be decrypted.
             if let Some(secret) = self.known() {
                 return Ok(Password::Revealed(secret));
             }
+
             answer = xor(&self.keys.decrypt(ciphertext).await?, &self.login.proof.nonce);
         }
+
         if answer.len() > MAX_PASSWORD_BYTES {
             return Err(Error::Protocol(Peer::Client));
         }
+
         answer.pop_if(|last| *last == 0);
+
         Ok(Password::Revealed(Secret::Password(answer)))
     }
 }

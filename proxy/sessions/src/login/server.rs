@@ -43,6 +43,7 @@ impl<'a> Greeted<'a> {
         let mut socket =
             limited(Peer::Server, TcpStream::connect(&server.address)).await.map_err(failed)?;
         stream::configure(&socket).map_err(failed)?;
+
         let packet =
             Packets { stream: &mut socket, peer: Peer::Server, sequence: 0 }.read().await?;
         let refused =
@@ -60,6 +61,7 @@ impl<'a> Greeted<'a> {
             ServerTls::Required(config) => is_wanted.then_some(&**config),
             ServerTls::Always(config) => Some(&**config),
         };
+
         if config.is_some() && !is_offered { Err(Error::NoTls) } else { Ok(config) }
     }
 
@@ -71,23 +73,28 @@ impl<'a> Greeted<'a> {
     ) -> Result<Connection> {
         let mut login = login.clone();
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, tls.is_some());
+
         let peer = Peer::Server;
         let (mut stream, sequence) = match tls {
             Some(config) => {
                 Packets { stream: &mut self.socket, peer, sequence: 1 }
                     .write(&login.encode_preamble())
                     .await?;
+
                 let stream = limited(
                     peer,
                     Box::pin(tls::connect(config, &self.server.address, self.socket)),
                 )
                 .await;
+
                 (stream.map_err(|cause| Error::Tls(peer, cause))?, 2)
             }
             None => (Stream::Plain(self.socket), 1),
         };
+
         Packets { stream: &mut stream, peer, sequence }.write(&login.encode()).await?;
         let Greeting { connection_id: id, version, status, .. } = self.greeting;
+
         Ok(Connection { stream, id, version, status })
     }
 

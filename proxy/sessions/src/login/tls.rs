@@ -40,6 +40,7 @@ pub enum ServerTls {
 pub(crate) fn self_signed() -> Result<Arc<ServerConfig>> {
     let signed = rcgen::generate_simple_self_signed(["dm-proxy".to_owned()]).map_err(Error::key)?;
     let key = PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
+
     ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| {
@@ -56,11 +57,13 @@ pub(crate) async fn connect(
 ) -> io::Result<Stream> {
     let mut config = config.clone();
     config.client_auth_cert_resolver = Arc::new(NoCertificate);
+
     // A resumed TLS session would inherit the certificate of the original one.
     config.resumption = Resumption::disabled();
     let host =
         address.rsplit_once(':').map_or(address, |(host, _port)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+
     Ok(Stream::Tls(Box::new(
         TlsConnector::from(Arc::new(config)).connect(name, socket).await?.into(),
     )))

@@ -78,6 +78,7 @@ pub(super) async fn makes_way(bench: &mut Bench, disk: &SmallDisk) -> Result<()>
     disk.fill_up_to(200)?;
     wait_alarms(bench, true).await?;
     wait_gauge(bench, NAME, "dm_raft_disk_low", "1").await?;
+
     // as leader, it would refuse new data for all three masters
     lead_elsewhere(bench).await?;
     put_led_by(bench, "master2", "during").await?;
@@ -85,9 +86,11 @@ pub(super) async fn makes_way(bench: &mut Bench, disk: &SmallDisk) -> Result<()>
     bench.dmctl().ok(&["resume-task", "flow"]).await?;
     bench.add_rows("flow", 500, 5).await?;
     bench.same_rows("flow").await?;
+
     disk.make_room()?;
     wait_alarms(bench, false).await?;
     wait_gauge(bench, NAME, "dm_raft_disk_low", "0").await?;
+
     put_led_by(bench, NAME, "after").await
 }
 
@@ -97,14 +100,17 @@ pub(super) async fn full(bench: &mut Bench, disk: &SmallDisk) -> Result<()> {
     lead(bench, NAME).await?;
     let writes = Writes::start(bench, 100_000_000);
     writes.go_on(50).await?;
+
     // the master deletes its reserve file, and this space is filled, too
     for _ in 0..3 {
         disk.fill_up_to(0)?;
         tokio::time::sleep(Duration::from_millis(700)).await;
     }
+
     disk.fill_up_to(0)?;
     lead_elsewhere(bench).await?;
     writes.go_on(50).await?;
+
     // in the end, the space that its files have reserved is used up
     let large = "x".repeat(60_000);
     let mut n_large = 0;
@@ -115,28 +121,35 @@ pub(super) async fn full(bench: &mut Bench, disk: &SmallDisk) -> Result<()> {
             n_large += 1;
         }
     }
+
     let process = bench.cluster.process(NAME)?;
     ensure!(
         process.wait_exit(SOON)? == Some(1),
         "{NAME} goes on without room after {n_large} large writes"
     );
+
     let tail = process.log_tail(60);
     ensure!(tail.contains("code=601"), "no code in: {tail}");
+
     let line = tail.lines().rev().find(|line| line.contains("code=601")).unwrap_or_default();
     println!("without room {NAME} ended after {n_large} large writes: {line}");
     writes.go_on(50).await?;
+
     // without free space it does not start, or ends soon
     bench.cluster.start_master(NAME)?;
     writes.go_on(50).await?;
     disk.make_room()?;
+
     if !bench.cluster.process(NAME)?.is_running() {
         bench.cluster.start_master(NAME)?;
     }
     writes.go_on(50).await?;
+
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await?;
     wait_alarms(bench, false).await?;
     bench.add_rows("flow", 600, 5).await?;
+
     bench.same_rows("flow").await
 }
 
@@ -156,23 +169,28 @@ async fn lead_elsewhere(bench: &mut Bench) -> Result<()> {
 /// this. Afterwards no master lacks anything that it had acknowledged.
 pub(super) async fn sync_fails(bench: &mut Bench, disk: &FailingDisk) -> Result<()> {
     const FAILING: &str = "master2";
+
     lead(bench, FAILING).await?;
     let writes = Writes::start(bench, 200_000_000);
     writes.go_on(50).await?;
     disk.fail()?;
     let process = bench.cluster.process(FAILING)?;
     ensure!(process.wait_exit(SOON)? == Some(1), "{FAILING} goes on after a failed sync");
+
     let tail = process.log_tail(60);
     ensure!(
         tail.contains("a write to the log failed; this master stops") && tail.contains("code=601"),
         "{tail}"
     );
+
     writes.go_on(50).await?;
     disk.mend()?;
     bench.cluster.start_master(FAILING)?;
     writes.go_on(50).await?;
+
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await?;
     bench.add_rows("flow", 700, 5).await?;
+
     bench.same_rows("flow").await
 }

@@ -30,6 +30,7 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     let at = others.iter().position(|name| *name != leader).context("find a follower")?;
     let offline = others.remove(at);
     bench.cluster.process(&offline)?.kill()?;
+
     // the master has no entry above this one
     let missed = number(bench, &leader, "dm_raft_last_log_index").await?;
     let writes = Writes::start(bench, 300_000_000);
@@ -39,18 +40,22 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     for client in clients {
         timeout(SOON * 4, client).await.context("the clients are slow")??;
     }
+
     for name in &others {
         wait_short_log(bench, name, missed).await?;
     }
+
     bench.cluster.start_master(&offline)?;
     let goal = number(bench, &others[0], "dm_raft_committed_index").await?;
     wait_applied(bench, &offline, goal).await?;
+
     // no other master has the next entry that it needs
     let snapshot = number(bench, &offline, "dm_raft_snapshot_index").await?;
     ensure!(
         snapshot > missed,
         "{offline} has a snapshot up to {snapshot}, and missed all from {missed} on"
     );
+
     writes.go_on(10).await?;
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await
@@ -86,6 +91,7 @@ async fn write(addrs: Vec<String>, client: u64) {
             at += 1;
             continue;
         };
+
         while seq <= N_WRITES {
             let key = format!("lag-{client}");
             let client = format!("lag-{client}");
@@ -94,6 +100,7 @@ async fn write(addrs: Vec<String>, client: u64) {
                 at += 1;
                 break;
             }
+
             seq += 1;
         }
     }

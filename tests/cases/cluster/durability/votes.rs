@@ -19,27 +19,33 @@ pub(super) async fn never_fall(bench: &Bench) -> Result<()> {
         let mut newest = Vote::default();
         let mut n_votes = 0;
         let mut n_starts = 0;
+
         for line in text.lines() {
             let opened = line.contains("store opened");
             if !opened && !line.contains("[voted]") && !line.contains("\"voted\"") {
                 continue;
             }
+
             let vote = vote(line).with_context(|| format!("{name}: {line}"))?;
             ensure!(vote >= newest, "{name} fell back from {newest:?}: {line}");
+
             newest = vote;
             n_votes += u32::from(!opened);
             n_starts += u32::from(opened);
         }
+
         ensure!(
             n_votes > 0 && n_starts > 1,
             "{name}: {n_votes} votes in {n_starts} starts are told"
         );
+
         println!(
             "{name}: {n_votes} votes over {n_starts} starts, none forgotten, \
              the last one in term {}",
             newest.0
         );
     }
+
     Ok(())
 }
 

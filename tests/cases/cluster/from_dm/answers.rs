@@ -29,6 +29,7 @@ async fn answers_about_members() -> Result<()> {
                 &[&addr, "secret.key", "log-level"],
             )?;
         }
+
         for path in ["/nothing", "/debug/pprof/"] {
             let answer = http::get_within(SOON, &addr, path).await?;
             ensure!(
@@ -37,6 +38,7 @@ async fn answers_about_members() -> Result<()> {
             );
         }
     }
+
     for kind in ["task", "source", "master", "worker", "task-template"] {
         let answer = dmctl.json(&["config", kind, "nobody"]).await?;
         ensure!(
@@ -45,6 +47,7 @@ async fn answers_about_members() -> Result<()> {
             "{answer}"
         );
     }
+
     Ok(())
 }
 
@@ -55,6 +58,7 @@ async fn answers_at_the_start() -> Result<()> {
     let text = bench.task("late", "incremental", &["src"], "nothing");
     let file = bench.file("late.yaml", &text)?;
     let late = "--start-time=2037-01-01 00:00:00";
+
     says(&dmctl.ok(&["check-task", late, &file]).await?, &["matches no table"])?;
     says(
         &dmctl.ok(&["check-task", "-e", "0", "-w", "0", late, &file]).await?,
@@ -64,6 +68,7 @@ async fn answers_at_the_start() -> Result<()> {
         &dmctl.json(&["start-task", "--start-time=x", &file]).await?,
         &["error while parse start-time, expected in the format like"],
     )?;
+
     says(
         &dmctl.json(&["start-task", late, &file]).await?["sources"][0],
         &[r#""result":false"#, "code=20057"],
@@ -77,6 +82,7 @@ async fn answers_at_the_start() -> Result<()> {
     for server in [&bench.source, &bench.target] {
         server.execute_as_root(&["CREATE USER guest@'127.0.0.1' IDENTIFIED BY 'dm'"]).await?;
     }
+
     let source = |id: &str| bench.file("guest.yaml", &as_guest(&bench.source_text(id)));
     says(
         &dmctl.ok(&["operate-source", "create", &source("guest")?]).await?["sources"][0]["msg"],
@@ -86,8 +92,10 @@ async fn answers_at_the_start() -> Result<()> {
         &dmctl.json(&["operate-source", "update", &source("src")?]).await?,
         &[r#""result":false"#, "REPLICATION"],
     )?;
+
     dmctl.ok(&["operate-source", "stop", "guest"]).await?;
     dmctl.ok(&["stop-task", "late"]).await?;
+
     let answer =
         dmctl.json(&["start-task", late, &bench.file("late.yaml", &as_guest(&text))?]).await?;
     says(&answer, &[r#""result":false"#, "lack of Update global (*.*) privilege", "`dm_meta`"])
@@ -102,12 +110,14 @@ async fn answers_at_errors() -> Result<()> {
         .file("plain.yaml", &bench.source_text("plain").replace("gtid: true", "gtid: false"))?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
     bench.make_rows("texts", 1).await?;
+
     let text = bench
         .task("texts", "all", &["plain"], "texts")
         .replace("loader-config-name", "filter-rules: [f]\n    loader-config-name")
         + "filters: {f: {schema-pattern: texts, events: [incompatible ddl changes], \
            action: Error}}\n";
     dmctl.ok(&["start-task", &bench.file("texts.yaml", &text)?]).await?;
+
     let shows_the_end = async |field: &str| {
         let end =
             end_of_log(&bench.source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
@@ -117,6 +127,7 @@ async fn answers_at_errors() -> Result<()> {
         })
         .await
     };
+
     shows_the_end("syncerBinlogGtid").await?;
     says(
         &dmctl.json(&["binlog", "revert", "texts", "-b", "mysql-bin.000009:4"]).await?,
@@ -142,6 +153,7 @@ async fn answers_at_errors() -> Result<()> {
             "VARCHAR(32)",
         ])
         .await?;
+
     says(&bench.wait_error("texts").await?["RawCause"], &["\"Error 1062 (23000): "])?;
     says(
         &dmctl.json(&["binlog", "skip", "texts"]).await?,
@@ -154,11 +166,13 @@ async fn answers_at_errors() -> Result<()> {
         .source
         .execute_as_root(&["SET binlog_row_image = MINIMAL", "UPDATE texts.t SET v = 'new'"])
         .await?;
+
     says(
         &bench.wait_error("texts").await?,
         &["11126", "upstream didn't log enough columns in binlog"],
     )?;
     dmctl.ok(&["stop-task", "texts"]).await?;
+
     dmctl.ok(&["operate-source", "stop", "plain"]).await.map(drop)
 }
 
@@ -168,6 +182,7 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     bench.make_rows("slow", 3).await?;
+
     let file = bench.file("slow.yaml", &bench.task("slow", "all", &["src"], "slow"))?;
     let master =
         MasterClient::connect(format!("http://{}", bench.cluster.master_addr("master1")?)).await?;
@@ -179,8 +194,10 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
             .into_inner();
         anyhow::Ok((answer.finished_steps, answer.known_steps))
     };
+
     let mut lock = bench.target.root().await?;
     lock.query_drop("FLUSH TABLES WITH READ LOCK").await?;
+
     let mut check = Command::new(binary("dmctl")?)
         .args(["--master-addr", &bench.cluster.master_addr("master1")?, "check-task", &file])
         .stdout(Stdio::piped())
@@ -189,9 +206,11 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
         .spawn()?;
     wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 2)).then_some(())) })
         .await?;
+
     let mut progress = BufReader::new(check.stderr.take().context("a pipe")?).lines();
     let line = timeout(SOON, progress.next_line()).await??.unwrap_or_default();
     ensure!(line.starts_with("precheck: step "), "{line}");
+
     lock.query_drop("UNLOCK TABLES").await?;
     let answer = String::from_utf8(timeout(SOON, check.wait_with_output()).await??.stdout)?;
     ensure!(
@@ -206,15 +225,18 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
             "CREATE TABLE slow.t (id INT PRIMARY KEY, v VARCHAR(64))",
         ])
         .await?;
+
     lock.query_drop("BEGIN; INSERT INTO slow.t VALUES (1, '')").await?;
     dmctl.ok(&["start-task", &file]).await?;
     wait::until("the copy", SOON, || async {
         Ok(bench.subtask("slow").await?["load"].is_object().then_some(()))
     })
     .await?;
+
     says(&dmctl.json(&["binlog", "skip", "slow"]).await?, &["code=40056"])?;
     dmctl.json(&["pause-task", "slow"]).await?;
     says(&bench.wait_stage("slow", "Paused", "Load").await?["load"], &["finishedBytes"])?;
     lock.disconnect().await?;
+
     dmctl.ok(&["stop-task", "slow"]).await.map(drop)
 }

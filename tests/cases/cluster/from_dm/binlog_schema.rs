@@ -12,14 +12,17 @@ async fn binlog_schema() -> Result<()> {
     let run = async |line: &str| {
         anyhow::Ok(dmctl.json(&line.split(' ').collect::<Vec<_>>()).await?["sources"][0].clone())
     };
+
     // Two columns of one type change places after a row, and both servers have the new order.
     let moved = "ALTER TABLE told.t MODIFY w TEXT AFTER v";
     let created =
         ["CREATE DATABASE told", "CREATE TABLE told.t (id INT PRIMARY KEY, w TEXT, v TEXT)"];
     bench.at_source(&created).await?;
     bench.at_target(&[created[0], created[1], moved]).await?;
+
     let at = end_of_log(&bench.source).await?.position;
     bench.at_source(&["INSERT INTO told.t VALUES (1, 'w', 'v')", moved]).await?;
+
     let meta = format!(
         "    meta: {{binlog-name: {}, binlog-pos: {}}}\n    block-allow-list",
         at.file, at.offset
@@ -36,6 +39,7 @@ async fn binlog_schema() -> Result<()> {
             60569,
         )?;
     }
+
     let file = bench.file("t.sql", &format!("{} CHARSET=utf8mb4;\n", created[1]))?;
     dmctl
         .ok(&[
@@ -49,6 +53,7 @@ async fn binlog_schema() -> Result<()> {
             "--sync=false",
         ])
         .await?;
+
     dmctl.ok(&["resume-task", "told"]).await?;
     bench.same_rows("told").await?;
     ensure!(run("binlog-schema list told").await?["msg"] == r#"["told"]"#);
@@ -57,6 +62,7 @@ async fn binlog_schema() -> Result<()> {
 
     dmctl.ok(&["pause-task", "told"]).await?;
     bench.at_target(&["ALTER TABLE told.t ADD only_here INT"]).await?;
+
     for (flag, has_it) in [("--from-target", true), ("--from-source", false)] {
         dmctl.ok(&["binlog-schema", "update", "told", "told", "t", flag]).await?;
         let shown = run("operate-schema get -s src told -d told -t t").await?.to_string();
@@ -65,13 +71,16 @@ async fn binlog_schema() -> Result<()> {
             "{flag}: {shown}"
         );
     }
+
     dmctl.ok(&["binlog-schema", "delete", "told", "told", "t"]).await?;
     refused(&run("binlog-schema list told told t").await?, 60569)?;
+
     bench.at_target(&["ALTER TABLE told.t DROP only_here"]).await?;
     dmctl.ok(&["resume-task", "told"]).await?;
     bench.at_source(&["INSERT INTO told.t VALUES (2, 'v', 'w')"]).await?;
     bench.same_rows("told").await?;
     dmctl.ok(&["stop-task", "told"]).await?;
+
     // a task with a checkpoint does not need the binlog of its `meta` any more
     dmctl
         .ok(&["check-task", &bench.file("told.yaml", &task.replace(&at.file, "purged.000001"))?])
@@ -91,12 +100,14 @@ async fn binlog_schema_names_a_parent() -> Result<()> {
              REFERENCES {parent} (id) ON DELETE CASCADE)"
         )
     };
+
     let tables = ["CREATE DATABASE kin", "CREATE TABLE kin.p (id INT PRIMARY KEY)"];
     let rows = "INSERT INTO kin.t VALUES (1, 1), (2, 2)";
     bench
         .at_source(&[tables[0], tables[1], "CREATE TABLE kin.q LIKE kin.p", &child("kin.q")])
         .await?;
     bench.at_source(&["INSERT INTO kin.q VALUES (1), (2)", rows]).await?;
+
     bench
         .at_target(&[
             tables[0],
@@ -106,10 +117,12 @@ async fn binlog_schema_names_a_parent() -> Result<()> {
             rows,
         ])
         .await?;
+
     let at = end_of_log(&bench.source).await?.position;
     bench
         .at_source(&["DELETE FROM kin.q WHERE id = 1", "ALTER TABLE kin.t DROP FOREIGN KEY f"])
         .await?;
+
     let keys = format!(
         "    meta: {{binlog-name: {}, binlog-pos: {}}}\n    route-rules: [q]\n    block-allow-list",
         at.file, at.offset
@@ -129,5 +142,6 @@ async fn binlog_schema_names_a_parent() -> Result<()> {
         .await?;
     dmctl.ok(&["resume-task", "kin"]).await?;
     bench.same_rows("kin").await?;
+
     dmctl.ok(&["stop-task", "kin"]).await.map(drop)
 }

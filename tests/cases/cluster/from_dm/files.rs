@@ -19,6 +19,7 @@ async fn export_and_import() -> Result<()> {
             [1; 16],
             if key == 7 { "dm" } else { "some other password" },
         );
+
         for (folder, text, server, password) in [
             (
                 "sources",
@@ -33,13 +34,16 @@ async fn export_and_import() -> Result<()> {
                 text.replace("PORT", &server.port().to_string()).replace("PASSWORD", password);
             bench.file(&format!("of-dm/{folder}/file.yaml"), &text)?;
         }
+
         anyhow::Ok(())
     };
+
     let config = async |command: &str, folder: &str| {
         dmctl
             .run(&["config", command, "-p", &bench.folder().join(folder).display().to_string()])
             .await
     };
+
     bench.make_rows("moved", 3).await?;
     write(8)?;
     let out = config("import", "of-dm").await?;
@@ -49,17 +53,20 @@ async fn export_and_import() -> Result<()> {
             && out.stderr.contains("secret-key-path"),
         "{out:?}"
     );
+
     write(7)?;
     for (first, folder) in [(10, "of-dm"), (20, "ours")] {
         for (command, folder) in [("import", folder), ("import", folder), ("export", "ours")] {
             let out = config(command, folder).await?;
             ensure!(out.code == Some(0) && out.stdout.ends_with("succeed\n"), "{out:?}");
         }
+
         bench.add_rows("moved", first, 3).await?;
         bench.same_table("moved", "arrived").await?;
         dmctl.ok(&["stop-task", "moved"]).await?;
         dmctl.ok(&["operate-source", "stop", "one"]).await?;
     }
+
     for file in ["ours/sources/one.yaml", "ours/tasks/moved.yaml"] {
         let text = fs::read_to_string(bench.folder().join(file))?;
         let password = text
@@ -68,6 +75,7 @@ async fn export_and_import() -> Result<()> {
             .unwrap_or_default();
         ensure!(secret::is_encrypted(password.trim_matches('\'')), "{text}");
     }
+
     Ok(())
 }
 
@@ -83,6 +91,7 @@ async fn a_password_that_looks_encrypted() -> Result<()> {
         let user = format!("CREATE USER odd@'127.0.0.1' IDENTIFIED BY '{password}'");
         server.execute_as_root(&[&user, "GRANT ALL ON *.* TO odd@'127.0.0.1'"]).await?;
     }
+
     let with = |text: String, password: &str| {
         let text = text
             .replace("user: \"dm\"", "user: odd")
@@ -90,6 +99,7 @@ async fn a_password_that_looks_encrypted() -> Result<()> {
         bench.file("odd.yaml", &text)
     };
     let task = bench.task("odd", "all", &["odd"], "odd");
+
     for written in [password.clone(), encrypt(7, &password)] {
         dmctl.ok(&["operate-source", "create", &with(bench.source_text("odd"), &written)?]).await?;
         dmctl.ok(&["check-task", &with(task.clone(), &written)?]).await?;
@@ -99,8 +109,10 @@ async fn a_password_that_looks_encrypted() -> Result<()> {
                 .await?,
             60567,
         )?;
+
         dmctl.ok(&["operate-source", "stop", "odd"]).await?;
     }
+
     Ok(())
 }
 
@@ -113,16 +125,19 @@ async fn keys_without_effect() -> Result<()> {
         &dmctl.ok(&["operate-source", "create", &source("enable: false")?]).await?["msg"],
         &["`enable: false` has no effect"],
     )?;
+
     let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
     let task = |args: &str| {
         bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")))
     };
+
     says(
         &dmctl.ok(&["check-task", &task("-F 9")?]).await?,
         &["`enable: false`", "`timezone`", "`extra-args: -F`"],
     )?;
     refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
     bench.make_rows("keys_in", 1).await?;
+
     let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), \
                  fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";
     bench.at_target(&["CREATE DATABASE keys_in", table]).await?;
@@ -132,6 +147,7 @@ async fn keys_without_effect() -> Result<()> {
     )?;
     bench.wait_stage("keys", "Running", "Sync").await?;
     dmctl.ok(&["stop-task", "keys"]).await?;
+
     dmctl.ok(&["operate-source", "stop", "keys"]).await.map(drop)
 }
 
@@ -141,8 +157,10 @@ async fn safe_mode_duration() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     bench.make_rows("early", 1).await?;
+
     let at = end_of_log(&bench.source).await?.position;
     bench.add_rows("early", 2, 2).await?;
+
     let table = "CREATE TABLE early.t (id INT PRIMARY KEY, v VARCHAR(64))";
     bench
         .at_target(&[
@@ -151,6 +169,7 @@ async fn safe_mode_duration() -> Result<()> {
             "INSERT INTO early.t VALUES (1, 'row 1'), (2, 'row 2')",
         ])
         .await?;
+
     let meta = format!(
         "meta: {{binlog-name: {}, binlog-pos: {}}}\n    loader-config-name",
         at.file, at.offset
@@ -163,10 +182,12 @@ async fn safe_mode_duration() -> Result<()> {
             .json(&["start-task", &bench.file("early.yaml", &text.replace("batch: 100", key))?])
             .await
     };
+
     says(&start("batch: 100").await?["checkResult"], &["without `safe-mode-duration`", "1062"])?;
     says(&bench.wait_error("early").await?, &["1062", "safe-mode-duration"])?;
     let answer = start("safe-mode-duration: 1h").await?;
     ensure!(!answer.to_string().contains("safe-mode-duration"), "{answer}");
+
     bench.same_rows("early").await?;
     start("safe-mode-duration: 1s").await?;
     wait::until("the end of safe mode", SOON, || async {
@@ -174,8 +195,10 @@ async fn safe_mode_duration() -> Result<()> {
         Ok((status["sync"]["synced"] == true && status["sync"]["safeMode"] == false).then_some(()))
     })
     .await?;
+
     bench.at_target(&["INSERT INTO early.t VALUES (9, 'other')"]).await?;
     bench.add_rows("early", 9, 1).await?;
     says(&bench.wait_error("early").await?, &["1062"])?;
+
     dmctl.ok(&["stop-task", "early"]).await.map(drop)
 }

@@ -18,27 +18,32 @@ async fn precheck_items() -> Result<()> {
             "CREATE TABLE pre._s1_gho LIKE pre.s1",
         ])
         .await?;
+
     let plain = bench.task("pre", "all", &["src"], "pre");
     let with = |key: &str| {
         plain.replace("    block-allow-list", &format!("    {key}\n    block-allow-list"))
     };
+
     let route = "schema-pattern: pre, table-pattern: 's?', target-schema: pre, target-table: s";
     let merged =
         |more: &str| format!("{}routes: {{r: {{{route}{more}}}}}\n", with("route-rules: [r]"));
     let extracting = |column: &str| {
         merged(&format!(", extract-table: {{table-regexp: 's(.)', target-column: {column}}}"))
     };
+
     let file = end_of_log(&bench.source).await?.position.file;
     let from = |meta: &str| {
         with(&format!("meta: {{binlog-name: {file}, {meta}}}"))
             .replace("mode: all", "mode: incremental")
     };
+
     let filtered = |text: &str| {
         let filter = format!(
             "expression-filter: {{e: {{schema: pre, table: s2, insert-value-expr: {text}}}}}\n"
         );
         with("expression-filters: [e]") + &filter
     };
+
     let only = |table: &str| {
         plain.replace(
             "do-dbs:",
@@ -46,6 +51,7 @@ async fn precheck_items() -> Result<()> {
         )
     };
     let mut failures = Vec::new();
+
     for (item, task, text, passes) in [
         (
             "schema_of_shard_tables",
@@ -94,6 +100,7 @@ async fn precheck_items() -> Result<()> {
             finds(bench, item, &task, text, passes).await.err().map(|error| format!("{error:#}")),
         );
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
 
     let answer =
@@ -108,6 +115,7 @@ async fn precheck_items() -> Result<()> {
         let refused = bench.dmctl().run(&[command, &conflicting]).await?;
         ensure!(refused.code == Some(1) && refused.stderr.contains("code=20033"), "{refused:?}");
     }
+
     Ok(())
 }
 
@@ -120,6 +128,7 @@ async fn precheck_of_binlog_db() -> Result<()> {
     source
         .execute(&["CREATE DATABASE unlogged", "CREATE TABLE unlogged.t (id INT PRIMARY KEY)"])
         .await?;
+
     bench
         .dmctl()
         .ok(&[
@@ -128,6 +137,7 @@ async fn precheck_of_binlog_db() -> Result<()> {
             &bench.file("quiet.yaml", &source_text("quiet", &source))?,
         ])
         .await?;
+
     finds(
         bench,
         "binlog_db",
@@ -136,6 +146,7 @@ async fn precheck_of_binlog_db() -> Result<()> {
         false,
     )
     .await?;
+
     bench.dmctl().ok(&["operate-source", "stop", "quiet"]).await.map(drop)
 }
 

@@ -29,12 +29,14 @@ async fn dm_goes_on_between_two_alters() -> Result<()> {
         .await?;
         bench.source = Server::start(source, ServerOptions::default()).await?;
         bench.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
+
         let dm =
             Cluster::start(&bench.folder().join("original"), Options::plain(&programs)).await?;
         Box::pin(there_and_back(&bench, &dm.dmctl(), by_gtid))
             .await
             .with_context(|| format!("{source:?}: {}", dm.log_tails()))?;
     }
+
     Ok(())
 }
 
@@ -43,11 +45,13 @@ async fn there_and_back(bench: &Bench, dm: &Dmctl, by_gtid: bool) -> Result<()> 
     let source =
         bench.file("src.yaml", &bench.source_text("src").replace("true", &by_gtid.to_string()))?;
     let task = bench.file("back.yaml", &bench.task("back", "all", &["src"], "back"))?;
+
     bench.make_rows("back", 3).await?;
     bench.at_source(&[TYPES, "CREATE TABLE back.keyless (n INT)"]).await?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
     dmctl.ok(&["start-task", &task]).await?;
     bench.wait_stage("back", "Running", "Sync").await?;
+
     bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id"]).await?;
     write(bench, 10).await?;
     until_equal(bench).await?;
@@ -62,6 +66,7 @@ async fn there_and_back(bench: &Bench, dm: &Dmctl, by_gtid: bool) -> Result<()> 
     dm.ok(&["operate-source", "create", &source]).await?;
     dm.ok(&["start-task", &task]).await?;
     until_equal(bench).await?;
+
     bench
         .at_source(&[
             "ALTER TABLE back.t ADD x INT FIRST",
@@ -78,11 +83,13 @@ async fn there_and_back(bench: &Bench, dm: &Dmctl, by_gtid: bool) -> Result<()> 
         &["Nothing is copied again", "No change is repeated"],
     )?;
     until_equal(bench).await?;
+
     // A new copy or a repeated change would have doubled these.
     ensure!(
         rows(&bench.target, "SELECT n FROM back.keyless ORDER BY n").await?
             == ["10", "20", "30", "40", "50"]
     );
+
     Ok(())
 }
 

@@ -35,6 +35,7 @@ async fn play(
     let start =
         |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
     let sources = tokio::try_join!(start(101), start(102))?.into();
+
     Box::pin(case(&mut Harbour { bench, target, sources, recordings })).await
 }
 
@@ -68,6 +69,7 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
     let of_dm = rows(harbour.target, &table_defs).await?;
     let checked = dmctl.ok(&["check-task", &task]).await?;
     ensure!(harbour.meta().await? == meta, "check-task has written");
+
     let mut master =
         MasterClient::connect(format!("http://{}", harbour.bench.cluster.master_addr("master1")?))
             .await?;
@@ -76,10 +78,12 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
         shown_plan: Some(String::new()),
         ..Default::default()
     };
+
     let plan = master.start_task(request.clone()).await?.into_inner().check_result;
     request.shown_plan = Some(plan.replace("3944", "3503"));
     has_code(&master.start_task(request).await?.into_inner().msg, 60665)?;
     ensure!(harbour.meta().await? == meta, "a plan that was not shown was carried out");
+
     let output = dmctl.run(&["start-task", &task]).await?;
     ensure!(output.stderr.ends_with(&plan), "{output:?}");
     for answer in [checked, serde_json::json!({ "msg": plan }), output.answer()?] {
@@ -95,13 +99,16 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
             ],
         )?;
     }
+
     for side in SIDES {
         says(&harbour.error(side).await?, &["60561", "tides", "4973"])?;
         ensure!(
             harbour.target.number(&format!("SELECT COUNT(*) FROM port_{side}.tides")).await? == 3
         );
     }
+
     harbour.same().await?;
+
     // the workaround
     for side in SIDES {
         harbour
@@ -109,18 +116,22 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
             .execute(&[&format!("DELETE FROM port_{side}.tides WHERE metres = 1.1")])
             .await?;
     }
+
     dmctl.ok(&["stop-task", "harbour"]).await?;
     says(
         &dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"],
         &["DOUBLE", "`tides`"],
     )?;
+
     for (side, source) in SIDES.iter().zip(&harbour.sources) {
         source.execute(&[&format!("INSERT INTO port_{side}.tides VALUES (NULL, 9)")]).await?;
     }
+
     harbour.same().await?;
     dmctl.ok(&["stop-task", "harbour"]).await?;
     let ours = rows(harbour.target, &table_defs).await?;
     ensure!(ours.len() == 8, "{ours:?}");
+
     for (ours, of_dm) in ours.iter().zip(&of_dm) {
         let mut ours: Value = serde_json::from_str(ours)?;
         ours.as_object_mut()
@@ -128,6 +139,7 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
             .context("written by us")?;
         is_part_of(&ours, &serde_json::from_str(of_dm)?)?;
     }
+
     Ok(())
 }
 
@@ -135,6 +147,7 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
 async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     let task = harbour.restore("exit").await?;
     let dmctl = harbour.bench.dmctl();
+
     // what an aborted gh-ost has left
     let ghost = "INSERT INTO dm_meta.harbour_onlineddl (id, ghost_schema, ghost_table, ddls) \
                  VALUES ('harbour-north', 'port_north', '_ships_gho', '[]')";
@@ -143,6 +156,7 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
         &harbour.refusal(&task, 60563).await?,
         &["port_north._ships_gho", "delete the rows", "_onlineddl"],
     )?;
+
     harbour
         .target
         .execute(&["DELETE FROM dm_meta.harbour_onlineddl WHERE ghost_table = '_ships_gho'"])
@@ -150,6 +164,7 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
     end_half_way(harbour, &["start-task", &task]).await?;
     dmctl.json(&["start-task", &task]).await?;
+
     // DM's place, from its `query-status.json`
     says(
         &harbour.error("north").await?,
@@ -159,10 +174,12 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     dmctl.ok(&["resume-task", "harbour"]).await?;
     harbour.sources[0].execute(&["INSERT INTO port_north.tides VALUES (NULL, 9)"]).await?;
     harbour.same().await?;
+
     // safe mode has ended at the exit point
     let twice = ["INSERT INTO port_north.ships (id, name) VALUES (9999, 'twice')"];
     harbour.target.execute(&twice).await?;
     harbour.sources[0].execute(&twice).await?;
+
     says(&harbour.error("north").await?, &["1062"])
 }
 
@@ -179,6 +196,7 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
              VALUES ('harbour', 'harbour-south', 0, 0, '{cluster}', 1, 1, 0, '')"
         )
     };
+
     let until_prepared = async || {
         let sql = "SELECT COUNT(handover) FROM dm_meta.dm_task_fact WHERE source = 'harbour-north'";
         wait::until("the north", SOON, || async {
@@ -186,11 +204,13 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
         })
         .await
     };
+
     ensure_meta_tables(&mut target.connect().await?, "dm_meta").await?;
     target.execute(&[&south("another")]).await?;
     refused(&dmctl.json(start).await?, 60001)?;
     until_prepared().await?;
     ensure!(harbour.of_dm().await? == before, "an error at the south has changed what DM has left");
+
     target
         .execute(&["DELETE FROM dm_meta.dm_applier_progress WHERE cluster_id = 'another'"])
         .await?;
@@ -205,12 +225,14 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
             .await?;
         anyhow::Ok(holder)
     };
+
     let holder = hold().await?;
     let remove_source = async {
         until_prepared().await?;
         dmctl.ok(&["operate-source", "stop", "harbour-north"]).await?;
         anyhow::Ok(holder.disconnect().await?)
     };
+
     let (answer, ()) = tokio::try_join!(dmctl.json(start), remove_source)?;
     says(&answer, &[r#""result":false"#, "class=scheduler", "harbour-north"])?;
     ensure!(harbour.of_dm().await? == before, "a refused proposal has changed what DM has left");
@@ -224,10 +246,12 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
     };
     let (output, ()) = tokio::try_join!(dmctl.run(start), kill)?;
     ensure!(output.code == Some(1) && output.stderr.contains("harbour-north: DM"), "{output:?}");
+
     holder.disconnect().await?;
     cluster.start_master("master1")?;
     cluster.wait_leader(SOON).await?;
     ensure!(harbour.of_dm().await? == before, "a killed master has changed what DM has left");
+
     Ok(())
 }
 
@@ -239,12 +263,14 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
         &harbour.refusal(&task, 60564).await?,
         &["harbour-north", "half done", "`visits`", "--discard-load"],
     )?;
+
     // a row that the source has deleted since DM's dump
     harbour
         .target
         .execute(&["INSERT INTO port_north.ships (id, name) VALUES (9999, 'gone')"])
         .await?;
     end_half_way(harbour, &["start-task", "--discard-load", &task]).await?;
+
     // What these starts were allowed to do does not count for another.
     harbour.refusal(&task, 60564).await?;
     for command in ["check-task", "start-task"] {
@@ -255,12 +281,14 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
             &["unit Load", "copied again", "EMPTIED", "`port_north`.`visits`", "000001, 3503"],
         )?;
     }
+
     harbour.same().await?;
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 1002);
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.tides").await? == 2);
     ensure!(
         harbour.target.number("SELECT COUNT(*) FROM port_north.ships WHERE id = 4").await? == 1
     );
+
     ensure!(
         harbour
             .target
@@ -268,12 +296,14 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
             .await?
             == 0
     );
+
     // DM went by position, and the task goes on by GTIDs.
     let south = fs::read_to_string(harbour.source_file("south"))?;
     let south = harbour
         .bench
         .file("harbour-source.yaml", &south.replace("enable-gtid: false", "enable-gtid: true"))?;
     dmctl.ok(&["operate-source", "update", &south]).await?;
+
     super::updates::until_all_gtids(&harbour.sources[1], harbour.target, "harbour", "harbour-south")
         .await
 }
@@ -283,6 +313,7 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     let task = harbour.restore("shard").await?;
     let dmctl = harbour.bench.dmctl();
     says(&harbour.refusal(&task, 60562).await?, &["`ports`.`ships`", "--accept-replay"])?;
+
     // as if DM had been paused
     let set_exit = |to: &str| {
         format!(
@@ -292,6 +323,7 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     };
     harbour.target.execute(&[&set_exit("binlog_name")]).await?;
     says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["No change is repeated"])?;
+
     // as if one shard had passed a DDL under an optimistic lock
     let rename = |to: &str| {
         format!(
@@ -299,11 +331,13 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
              WHERE cp_table = 'ships_old'"
         )
     };
+
     let name = format!(
         "SELECT JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.cols[2].name.O')) FROM {CHECKPOINT} \
          WHERE cp_table = 'ships_old'"
     );
     let name = harbour.target.text(&name).await?;
+
     harbour.target.execute(&[&rename("other")]).await?;
     says(&harbour.refusal(&task, 60660).await?, &["`ports`.`ships`", "shard-ddl-lock"])?;
     harbour.target.execute(&[&rename(&name), &set_exit("''")]).await?;
@@ -311,6 +345,7 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
         &dmctl.json(&["start-task", "--accept-replay", &task]).await?["msg"],
         &["other shards in `ports`.`ships`"],
     )?;
+
     let recorded: Value =
         serde_json::from_slice(&fs::read(harbour.recordings.join("shard/shard-ddl-lock.json"))?)?;
     wait::until("DM's lock", SOON, || async {
@@ -322,6 +357,7 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     })
     .await?;
     ensure!(harbour.target.number("SELECT COUNT(*) FROM ports.ships").await? == 10);
+
     // DM must not go on behind rows that wait for the lock.
     dmctl.ok(&["pause-task", "harbour"]).await?;
     let kept = format!(
@@ -329,8 +365,10 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     );
     let kept = rows(harbour.target, &kept).await?;
     ensure!(kept == ["4018", "", "3876", ""], "{kept:?}");
+
     dmctl.ok(&["resume-task", "harbour"]).await?;
     harbour.sources[0].execute(&["ALTER TABLE port_north.ships_old ADD flag CHAR(2)"]).await?;
+
     wait::until("all rows", SOON, || async {
         Ok((rows(harbour.target, "SELECT COUNT(*), COUNT(flag) FROM ports.ships").await?
             == ["12", "2"])
@@ -347,6 +385,7 @@ impl Harbour<'_> {
         let dmctl = self.bench.dmctl();
         let read = |name: &str| fs::read_to_string(folder.join(name));
         dmctl.run(&["stop-task", "harbour"]).await?;
+
         for (side, source) in SIDES.iter().zip(&mut self.sources) {
             let id = format!("harbour-{side}");
             dmctl.run(&["operate-source", "stop", &id]).await?;
@@ -358,9 +397,11 @@ impl Harbour<'_> {
                 .await?;
             source.execute_as_root(&["RESET MASTER"]).await?;
             source.stop().await?;
+
             let binlog = fs::read(folder.join(format!("{id}.binlog/mysql-bin.000001")))?;
             fs::write(source.dir().join("data/mysql-bin.000001"), binlog)?;
             source.start_again().await?;
+
             let text =
                 read(&format!("{id}.yaml"))?.replace(&format!("host: {id}"), "host: 127.0.0.1");
             let file = self
@@ -368,9 +409,11 @@ impl Harbour<'_> {
                 .file(&format!("{id}.yaml"), &text.replace("3306", &source.port().to_string()))?;
             dmctl.ok(&["operate-source", "create", &file]).await?;
         }
+
         for schema in ["dm_meta", "port_north", "port_south"] {
             self.target.execute(&[&format!("DROP DATABASE IF EXISTS {schema}")]).await?;
         }
+
         self.target.execute(&[&read("target.sql")?, &read("meta.sql")?]).await?;
         let text = read("task.yaml")?.replace("host: target", "host: 127.0.0.1");
         self.bench.file("harbour.yaml", &text.replace("4000", &self.target.port().to_string()))
@@ -389,6 +432,7 @@ impl Harbour<'_> {
         for table in all.clone() {
             all.extend(rows(self.target, &format!("SELECT * FROM {table} ORDER BY 1, 2")).await?);
         }
+
         Ok(all)
     }
 
@@ -400,6 +444,7 @@ impl Harbour<'_> {
                     .await?,
             );
         }
+
         Ok(all)
     }
 

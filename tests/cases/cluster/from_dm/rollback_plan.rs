@@ -16,6 +16,7 @@ async fn start(bench: &Bench, name: &str) -> Result<String> {
     let file = bench.file(&format!("{name}.yaml"), &text)?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     until_copied(bench, name).await?;
+
     Ok(file)
 }
 
@@ -27,6 +28,7 @@ async fn until_copied(bench: &Bench, name: &str) -> Result<()> {
         "SELECT binlog_pos, exit_safe_binlog_name FROM dm_meta.{name}_syncer_checkpoint \
          WHERE is_global"
     );
+
     wait::until("the trailing copy", SOON, || async {
         Ok((rows(&bench.target, &sql).await? == wanted).then_some(()))
     })
@@ -49,6 +51,7 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let task = start(bench, "back").await?;
     let dmctl = bench.dmctl();
+
     bench
         .at_source(&[
             "ALTER TABLE back.t ADD w VARCHAR(64) AFTER id",
@@ -56,9 +59,11 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
         ])
         .await?;
     until_copied(bench, "back").await?;
+
     bench.at_source(&["DROP TABLE back.gone", "INSERT INTO back.t VALUES (4, 'w', 'v')"]).await?;
     bench.same_rows("back").await?;
     dmctl.ok(&["stop-task", "back"]).await?;
+
     let end = end_of_log(&bench.source).await?;
     let end = format!(
         "{} {} {}",
@@ -66,11 +71,13 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
         end.position.offset,
         end.gtid.map(|set| set.to_string()).unwrap_or_default()
     );
+
     let global = "SELECT CONCAT_WS(' ', binlog_name, binlog_pos, binlog_gtid), CONCAT_WS(' ', \
                   exit_safe_binlog_name, exit_safe_binlog_pos, exit_safe_binlog_gtid) \
                   FROM dm_meta.back_syncer_checkpoint WHERE is_global";
     let global = rows(&bench.target, global).await?;
     ensure!(global == [end.as_str(); 2], "{global:?}, and the source is at {end}");
+
     let tables = "SELECT JSON_EXTRACT(table_info, '$.cols[*].name.O') \
                   FROM dm_meta.back_syncer_checkpoint WHERE NOT is_global";
     let tables = rows(&bench.target, tables).await?;
@@ -85,6 +92,7 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
         ])
         .await?;
     bench.at_target(&[moved]).await?;
+
     write_as_dm(bench, "back", "").await?;
     says(
         &dmctl.ok(&["start-task", &task]).await?["msg"],
@@ -92,6 +100,7 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
     )?;
     until_copied(bench, "back").await?;
     contents::same((&bench.source, "back"), (&bench.target, "back")).await?;
+
     dmctl.ok(&["stop-task", "back"]).await.map(drop)
 }
 
@@ -104,6 +113,7 @@ async fn dm_runs_at_the_same_time() -> Result<()> {
     says(&bench.wait_error("twice").await?, &["60560"])?;
     dmctl.ok(&["stop-task", "twice"]).await?;
     refused(&dmctl.json(&["start-task", &task]).await?, 60565)?;
+
     let slow = bench.file(
         "slow.yaml",
         &std::fs::read_to_string(&task)?.replace("interval: 1", "interval: 3600"),
@@ -111,6 +121,7 @@ async fn dm_runs_at_the_same_time() -> Result<()> {
     says(&dmctl.json(&["start-task", &slow]).await?["msg"], &["60560", "seems to run"])?;
     dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
     until_copied(bench, "twice").await?;
+
     dmctl.ok(&["stop-task", "twice"]).await.map(drop)
 }
 
@@ -123,11 +134,13 @@ async fn dm_goes_on_before_the_worker_does() -> Result<()> {
     dmctl.ok(&["stop-task", "first"]).await?;
     write_as_dm(bench, "first", "").await?;
     bench.add_rows("first", 10, 1).await?;
+
     let resumed = "CREATE TRIGGER dm_meta.resumed AFTER INSERT ON dm_meta.dm_task_fact \
                    FOR EACH ROW UPDATE dm_meta.first_syncer_checkpoint \
                    SET exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
     bench.target.execute_as_root(&[resumed]).await?;
     dmctl.json(&["start-task", &task]).await?;
+
     let error = bench.wait_error("first").await;
     bench.target.execute_as_root(&["DROP TRIGGER dm_meta.resumed"]).await?;
     says(&error?, &["60560"])?;
@@ -139,9 +152,11 @@ async fn dm_goes_on_before_the_worker_does() -> Result<()> {
             .await?
             == "null"
     );
+
     dmctl.ok(&["stop-task", "first"]).await?;
     bench.at_target(&["DROP TABLE dm_meta.first_syncer_checkpoint"]).await?;
     refused(&dmctl.json(&["start-task", &task]).await?, 60565)?;
+
     dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
     bench.same_rows("first").await?;
     dmctl.ok(&["stop-task", "first"]).await.map(drop)
@@ -154,6 +169,7 @@ async fn a_killed_dm_by_gtid() -> Result<()> {
     let task = start(bench, "killed").await?;
     let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "killed"]).await?;
+
     let changes = [
         "CREATE TABLE killed.u LIKE killed.t",
         "RENAME TABLE killed.t TO killed.x, killed.u TO killed.t, killed.x TO killed.u",
@@ -162,12 +178,14 @@ async fn a_killed_dm_by_gtid() -> Result<()> {
     ];
     bench.at_source(&changes).await?;
     bench.at_target(&changes).await?;
+
     write_as_dm(bench, "killed", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''")
         .await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["STILL RUNS", "safe mode"])?;
     says(&bench.wait_error("killed").await?, &["60561", "RENAME"])?;
     dmctl.ok(&["binlog", "skip", "killed"]).await?;
     until_copied(bench, "killed").await?;
+
     contents::same((&bench.source, "killed"), (&bench.target, "killed")).await?;
     ensure!(bench.target.number("SELECT COUNT(replay) FROM dm_meta.dm_task_fact").await? == 0);
     dmctl.ok(&["stop-task", "killed"]).await.map(drop)
@@ -182,6 +200,7 @@ async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
         Ok((bench.target.number(&arrived).await? == 1).then_some(()))
     })
     .await?;
+
     bench.dmctl().ok(&["pause-task", name]).await?;
     let sql = format!(
         "SELECT exit_safe_binlog_pos = binlog_pos FROM dm_meta.{name}_syncer_checkpoint \
@@ -189,6 +208,7 @@ async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
     );
     let is_exact = bench.target.number(&sql).await? == 1;
     bench.dmctl().ok(&["resume-task", name]).await?;
+
     Ok(is_exact)
 }
 
@@ -197,6 +217,7 @@ async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
 async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     start(bench, "waits").await?;
+
     let position = "SELECT binlog_pos FROM dm_meta.waits_syncer_checkpoint WHERE is_global";
     let before = bench.target.number(position).await?;
     let mut xa = bench.source.connect().await?;
@@ -205,11 +226,13 @@ async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
     {
         xa.query_drop(sql).await?;
     }
+
     ensure!(!may_go_back(bench, "waits", 11).await?, "an XA transaction is undecided");
     ensure!(
         bench.target.number(position).await? == before,
         "the copy has passed the prepared rows"
     );
+
     xa.query_drop("XA COMMIT 'w'").await?;
     ensure!(may_go_back(bench, "waits", 12).await?, "the XA transaction is committed");
 
@@ -217,11 +240,14 @@ async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
         ["CREATE TABLE waits._t_gho LIKE waits.t", "ALTER TABLE waits._t_gho ADD INDEX (v)"];
     bench.at_source(&ghost).await?;
     ensure!(!may_go_back(bench, "waits", 13).await?, "the ALTER is only saved");
+
     bench.at_source(&["DROP TABLE waits._t_gho"]).await?;
     ensure!(may_go_back(bench, "waits", 14).await?, "the tool has given up");
+
     bench.at_source(&ghost).await?;
     bench.at_source(&["RENAME TABLE waits.t TO waits._t_del, waits._t_gho TO waits.t"]).await?;
     ensure!(may_go_back(bench, "waits", 15).await?, "only the trash table is left");
+
     bench.dmctl().ok(&["stop-task", "waits"]).await.map(drop)
 }
 
@@ -232,12 +258,14 @@ async fn incomplete_gtids_of_dm() -> Result<()> {
     let task = start(bench, "partial").await?;
     let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "partial"]).await?;
+
     let last =
         "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
     write_as_dm(bench, "partial", &format!(", binlog_gtid = {last}")).await?;
     let answer = dmctl.json(&["start-task", &task]).await?;
     refused(&answer, 60566)?;
     says(&answer, &["lacks transactions", "operate-source update"])?;
+
     let by_position = bench.file(
         "partial-source.yaml",
         &bench.source_text("src").replace("gtid: true", "gtid: false"),
@@ -246,6 +274,7 @@ async fn incomplete_gtids_of_dm() -> Result<()> {
     dmctl.ok(&["start-task", &task]).await?;
     let server = "SELECT MAX(source_uuid) FROM dm_meta.dm_applier_progress WHERE task = 'partial'";
     ensure!(bench.target.text(server).await? == bench.source.text("SELECT @@server_uuid").await?);
+
     dmctl
         .ok(&[
             "operate-source",
@@ -256,6 +285,7 @@ async fn incomplete_gtids_of_dm() -> Result<()> {
     bench.add_rows("partial", 10, 1).await?;
     bench.same_rows("partial").await?;
     super::updates::until_all_gtids(&bench.source, &bench.target, "partial", "src").await?;
+
     dmctl.ok(&["stop-task", "partial"]).await.map(drop)
 }
 
@@ -272,19 +302,23 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
             ])
             .await
     };
+
     bench.source.execute_as_root(&["SET GLOBAL gtid_strict_mode = OFF"]).await?;
     bench.create_source("src").await?;
+
     let task = start(bench, "low").await?;
     let dmctl = bench.dmctl();
     write(77, 900_000, "CREATE TABLE low.keyless (v INT)").await?;
     until_copied(bench, "low").await?;
     dmctl.ok(&["stop-task", "low"]).await?;
+
     // DM has written this row, and was killed.
     let insert = "INSERT INTO low.t VALUES (7, 'twice')";
     write(78, 500, insert).await?;
     bench.at_target(&[insert]).await?;
     write_as_dm(bench, "low", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''").await?;
     says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["safe mode"])?;
+
     // DM cannot have written this one.
     write(79, 100, "INSERT INTO low.keyless VALUES (1)").await?;
     until_copied(bench, "low").await?;
@@ -293,9 +327,11 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     // DM has read a server with other positions.
     dmctl.ok(&["stop-task", "low"]).await?;
     write(79, 101, "INSERT INTO low.t VALUES (8, 'elsewhere')").await?;
+
     let elsewhere =
         ", binlog_name = 'other.000900', exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
     write_as_dm(bench, "low", elsewhere).await?;
+
     says(
         &dmctl.json(&["start-task", &task]).await?["msg"],
         &["60566", "another server", "--accept-replay"],
@@ -309,6 +345,7 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
 
     // This task has read another server. DM has gone on here, to a lower number of a new server id.
     dmctl.ok(&["stop-task", "low"]).await?;
+
     let progress = async |set: &str| {
         bench
             .at_target(&[&format!(
@@ -316,9 +353,11 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
             )])
             .await
     };
+
     let insert = "INSERT INTO low.keyless VALUES (2)";
     write(80, 5, insert).await?;
     bench.at_target(&[insert]).await?;
+
     let end = end_of_log(&bench.source).await?.position;
     let at_end = ["", "exit_safe_"].map(|it| {
         format!(
@@ -326,10 +365,12 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
             end.file, end.offset
         )
     });
+
     write_as_dm(bench, "low", &at_end.concat()).await?;
     progress("source_uuid = 'former', low_watermark_gtid = '0-81-1;0-80-5'").await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "is before the progress"])?;
     progress("low_watermark_gtid = '0-81-1'").await?;
+
     says(
         &dmctl.json(&["start-task", &task]).await?["msg"],
         &["60565", "cannot be determined", "--accept-replay"],
@@ -339,6 +380,7 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
         &["No change is repeated"],
     )?;
     until_copied(bench, "low").await?;
+
     dmctl.ok(&["stop-task", "low"]).await?;
     write_as_dm(bench, "low", &at_end.concat()).await?;
     progress("source_uuid = 'former', low_watermark_gtid = '0-79-101'").await?;
@@ -350,6 +392,7 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     // the task stands.
     dmctl.ok(&["pause-task", "low"]).await?;
     write(80, 7, "INSERT INTO low.keyless VALUES (3)").await?;
+
     let moved = bench
         .file("low-source.yaml", &bench.source_text("src").replace("127.0.0.1", "localhost"))?;
     progress("low_watermark_gtid = '0-80-6'").await?;
@@ -359,5 +402,6 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     )?;
     progress("low_watermark_gtid = '0-80-5'").await?;
     dmctl.ok(&["operate-source", "update", &moved]).await?;
+
     dmctl.ok(&["stop-task", "low"]).await.map(drop)
 }

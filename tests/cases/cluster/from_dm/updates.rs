@@ -27,6 +27,7 @@ pub(super) async fn until_all_gtids(
         "SELECT low_watermark_gtid FROM dm_meta.dm_applier_progress \
          WHERE task = '{task}' AND source = '{id}'"
     );
+
     wait::until(&format!("the GTIDs {wanted}"), SOON, || async {
         let stored = rows(target, &sql).await?;
         ensure!(stored.contains(&wanted), "{stored:?}");
@@ -47,8 +48,10 @@ async fn updates_of_a_task() -> Result<()> {
             )
             .await
     };
+
     bench.create_source("changed").await?;
     bench.make_rows("changed", 3).await?;
+
     let text = bench.task("changed", "all", &["changed"], "changed");
     let filter =
         "filters: [{schema-pattern: changed, table-pattern: t, events: [delete], action: Ignore}]";
@@ -58,11 +61,13 @@ async fn updates_of_a_task() -> Result<()> {
     dmctl.ok(&["start-task", &bench.file("changed.yaml", &text)?]).await?;
     refused(&update(&text.replace("threads: 2", "where: 'id > 1'"), &[]).await?, 60321)?;
     refused(&dmctl.json(&["operate-source", "update", &filtered]).await?, 60321)?;
+
     gate.open().await?;
     wait::until("the end of the copy", SOON, || async {
         dmctl.ok(&["operate-source", "update", &filtered]).await.map(Some)
     })
     .await?;
+
     bench
         .at_source(&[
             "DELETE FROM changed.t WHERE id = 1",
@@ -81,6 +86,7 @@ async fn updates_of_a_task() -> Result<()> {
         )?;
         refused(&update(&mistyped, flags).await?, 26005)?;
     }
+
     ensure!(bench.epochs("changed").await? == epochs, "a refused update has restarted the task");
 
     let routed = text
@@ -89,6 +95,7 @@ async fn updates_of_a_task() -> Result<()> {
         + "routes: {r: {schema-pattern: changed, table-pattern: t, target-schema: changed, \
            target-table: u}}";
     refused(&update(&routed, &[]).await?, 60321)?;
+
     dmctl.ok(&["pause-task", "changed"]).await?;
     bench
         .at_target(&[
@@ -96,6 +103,7 @@ async fn updates_of_a_task() -> Result<()> {
             "INSERT INTO changed.u VALUES (5, 'in the way')",
         ])
         .await?;
+
     says(&update(&routed, &[]).await?, &[r#""result":true"#])?;
     dmctl.ok(&["resume-task", "changed"]).await?;
     bench.add_rows("changed", 5, 1).await?;
@@ -115,6 +123,7 @@ async fn updates_of_a_task() -> Result<()> {
         let out = dmctl.run(&[command, &["chnaged"]].concat()).await?;
         ensure!(out.stderr == "Did you mean `changed`?\n", "{out:?}");
     }
+
     dmctl.ok(&["stop-task", "changed"]).await?;
     dmctl.ok(&["operate-source", "stop", "changed"]).await.map(drop)
 }
@@ -125,12 +134,15 @@ async fn other_rules_during_a_copy() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let file = |text: &str| bench.file("half.yaml", text);
+
     for schema in ["half", "half_gone", "half_more"] {
         bench.make_rows(schema, 3).await?;
     }
+
     let like =
         |table: &str| format!("CREATE TABLE {table} (PRIMARY KEY (id)) SELECT * FROM half.t");
     bench.at_source(&[&like("half.u"), &like("half_gone.u")]).await?;
+
     let text = bench.task("half", "all", &["src"], "half").replace("threads: 2", "threads: 4");
     let with = |schema: &str| text.replace("[\"half\"]", &format!("[half, {schema}]"));
     let gate = Gate::close_to_table(&bench.target, "half", "u").await?;
@@ -138,10 +150,12 @@ async fn other_rules_during_a_copy() -> Result<()> {
                  FOR EACH ROW IF NEW.state <> 'planned' \
                  AND NEW.src_table = 'u' THEN SIGNAL SQLSTATE '45000'; END IF";
     bench.target.execute_as_root(&[fails]).await?;
+
     dmctl
         .ok(&["start-task", &file(&with("half_gone").replace("pool-size: 2", "pool-size: 4"))?])
         .await?;
     until_target_has(bench, "SELECT COUNT(*) FROM half.t", &["3"]).await?;
+
     gate.open().await?;
     bench.wait_error("half").await?;
     dmctl.ok(&["stop-task", "half"]).await?;
@@ -169,6 +183,7 @@ async fn other_rules_during_a_copy() -> Result<()> {
             + "filters: {f: {schema-pattern: half, table-pattern: t, events: [delete], \
                action: Ignore}}"
     };
+
     let changes = [
         "DELETE FROM half.t WHERE id = 1",
         "DELETE FROM half.u WHERE id = 1",
@@ -186,10 +201,12 @@ async fn other_rules_during_a_copy() -> Result<()> {
         dmctl.ok(&["config", "task", "update", &longer]).await.map(Some)
     })
     .await?;
+
     bench.same_rows("half_more").await?;
     dmctl.ok(&["stop-task", "half"]).await?;
     dmctl.ok(&["start-task", "--remove-meta", &file(&routed)?]).await?;
     bench.same_table("half", "half_moved").await?;
+
     dmctl.ok(&["stop-task", "half"]).await.map(drop)
 }
 
@@ -203,15 +220,18 @@ async fn updates_of_the_address() -> Result<()> {
     let update = async |text: String| {
         dmctl.json(&["operate-source", "update", &bench.file("moving.yaml", &text)?]).await
     };
+
     let by_gtid = |server| source_text("moving", server);
     let by_position = |server| by_gtid(server).replace("gtid: true", "gtid: false");
     let is_done = [r#""result":true"#, r#""source":"moving""#];
+
     dmctl
         .ok(&["operate-source", "create", &bench.file("moving.yaml", &by_position(&bench.source))?])
         .await?;
     bench.make_rows("moving", 1).await?;
     bench.start_task("moving", "all", &["moving"], "moving").await?;
     bench.same_rows("moving").await?;
+
     bench
         .at_source(&[
             "XA START 'm'",
@@ -227,6 +247,7 @@ async fn updates_of_the_address() -> Result<()> {
     dmctl.ok(&["pause-task", "moving"]).await?;
     refused(&update(by_position(&other)).await?, 60662)?;
     refused(&update(by_gtid(&other)).await?, 60662)?;
+
     // The set must be that of the position, not of the source's end.
     bench.add_rows("moving", 3, 1).await?;
     says(
@@ -238,6 +259,7 @@ async fn updates_of_the_address() -> Result<()> {
     until_all_gtids(&bench.source, &bench.target, "moving", "moving").await?;
 
     refused(&update(by_gtid(&other)).await?, 60663)?;
+
     // as a replica that was restored from a backup
     other
         .execute(&[
@@ -245,6 +267,7 @@ async fn updates_of_the_address() -> Result<()> {
             "CREATE TABLE moving.t (id INT PRIMARY KEY, v VARCHAR(64))",
         ])
         .await?;
+
     let executed = bench.source.text("SELECT @@gtid_executed").await?;
     other
         .execute(&[
@@ -261,13 +284,16 @@ async fn updates_of_the_address() -> Result<()> {
     dmctl.ok(&["stop-task", "moving"]).await?;
     says(&update(by_position(&other)).await?, &is_done)?;
     bench.at_target(&["DROP DATABASE moving"]).await?;
+
     let task =
         bench.file("moving-task.yaml", &bench.task("moving", "all", &["moving"], "moving"))?;
     dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
     bench.wait_stage("moving", "Running", "Sync").await?;
+
     other.execute(&["INSERT INTO moving.t VALUES (5, 'by position')"]).await?;
     until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["2"]).await?;
     dmctl.ok(&["pause-task", "moving"]).await?;
+
     let mode = |mode| format!("SET GLOBAL gtid_mode = {mode}");
     other.execute(&[&mode("ON_PERMISSIVE"), &mode("OFF_PERMISSIVE")]).await?;
     other
@@ -277,6 +303,7 @@ async fn updates_of_the_address() -> Result<()> {
             &mode("ON"),
         ])
         .await?;
+
     says(&update(by_gtid(&other)).await?, &is_done)?;
     dmctl.json(&["resume-task", "moving"]).await?;
     says(&bench.wait_error("moving").await?, &["36069", "anonymous transaction"])?;
@@ -284,6 +311,7 @@ async fn updates_of_the_address() -> Result<()> {
     dmctl.ok(&["resume-task", "moving"]).await?;
     until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["3"]).await?;
     other.execute(&[&mode("ON")]).await?;
+
     // A position in the newest file has no anonymous transaction near it.
     other.execute(&["INSERT INTO moving.t VALUES (7, 'with a GTID')"]).await?;
     until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["4"]).await?;
@@ -291,5 +319,6 @@ async fn updates_of_the_address() -> Result<()> {
     dmctl.ok(&["resume-task", "moving"]).await?;
     until_all_gtids(&other, &bench.target, "moving", "moving").await?;
     dmctl.ok(&["stop-task", "moving"]).await?;
+
     dmctl.ok(&["operate-source", "stop", "moving"]).await.map(drop)
 }

@@ -25,11 +25,13 @@ pub(super) async fn check_all(servers: &Servers) -> Result<()> {
         exchange_everything(&mut conn).await?;
         assert_eq!(port(&mut conn).await?, servers.target.port());
     }
+
     standby_follows_reset_and_change_of_user(servers).await?;
     batch_is_one_command_if_both_servers_allow_it(servers).await?;
     if servers.source.version().kind == ServerKind::MariaDb {
         session_survives_a_refused_change_of_user(servers).await?;
     }
+
     kill_finds_a_moved_session(servers).await?;
     kill_through_another_proxy_spares_strangers(servers).await?;
     pipeline_is_split_after_the_commit(servers).await
@@ -60,8 +62,10 @@ async fn standby_follows_reset_and_change_of_user(servers: &Servers) -> Result<(
     proxy.handle.prepare(PATIENT);
     proxy.survey().await;
     assert!(reset.reset().await?);
+
     changed.change_user(ChangeUserOpts::new().with_user(Some("clerk".into()))).await?;
     proxy.move_to(Side::Target).await?;
+
     for (conn, account) in [(&mut reset, "app@%"), (&mut changed, "clerk@%")] {
         let expected = (true, account.to_owned(), "shop".to_owned(), servers.target.port());
         assert_eq!(
@@ -69,6 +73,7 @@ async fn standby_follows_reset_and_change_of_user(servers: &Servers) -> Result<(
             value(conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?
         );
     }
+
     Ok(())
 }
 
@@ -78,6 +83,7 @@ async fn batch_is_one_command_if_both_servers_allow_it(servers: &Servers) -> Res
         .all(|server| server.version().kind == ServerKind::MariaDb);
     let proxy = servers.proxy().await?;
     let mut conn = proxy.session("DO 1").await?;
+
     for has_moved in [false, true] {
         if has_moved {
             proxy.move_to(Side::Target).await?;
@@ -87,6 +93,7 @@ async fn batch_is_one_command_if_both_servers_allow_it(servers: &Servers) -> Res
         conn.query_drop("DELETE FROM notes WHERE body = 'batch'").await?;
         assert_eq!(conn.affected_rows(), 3);
     }
+
     Ok(())
 }
 
@@ -96,12 +103,14 @@ async fn session_survives_a_refused_change_of_user(servers: &Servers) -> Result<
     let wrong =
         ChangeUserOpts::new().with_user(Some("clerk".into())).with_pass(Some("wrong".into()));
     assert!(conn.change_user(wrong).await.is_err());
+
     proxy.move_to(Side::Target).await?;
     let expected = (true, "app@%".to_owned(), "shop".to_owned(), servers.target.port());
     assert_eq!(
         expected,
         value(&mut conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?
     );
+
     Ok(())
 }
 
@@ -111,29 +120,35 @@ async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
     for _ in 0..20 {
         servers.source.root().await?.disconnect().await?;
     }
+
     let proxy = servers.proxy().await?;
     let mut victim = proxy.session("DO 1").await?;
     let id = victim.id();
     proxy.move_to(Side::Target).await?;
     let mut killer = proxy.session("DO 1").await?;
+
     // A greeting from the target has the server's id, with one bit inverted.
     while killer.id() ^ (1 << 30) < id {
         killer = proxy.session("DO 1").await?;
     }
     assert_ne!(killer.id(), id);
+
     let kill = async {
         connections(&servers.target, "info = 'SELECT SLEEP(600)'", 1).await?;
         killer.query_drop(format!("KILL QUERY {id}")).await?;
         connections(&servers.target, "info = 'SELECT SLEEP(600)'", 0).await
     };
+
     // Some servers answer an interrupted SLEEP() with an error.
     tokio::try_join!(kill, async { Ok(victim.query_drop("SELECT SLEEP(600)").await.ok()) })?;
+
     // Once the killer has read that it has the same id, nobody can say which session is meant.
     if value::<u64>(&mut killer, "SELECT CONNECTION_ID()").await? == u64::from(id) {
         let refusal = proxy.session(&format!("KILL {id}")).await.unwrap_err();
         assert!(refusal.to_string().contains("Unknown thread id"), "{refusal}");
         killer.ping().await?;
     }
+
     Ok(victim.ping().await?)
 }
 
@@ -159,31 +174,39 @@ async fn pipeline_is_split_after_the_commit(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).await?;
     read(&mut client).await?;
+
     let login =
         [&[5, 0xa2, 0x0f, 0, 0, 0, 0, 1, 45][..], &[0; 23], b"root\0\0mysql_native_password\0"]
             .concat();
     client.write_all(&frame(1, &login)).await?;
+
     if read(&mut client).await?[0] == 0xfe {
         client.write_all(&frame(3, &[])).await?;
         read(&mut client).await?;
     }
+
     let [begin, insert, commit] = ["BEGIN", "INSERT INTO shop.notes VALUES ('piped')", "COMMIT"]
         .map(|sql| frame(0, &[b"\x03", sql.as_bytes()].concat()));
     client.write_all(&begin).await?;
     read(&mut client).await?;
+
     let hold = proxy.hold(PATIENT);
     client.write_all(&[&insert[..], &commit, &insert, &insert[..9]].concat()).await?;
     hold.await?;
     proxy.handle.forward(Side::Target);
     client.write_all(&insert[9..]).await?;
+
     for _ in 0..4 {
         assert_eq!(read(&mut client).await?[0], 0);
     }
+
     let count = "SELECT COUNT(*) FROM shop.notes WHERE body = 'piped'";
     assert_eq!([servers.source.number(count).await?, servers.target.number(count).await?], [1, 2]);
+
     // A packet that begins no command ends the session.
     client.write_all(&frame(7, b"\x03")).await?;
     assert!(read(&mut client).await.is_err());
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ impl Servers {
     ) -> Result<Self> {
         let (_, n_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, n_files, n_files)?;
+
         let certificates = Certificates::new()?;
         let (source, target) =
             tokio::try_join!(certificates.start(source.into()), certificates.start(target.into()))?;
@@ -61,10 +62,12 @@ impl Servers {
                 "GRANT ALL ON shop.* TO app, clerk",
             ];
             server.execute_as_root(&statements).await?;
+
             if server.version() != Version::TIDB {
                 server.execute_as_root(&["SET GLOBAL local_infile = 1"]).await?;
             }
         }
+
         Ok(Self { source, target, certificates })
     }
 
@@ -76,21 +79,25 @@ impl Servers {
         let recorder = tap.map(|tap| {
             Arc::new(move || tap.recorder()) as Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>
         });
+
         let tls = ServerTls::Required(self.certificates.client()?);
         let [source, target] = [&self.source, &self.target].map(|server| login::Server {
             address: format!("127.0.0.1:{}", server.port()),
             tls: tls.clone(),
         });
+
         let authenticator = Authenticator::new(ClientTls::SelfSigned)?;
         authenticator.set_passwords(
             ["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into(),
         );
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let drain = CancellationToken::new();
         let (service, handle) =
             Service::new(listener, Options { source, target, authenticator, recorder });
         handle.forward(Side::Source);
+
         Ok(Proxy {
             handle,
             port,

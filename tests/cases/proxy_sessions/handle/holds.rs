@@ -17,6 +17,7 @@ pub(super) async fn check_all(servers: &Servers) -> Result<()> {
     held_command_expires_unexecuted(servers).await?;
     session_that_is_not_held_never_moves(servers).await?;
     silent_client_does_not_prevent_a_hold(servers).await?;
+
     drain_waits_for_the_commit(servers).await
 }
 
@@ -33,21 +34,27 @@ async fn transaction_finishes_first_and_newcomers_wait(servers: &Servers) -> Res
     let mut hold = proxy.hold(PATIENT).boxed();
     let cutover = async {
         writer.query_drop("INSERT INTO notes VALUES ('early')").await?;
+
         // An error says nothing about the transaction.
         assert!(writer.query_drop("INSERT INTO notes VALUES (1, 2)").await.is_err());
         assert!(poll!(&mut hold).is_pending());
+
         writer.query_drop("COMMIT").await?;
         assert_eq!(hold.await?.connections, ids);
+
         // Neither of these releases it.
         proxy.handle.prepare(PATIENT);
         assert_eq!(proxy.survey().await.len(), 2);
         assert_eq!(notes(servers, "late").await?, [0, 0]);
         proxy.handle.forward(Side::Target);
+
         Ok(())
     };
+
     let late = "INSERT INTO notes VALUES ('late')";
     tokio::try_join!(async { Ok(idle.query_drop(late).await?) }, proxy.session(late), cutover)?;
     assert_eq!([notes(servers, "early").await?, notes(servers, "late").await?], [[2, 0], [0, 2]]);
+
     Ok(())
 }
 
@@ -66,13 +73,16 @@ async fn transaction_may_wait_for_another_session(servers: &Servers) -> Result<(
                 outer.query_drop("COMMIT").await?;
                 anyhow::Ok(inner)
             };
+
             let (_, mut inner) = tokio::try_join!(hold, application)?;
             proxy.handle.forward(Side::Target);
             anyhow::Ok(Some([port(&mut outer).await?, port(&mut inner).await?]))
         };
         assert_eq!(wait::until("a hold", LIMIT, completes).await?, [servers.target.port(); 2]);
     }
+
     assert_eq!([notes(servers, "outer").await?[1], notes(servers, "inner").await?[1]], [0, 0]);
+
     Ok(())
 }
 
@@ -85,10 +95,12 @@ async fn pinned_sessions_are_named_and_closed_only_on_request(servers: &Servers)
         ("BEGIN; INSERT INTO notes VALUES ('open')", "open transaction"),
         ("PREPARE s FROM 'SELECT * FROM behind'", "error 1146"),
     ];
+
     let mut pinned = Vec::new();
     for (sql, _) in cases {
         pinned.push(proxy.session(sql).await?);
     }
+
     let mut free = proxy.session("SELECT * FROM notes").await?;
     let census = proxy.survey().await;
     for (report, (_, reason)) in census.iter().zip(cases) {
@@ -98,6 +110,7 @@ async fn pinned_sessions_are_named_and_closed_only_on_request(servers: &Servers)
         );
         assert!(report.user == "app" && report.standby_connection.is_some(), "{report:?}");
     }
+
     assert_eq!(
         (&census[4].obstacle, &census[4].tables),
         (&None, &vec![("shop".into(), "notes".into())])
@@ -111,11 +124,14 @@ async fn pinned_sessions_are_named_and_closed_only_on_request(servers: &Servers)
 
     let closing = async || proxy.hold(Policy { closes_pinned: true, ..BRIEF }).await.map(Some);
     assert_eq!(wait::until("a hold", LIMIT, closing).await?.closed.len(), cases.len());
+
     proxy.handle.forward(Side::Target);
     assert_eq!(port(&mut free).await?, servers.target.port());
+
     for conn in &mut pinned {
         assert!(conn.ping().await.is_err());
     }
+
     Ok(())
 }
 
@@ -128,10 +144,12 @@ async fn idle_transaction_moves_on_request(servers: &Servers) -> Result<()> {
             .as_ref()
             .is_some_and(|obstacle| obstacle.is_idle_transaction)
     );
+
     proxy.hold(Policy { moves_idle_transactions: true, ..PATIENT }).await?;
     proxy.handle.forward(Side::Target);
     conn.query_drop("INSERT INTO notes VALUES ('undone'); ROLLBACK").await?;
     assert_eq!(notes(servers, "undone").await?, [0, 0]);
+
     // The former connection has released its metadata lock.
     servers
         .source
@@ -143,6 +161,7 @@ async fn held_command_expires_unexecuted(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut busy = proxy.session("DO 1").await?;
     let mut idle = proxy.session("DO 1").await?;
+
     proxy
         .handle
         .hold(Hold { cutover: 1, attempt: 1, policy: PATIENT, max_wait_ms: 50 })
@@ -150,13 +169,16 @@ async fn held_command_expires_unexecuted(servers: &Servers) -> Result<()> {
         .unwrap();
     let error = busy.query_drop("INSERT INTO notes VALUES ('expired')").await.unwrap_err();
     assert!(error.to_string().contains("was not executed"), "{error}");
+
     let error = proxy.session("DO 1").await.unwrap_err();
     assert!(error.to_string().contains("which server is active"), "{error}");
+
     proxy.handle.forward(Side::Target);
     assert_eq!(
         (port(&mut idle).await?, notes(servers, "expired").await?),
         (servers.target.port(), [0, 0])
     );
+
     Ok(())
 }
 
@@ -182,6 +204,7 @@ async fn silent_client_does_not_prevent_a_hold(servers: &Servers) -> Result<()> 
     let proxy = servers.proxy().await?;
     let mut silent = TcpStream::connect(("127.0.0.1", proxy.port)).await?;
     silent.read_u8().await?;
+
     // The first hold: before the next, a scanner would have connected again.
     let held = proxy.hold(BRIEF).await?;
     assert_eq!(held.connections.len(), 1);
@@ -195,8 +218,10 @@ async fn drain_waits_for_the_commit(servers: &Servers) -> Result<()> {
     proxy.drain.cancel();
     connections(&servers.source, &format!("id = {}", idle.id()), 0).await?;
     assert!(value::<bool>(&mut writer, "SELECT @@in_transaction").await?);
+
     writer.query_drop("COMMIT").await?;
     proxy.service.await?;
     assert_eq!(notes(servers, "drained").await?, [1, 0]);
+
     Ok(())
 }

@@ -22,6 +22,7 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
         let opts = proxy.opts(if client % 7 == 0 { tls("app") } else { plain("app") });
         writers.push(write(Conn::new(opts.clone()).await?, opts, client, stop.clone()));
     }
+
     let writers = try_join_all(writers.into_iter().map(async |writer| tokio::spawn(writer).await?));
     let cutovers = async {
         let mut side = Side::Source;
@@ -29,22 +30,28 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
         let mut passive = &servers.target;
         let count = "SELECT COUNT(*) FROM shop.orders";
         let mut n_passive_rows = 0;
+
         for _ in 0..N_MOVES {
             proxy.handle.prepare(PATIENT);
             proxy.survey().await;
             proxy.hold(PATIENT).await?;
+
             let n_rows = active.number(count).await?;
             ensure!(
                 passive.number(count).await? == n_passive_rows,
                 "a client has written after its hold"
             );
+
             (side, active, passive, n_passive_rows) = (side.other(), passive, active, n_rows);
             proxy.handle.forward(side);
         }
+
         ensure!(n_passive_rows > 0);
         stop.cancel();
+
         Ok(())
     };
+
     let (acknowledged, ()) = tokio::try_join!(writers, cutovers)?;
     let mut rows: Vec<(u32, u32)> =
         servers.source.root().await?.query("SELECT * FROM shop.orders").await?;
@@ -52,6 +59,7 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
     rows.sort_unstable();
     ensure!(rows == acknowledged.concat(), "the servers' rows are not the acknowledged ones");
     assert_eq!(proxy.handle.counters().n_closed, 0);
+
     Ok(())
 }
 
@@ -65,6 +73,7 @@ async fn write(
 ) -> Result<Vec<(u32, u32)>> {
     let mut rows = Vec::new();
     conn.query_drop(format!("SET @number = 0, autocommit = {}", u8::from(client % 3 != 2))).await?;
+
     for number in (1..).take_while(|_| !stop.is_cancelled()) {
         conn.query_drop("SET @number = @number + 1").await?;
         if client.is_multiple_of(30) {
@@ -80,8 +89,10 @@ async fn write(
             conn.exec_drop("INSERT INTO orders VALUES (?, @number)", (client,)).await?;
             conn.query_drop("COMMIT").await?;
         }
+
         rows.push((client, number));
     }
+
     Ok(rows)
 }
 
@@ -94,9 +105,11 @@ pub(super) async fn slow_reader_slows_its_server(servers: &Servers) -> Result<()
         conn.query_iter("SELECT REPEAT('x', 1000) FROM seq_1_to_1000000").await.map(drop)?;
         conns.push(conn);
     }
+
     connections(&servers.source, "user = 'app'", 0).await?;
     let sent = "SELECT variable_value FROM information_schema.global_status \
                 WHERE variable_name = 'BYTES_SENT'";
+
     // Each result has 1 GB. The kernel's socket buffers take some of it.
     ensure!(servers.source.number(sent).await? < 200 << 20);
     proxy.session("DO 1").await.map(drop)
@@ -109,14 +122,17 @@ pub(super) async fn idle_connections_move(servers: &Servers) -> Result<()> {
     proxy.handle.prepare(PATIENT);
     proxy.survey().await;
     assert_eq!(proxy.hold(PATIENT).await?.connections.len(), N_IDLE);
+
     proxy.handle.forward(Side::Target);
     for conn in &mut conns {
         assert_eq!(port(conn).await?, servers.target.port());
     }
+
     drop(conns);
     wait::until("no session", LIMIT, async || {
         Ok((proxy.handle.counters().n_sessions == 0).then_some(()))
     })
     .await?;
+
     connections(&servers.source, "user = 'app'", 0).await
 }

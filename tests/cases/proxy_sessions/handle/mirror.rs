@@ -39,6 +39,7 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
                 BEGIN INSERT INTO shop.notes VALUES ('trap'); RETURN 1; END";
     let mut attacks =
         vec!["SELECT trap()", "SET @a = shop.trap()", "SELECT * FROM trapped", "DO trap()"];
+
     for server in [&servers.source, &servers.target]
         .into_iter()
         .filter(|server| server.version() != Version::TIDB)
@@ -47,6 +48,7 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
             .execute_as_root(&[trap, "CREATE VIEW shop.trapped AS SELECT shop.trap() AS n"])
             .await?;
     }
+
     let has_sequence = [&servers.source, &servers.target]
         .iter()
         .all(|server| server.kind() == ServerKind::MariaDb);
@@ -56,6 +58,7 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
         }
         attacks.extend(["SELECT NEXTVAL(shop.numbers)", "SET @a = NEXT VALUE FOR shop.numbers"]);
     }
+
     attacks.extend([
         "SELECT 1 /*! , shop.trap() */",
         "SELECT 2 /*M! , shop.trap() */",
@@ -78,11 +81,13 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
         "SELECT number FROM orders FOR UPDATE",
         "SELECT client FROM orders",
     ]);
+
     let mirrored = Mirrored::start(servers).await?;
     let mut conn = mirrored.proxy.session("DO 0").await?;
     for sql in attacks {
         conn.query_drop(sql).await.context(sql)?;
     }
+
     conn.exec_drop("SELECT shop.trap(), ?", (1,)).await?;
     conn.exec_drop("SELECT ?", ("', shop.trap() -- ",)).await?;
     conn.ping().await?;
@@ -92,12 +97,14 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     ensure!(digest(&result, "SELECT client")?.target.is_some(), "{result:#?}");
     ensure!(digest(&result, "FOR UPDATE")?.target.is_none(), "{result:#?}");
     ensure!(result.digests.iter().all(|digest| digest.errors.is_empty()), "{result:#?}");
+
     let target = &servers.target;
     target.execute_as_root(&[LOCK_WAIT, "ALTER TABLE shop.orders COMMENT 'free'"]).await?;
     ensure!(target.number("SELECT COUNT(*) FROM shop.orders").await? == N_TARGET_ROWS);
     ensure!(target.number("SELECT COUNT(*) FROM shop.notes").await? == 0);
     ensure!(target.number("SELECT GET_LOCK('mirrored', 0)").await? == 1);
     ensure!(!has_sequence || target.number("SELECT NEXTVAL(shop.numbers)").await? == 1);
+
     mirrored.finish().await?;
     conn.disconnect().await?;
     connections(target, "user = 'app'", 0).await
@@ -110,18 +117,22 @@ async fn refusals_are_found_and_short_sessions_are_tried(
     servers.target.execute_as_root(&["REVOKE INSERT ON shop.* FROM clerk"]).await?;
     let mirrored = Mirrored::idle(servers).await?;
     let mut pooled = Conn::new(mirrored.proxy.opts(plain("clerk"))).await?;
+
     // The pool has configured its connection before the mirror begins.
     let (sets, others): (Vec<&str>, Vec<&str>) =
         refused.iter().copied().partition(|sql| sql.starts_with("SET"));
     for sql in sets {
         pooled.query_drop(sql).await?;
     }
+
     pooled.ping().await?;
     mirrored.mirror.obey(order()).await?;
     pooled.exec_drop("INSERT INTO notes VALUES (?)", ("note",)).await?;
+
     for sql in others {
         pooled.query_drop(sql).await?;
     }
+
     pooled.ping().await?;
     for number in 0..20 {
         let mut short = mirrored.proxy.session("SET NAMES utf8mb4").await?;
@@ -136,12 +147,14 @@ async fn refusals_are_found_and_short_sessions_are_tried(
         matches!(&errors[..], [error] if error.number == 1142 && error.user == "clerk"),
         "{result:#?}"
     );
+
     let n_refused = result.digests.iter().filter(|digest| !digest.errors.is_empty()).count();
     ensure!(n_refused == 1 + refused.len(), "{result:#?}");
     ensure!(
         digest(&result, "WHERE number = ? LIMIT ?")?.calls >= 18 && result.dropped == 0,
         "{result:#?}"
     );
+
     Ok(pooled.disconnect().await?)
 }
 
@@ -150,6 +163,7 @@ async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
     let target = &servers.target;
     let is_endless = "user = 'app' AND info LIKE '%endless%'";
     let count = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE {is_endless}");
+
     // The client's own limit must not replace the mirror's.
     let no_limit = match servers.source.kind() {
         ServerKind::MariaDb => "SET max_statement_time = 0",
@@ -163,6 +177,7 @@ async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
         Ok((n_running > Some(0)).then_some(()))
     })
     .await?;
+
     target.execute_as_root(&[LOCK_WAIT, "ALTER TABLE shop.orders ADD COLUMN note INT"]).await?;
     connections(target, is_endless, 0).await?;
 
@@ -173,26 +188,31 @@ async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
         endless.source_plan.contains("select_type") && endless.target_plan.lines().count() > 4,
         "{result:#?}"
     );
+
     Ok(())
 }
 
 async fn hanging_target_stops_no_client(servers: &Servers) -> Result<()> {
     let mirrored = Mirrored::start(servers).await?;
     servers.target.freeze()?;
+
     let mut conn = mirrored.proxy.session("DO 0").await?;
     while mirrored.poll().await?.dropped == 0 {
         for _ in 0..100 {
             conn.query_drop("SELECT client FROM orders LIMIT 1").await?;
         }
     }
+
     mirrored.proxy.handle.prepare(BRIEF);
     let ended = || async { Ok(Some(mirrored.poll().await?).filter(|result| result.ended)) };
     let result = wait::until("the end of the mirror", LIMIT, ended).await?;
+
     servers.target.thaw()?;
     ensure!(
         result.interruption == "a cutover has begun" && result.digests.is_empty(),
         "{result:#?}"
     );
+
     Ok(())
 }
 
@@ -237,6 +257,7 @@ fn order() -> MirrorOrder {
         view_definition: view.map(str::to_owned),
     };
     let trapped = object("trapped", Some("select `shop`.`trap`() AS `n`"));
+
     // DM may be unable to list the stored functions.
     let objects = Some(MirrorObjects {
         relations: vec![object("orders", None), object("notes", None), trapped],
@@ -244,6 +265,7 @@ fn order() -> MirrorOrder {
     });
     let catalog =
         MirrorCatalog { source: objects.clone(), target: objects, ..MirrorCatalog::default() };
+
     MirrorOrder { id: 1, percent: 100, catalog: Some(catalog), finish: false }
 }
 

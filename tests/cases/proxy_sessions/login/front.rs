@@ -53,6 +53,7 @@ impl Certificates {
         let files =
             [("ca", &self.authority.ca()), ("cert", &self.signed.cert), ("key", &self.signed.key)];
         let mut options = ServerOptions::default();
+
         if version == Version::TIDB {
             let config = self.folder.path().join("tidb.toml");
             fs::write(
@@ -68,6 +69,7 @@ impl Certificates {
                 .extend(files.map(|(name, path)| format!("--ssl-{name}={}", path.display())));
             options.extra.push("--loose-mysql-native-password=ON".into());
         }
+
         Server::start(version, options).await
     }
 
@@ -75,6 +77,7 @@ impl Certificates {
     pub(crate) fn client(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.authority.ca())?)?;
+
         let chain = vec![CertificateDer::from_pem_file(&self.signed.cert)?];
         let key = PrivateKeyDer::from_pem_file(&self.signed.key)?;
         Ok(Arc::new(
@@ -138,6 +141,7 @@ impl Front {
                 )
                 .await;
             }
+
             let (socket, _) = listener.accept().await.unwrap();
             let (client, mut server, identity) =
                 front.authenticator.accept(socket, &front.source, |id| id, || {}).await?;
@@ -145,8 +149,10 @@ impl Front {
                 server = front.authenticator.connect(&identity, &target).await?;
             }
             tokio::spawn(front.forward(client, server.stream, identity.clone()));
+
             Ok(identity)
         });
+
         Ok((port, login))
     }
 
@@ -168,6 +174,7 @@ impl Front {
                     client.read_exact(&mut header[1..]).await?;
                     let mut payload = vec![0; u32::from_le_bytes(header) as usize & 0xff_ffff];
                     client.read_exact(&mut payload).await?;
+
                     if payload[0] == COM_CHANGE_USER {
                         self.authenticator
                             .change_user(&mut client, &mut server, &mut identity, &payload)
@@ -177,6 +184,7 @@ impl Front {
                     }
                 }
             }
+
             tokio::try_join!(client.flush(), server.flush())?;
         }
     }

@@ -36,6 +36,7 @@ async fn greeted(
     let mut response = HandshakeResponse::placeholder(&greeting)
         .repeat(&greeting, &Secret::Password("secret".into()));
     response.user = user.into();
+
     Ok((socket, response, login))
 }
 
@@ -49,6 +50,7 @@ pub(super) async fn client_without_rsa_is_asked_once(server: &Server) -> Result<
         socket.shutdown().await?;
         assert_eq!(login.await?.is_ok(), expected == FAST_AUTH);
     }
+
     Ok(())
 }
 
@@ -59,6 +61,7 @@ async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
     let setup =
         ["CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL", "SET GLOBAL connect_timeout = 120"];
     server.execute_as_root(&setup).await?;
+
     let front = Front::new(&server, ServerTls::Preferred(certificates.client()?))?;
     let sql = "SELECT variable_value FROM information_schema.global_status \
                WHERE variable_name = 'ACCESS_DENIED_ERRORS'";
@@ -82,15 +85,18 @@ async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
             frame(1, &leaves_at_the_switch.encode())
         },
     ];
+
     for client in clients {
         let (mut socket, response, login) = greeted(&front, "app").await?;
         socket.write_all(&client(response)).await?;
         socket.shutdown().await?;
         assert!(login.await?.is_err());
     }
+
     front.stay(tls("app")).await?;
     assert!(timed_out.await?.unwrap_err().is_abandoned());
     assert_eq!(server.number(sql).await? - n_denied, clients.len() as u64 + 1);
+
     Ok(())
 }
 
@@ -109,6 +115,7 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
         status: 2,
         plugin,
     };
+
     let greeting = &greeting.encode()[..];
     let scripts: [(&[&[u8]], &str); 8] = [
         (&[], "connection to the server failed"),
@@ -127,6 +134,7 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
         (&[&[greeting][..], &[FAST_AUTH; 100]].concat(), "invalid packet"),
         (&[greeting, b"\xfemysql_clear_password\0"], "does not offer TLS"),
     ];
+
     for (script, expected) in scripts {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let front = Front::at(listener.local_addr()?.port(), ServerTls::Off)?;
@@ -137,17 +145,21 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
                 .write_all(&script.iter().flat_map(|packet| frame(0, packet)).collect::<Vec<_>>())
                 .await?;
             socket.shutdown().await?;
+
             let _may_be_reset = socket.read_to_end(&mut received).await;
             io::Result::Ok(received)
         };
+
         let (result, received) =
             tokio::join!(front.stay(tls("app").enable_cleartext_plugin(true)), server);
         let error = result.unwrap_err().to_string();
         assert!(error.contains(expected), "{script:?}: {error}");
         assert!(!String::from_utf8_lossy(&received?).contains("secret"));
     }
+
     let unreachable =
         Front::at(1, ServerTls::Off)?.stay(plain("app")).await.unwrap_err().to_string();
     assert!(unreachable.contains("dm-proxy: the connection to the server failed"), "{unreachable}");
+
     Ok(())
 }

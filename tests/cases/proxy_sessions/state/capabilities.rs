@@ -14,10 +14,12 @@ pub(super) fn check_all(ports: [u16; 2]) -> Result<()> {
     if to != Dialect::TiDb {
         both_servers_report_a_change_of_database(ports)?;
     }
+
     if from == Dialect::MariaDb {
         extended_metadata_keeps_its_format(ports, 0)?;
         extended_metadata_keeps_its_format(ports, DEPRECATE_EOF)?;
     }
+
     match (from, to) {
         (Dialect::MariaDb, Dialect::MariaDb) => a_bulk_execution_keeps_its_types(ports),
         (Dialect::MySql, Dialect::MySql) => attributes_hide_neither_text_nor_types(ports),
@@ -55,6 +57,7 @@ fn extended_metadata_keeps_its_format(ports: [u16; 2], capabilities: u32) -> Res
     client.run(b"\x02one")?;
     client.run(b"\x03SET @a = 7")?;
     ensure!(extended_metadata(&client.run(b"\x03SELECT JSON_OBJECT()")?)? == ["\\x01\\x04json"]);
+
     let mut client = moved(client)?;
     let commands: [&[u8]; 4] = [
         b"\x03SELECT id, name FROM t",
@@ -69,10 +72,12 @@ fn extended_metadata_keeps_its_format(ports: [u16; 2], capabilities: u32) -> Res
             command.escape_ascii()
         );
     }
+
     ensure!(
         extended_metadata(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\0\x01\x01\0\x09")?)? == [""]
     );
     ensure!(describe(&client.run(b"\x03SELECT @a + 1 v")?).ends_with("v \\x018"));
+
     Ok(())
 }
 
@@ -84,27 +89,33 @@ fn a_bulk_execution_keeps_its_types(ports: [u16; 2]) -> Result<()> {
         ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS,
     )?;
     client.run(b"\x16INSERT INTO one.t VALUES (?, 'bulk')")?;
+
     // Two rows of one TINYINT, first with its type, and then without.
     client.run(b"\xfa\x01\0\0\0\x80\0\x01\0\0\x0b\0\x0c")?;
     let mut client = moved(client)?;
     client.run(b"\xfa\x01\0\0\0\0\0\0\x0d\0\x0e")?;
+
     let ids = describe(
         &client.run(b"\x03SELECT GROUP_CONCAT(id ORDER BY id) v FROM one.t WHERE name = 'bulk'")?,
     );
     client.run(b"\x03DELETE FROM one.t WHERE name = 'bulk'")?;
     ensure!(ids.ends_with("11,12,13,14"), "{ids}");
+
     Ok(())
 }
 
 fn attributes_hide_neither_text_nor_types(ports: [u16; 2]) -> Result<()> {
     let mut client = Client::connect(ports, "app", QUERY_ATTRIBUTES)?;
+
     // The attribute `a` is a quote, which must not be read as a part of the statement.
     client.run(b"\x03\x01\x01\0\x01\xfe\0\x01a\x01'SET @kept = 7")?;
     client.run(b"\x16SELECT CONCAT(? + 0, @kept) v")?;
+
     // The parameter 5 and an attribute, with their types. Then only the parameter 6.
     let before =
         describe(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\x02\0\x01\x01\0\0\xfe\0\x01a\x05\x01z")?);
     let after = describe(&moved(client)?.run(b"\x17\x01\0\0\0\0\x01\0\0\0\x01\0\0\x06")?);
     ensure!(before.ends_with("57") && after.ends_with("67"), "{before}; {after}");
+
     Ok(())
 }

@@ -43,6 +43,7 @@ impl Socket {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(120)))?;
+
         let dialect = Dialect::of(&String::from_utf8_lossy(&read_packet(&mut stream)?.1[1..]));
         let extended = if dialect == Dialect::MariaDb { extended.bits() } else { 0 };
         let capabilities = if extended == 0 { capabilities } else { capabilities & !LONG_PASSWORD };
@@ -55,6 +56,7 @@ impl Socket {
             b"\0\0mysql_native_password\0",
         ];
         stream.write_all(&frame(&login.concat(), 1))?;
+
         loop {
             let (sequence, reply) = read_packet(&mut stream)?;
             ensure!(reply[0] != 0xff, "{}", reply.escape_ascii());
@@ -88,6 +90,7 @@ impl Client {
         let capabilities = CAPABILITIES | more_capabilities;
         let (active, from) = Socket::log_in(ports[0], user, capabilities, extended)?;
         let (other, to) = Socket::log_in(ports[1], user, capabilities, extended)?;
+
         Ok(Self {
             session: SessionTracker::new(capabilities, from, None).with_extended(extended),
             dialects: [from, to],
@@ -103,11 +106,13 @@ impl Client {
         let mut input = &request[..];
         let mut output = Vec::new();
         let mut response = Vec::<u8>::new();
+
         while !input.is_empty() {
             if self.session.on_client(&mut input, &mut output, &|id| id)? == Step::Prelude {
                 finish(self.session.prelude(socket, &mut output))?;
             }
         }
+
         socket.0.write_all(&output)?;
         while !self.session.is_idle() {
             let mut received = Vec::new();
@@ -118,6 +123,7 @@ impl Client {
             ensure!(!self.session.is_idle(), "the session is idle before the response has ended");
             response.extend_from_slice(&self.session.on_server(std::slice::from_mut(last))?);
         }
+
         let mut rest = &response[..];
         let mut packets = Vec::new();
         while !rest.is_empty() {
@@ -128,6 +134,7 @@ impl Client {
             );
             packets.push(packet);
         }
+
         Ok(packets)
     }
 

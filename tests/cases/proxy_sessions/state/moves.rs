@@ -19,10 +19,12 @@ pub(super) fn check_all(ports: [u16; 2]) -> Result<()> {
 pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -> Result<()> {
     /// Node's mysql2 sets it by default.
     const IGNORE_SPACE: u32 = 1 << 8;
+
     let mut client = Client::connect(ports, "app", IGNORE_SPACE)?;
     for programs in [programs, &Programs::default()] {
         let pin = client.hold(programs)?;
         ensure!(pin.is_none(), "{pin:?}");
+
         client = client.switch()?;
         let state = query(
             &mut client,
@@ -30,6 +32,7 @@ pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -
         )?;
         ensure!(state.ends_with("+05:00 7 1"), "{state}");
     }
+
     Ok(())
 }
 
@@ -44,17 +47,20 @@ fn rows_that_arrive_during_the_hold_are_visible(ports: [u16; 2]) -> Result<()> {
         client.run(b"\x16SELECT * FROM one.t WHERE id = (SELECT MAX(n) FROM one.numbers)")?;
         query(&mut client, opening)?;
         ensure!(client.hold(&Programs::default())?.is_none());
+
         query(&mut replication, "INSERT INTO one.t VALUES (3, 'replicated')")?;
         let rows = query(&mut client.switch()?, "SELECT name FROM one.t")?;
         query(&mut replication, "DELETE FROM one.t WHERE id = 3")?;
         ensure!(rows.contains("replicated"), "after `{opening}`: {rows}");
     }
+
     Ok(())
 }
 
 fn released_locks_are_forgotten(ports: [u16; 2]) -> Result<()> {
     let mut client = Client::connect(ports, "app", 0)?;
     query(&mut client, "DO GET_LOCK('kept', 60)")?;
+
     // More names than a session keeps.
     for batch in 0..42 {
         let locks: String = (0..100)
@@ -62,9 +68,11 @@ fn released_locks_are_forgotten(ports: [u16; 2]) -> Result<()> {
             .collect();
         query(&mut client, &format!("DO 0{locks}"))?;
     }
+
     ensure!(client.hold(&Programs::default())? == Some(Pin::UserLock));
     query(&mut client, "DO RELEASE_LOCK('kept')")?;
     ensure!(client.hold(&Programs::default())?.is_none());
+
     Ok(())
 }
 
@@ -81,6 +89,7 @@ fn a_prepared_begin_leaves_mariadb(ports: [u16; 2]) -> Result<()> {
             ensure!(!query(&mut client, "SELECT name FROM one.t")?.contains("undone"));
         }
     }
+
     Ok(())
 }
 
@@ -98,5 +107,6 @@ fn what_is_lost_gives_an_error(ports: [u16; 2]) -> Result<()> {
             );
         }
     }
+
     Ok(())
 }

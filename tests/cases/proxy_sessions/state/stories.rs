@@ -25,6 +25,7 @@ pub(super) fn play_all(ports: [u16; 2], programs: &Programs) -> Result<()> {
         (if from == to { "alike" } else { "" }).to_owned(),
     ];
     let mut failures = Vec::new();
+
     for story in include_str!("stories.txt").split("\n\n").skip(1) {
         let lines: Vec<_> = story.lines().collect();
         let (title, conditions) = lines[0].split_once(" | ").unwrap_or((lines[0], ""));
@@ -39,7 +40,9 @@ pub(super) fn play_all(ports: [u16; 2], programs: &Programs) -> Result<()> {
             );
         }
     }
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
+
     Ok(())
 }
 
@@ -51,6 +54,7 @@ fn compare(ports: [u16; 2], programs: &Programs, lines: &[&str], to: Dialect) ->
         schedules.extend((0..lines.len() - 1).map(Schedule::MoveAfter));
         schedules.extend((to != Dialect::TiDb).then_some(Schedule::BackAndForth));
     }
+
     for (schedule, capabilities) in
         schedules.into_iter().zip([DEPRECATE_EOF, 0].into_iter().cycle())
     {
@@ -63,6 +67,7 @@ fn compare(ports: [u16; 2], programs: &Programs, lines: &[&str], to: Dialect) ->
             );
         }
     }
+
     Ok(())
 }
 
@@ -75,6 +80,7 @@ fn play(
 ) -> Result<Vec<String>> {
     let mut client = Client::connect(ports, "app", capabilities)?;
     client.run(b"\x02one")?;
+
     let mut answers = Vec::new();
     for (line_idx, line) in lines.iter().enumerate() {
         let (line, expected_pin) = line.split_once(" => ").unwrap_or((line, ""));
@@ -86,11 +92,13 @@ fn play(
             "`{line}`: {:?}",
             error.map(|packet| String::from_utf8_lossy(packet))
         );
+
         answers.push(if line.starts_with("\\prepare") {
             format!("{:?}", &packets[0][..5])
         } else {
             describe(&packets)
         });
+
         let (holds, moves) = match schedule {
             Schedule::Undisturbed => (false, false),
             Schedule::Released => (true, false),
@@ -98,6 +106,7 @@ fn play(
             Schedule::MoveLate => (true, line_idx + 2 == lines.len()),
             Schedule::BackAndForth => (true, true),
         };
+
         match holds.then(|| client.hold(programs)).transpose()? {
             Some(Some(pin)) => {
                 ensure!(
@@ -112,6 +121,7 @@ fn play(
             _ => {}
         }
     }
+
     Ok(answers)
 }
 
@@ -121,6 +131,7 @@ fn encode(line: &str) -> Result<Vec<u8>> {
     let execute = |flags: u8, parameters: &[u8]| {
         [&[0x17][..], &id, &[flags, 1, 0, 0, 0], parameters].concat()
     };
+
     Ok(match verb {
         "\\use" => [b"\x02", argument.as_bytes()].concat(),
         // Each character stands for the byte with its number.
@@ -160,5 +171,6 @@ pub(super) fn describe(packets: &[Vec<u8>]) -> String {
         }
         row => Some(&row[..row.len().min(500)]),
     });
+
     parts.map(|part| part.escape_ascii().to_string()).collect::<Vec<_>>().join(" ")
 }

@@ -33,6 +33,7 @@ impl Form {
         let parts: Vec<&str> = line.trim_start_matches('!').split('|').map(str::trim).collect();
         let [columns, values, rest] =
             parts[..].try_into().unwrap_or([ORDINARY[0], ORDINARY[1], parts[0]]);
+
         let mut statements = vec![
             format!("CREATE TABLE $t (id INT, {columns}"),
             format!(
@@ -51,6 +52,7 @@ impl Form {
                 format!("ALTER TABLE $t {text}")
             }
         }));
+
         let statements = statements.iter().map(|sql| sql.replace("$t", table)).collect();
         Self { line, table: table.to_owned(), may_stop: line.starts_with('!'), statements }
     }

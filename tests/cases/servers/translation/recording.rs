@@ -28,11 +28,13 @@ pub(super) fn translate(
     let version = ParseContext::version_number(source.number);
     let context =
         ParseContext { flavor: capabilities.product.flavor(), version, ..ParseContext::default() };
+
     let defaults =
         CharsetDefaults { server: None, utf8mb4: capabilities.charsets.get("utf8mb4").cloned() };
     let schema = SchemaDefaults { charset: None, collation: Some(COLLATION.to_owned()) };
     let mut tracker = Tracker::new(true);
     let mut all = Vec::new();
+
     for sql in &form.statements {
         for piece in
             pieces(sql, &context, "d")?.iter().filter(|it| it.kind().treatment() == Treatment::Ddl)
@@ -47,6 +49,7 @@ pub(super) fn translate(
             tracker.apply(&piece);
         }
     }
+
     Ok(all)
 }
 
@@ -67,6 +70,7 @@ fn print(
             writeln!(text, "\n{line}\n  not in this source")?;
             continue;
         };
+
         writeln!(text, "\n{line}\n  verdict: {verdict}")?;
         let is_ordinary = !line.contains('|');
         for translation in translate(translator, source, &Form::parse(line, "t"))?
@@ -82,9 +86,11 @@ fn print(
                 };
                 writeln!(text, "  {head}{}", step.piece.rename(&Clone::clone))?;
             }
+
             warnings.iter().try_for_each(|warning| writeln!(text, "  warning: {warning}"))?;
         }
     }
+
     Ok(text)
 }
 
@@ -116,11 +122,13 @@ fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
             binary_columns: Default::default(),
             table_ids: Default::default(),
         };
+
         let entries = recorded.split("\n\n").filter_map(|entry| entry.split_once("\n  verdict: "));
         let verdicts = entries
             .filter_map(|(line, rest)| Some((line, rest.lines().next()?.to_owned())))
             .collect();
         let today = print(&translator, source, &verdicts)?;
+
         let (old, new) = recorded
             .split("\n\n")
             .zip(today.split("\n\n"))
@@ -132,5 +140,6 @@ fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
              Run `translation` with a TiDB and DM_RECORD=1."
         );
     }
+
     Ok(())
 }

@@ -36,6 +36,7 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
+
     let recorded = fs::read_to_string(RECORDING)?;
     let mut wrong = Vec::new();
     for (table, [known, unknown, clauses]) in entries(&recorded) {
@@ -45,7 +46,9 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
             }
         }
     }
+
     ensure!(wrong.is_empty() && recorded.lines().count() > 1500, "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -58,18 +61,22 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
     let of_table = |(table, clauses): (&'static str, Vec<&str>)| {
         combinations(&clauses).into_iter().map(move |clauses| (table, clauses))
     };
+
     let all =
         tables().into_iter().flat_map(of_table).enumerate().step_by(if records { 1 } else { 25 });
     let recorded = fs::read_to_string(RECORDING)?;
+
     let mut trials = Vec::new();
     let mut open = Vec::new();
     let known: BTreeMap<_, _> = entries(&recorded)
         .map(|(table, [known, unknown, clauses])| ((table, clauses), [known, unknown]))
         .collect();
+
     for (number, (table, clauses)) in all {
         let is_today = |plans: [Plan; 2], seen: &[&str; 2]| {
             plans.iter().zip(seen).all(|(plan, it)| plan.is_recorded_as(it))
         };
+
         match known.get(&(table, clauses.as_str())).filter(|_| records) {
             Some(seen) if is_today(Plan::both(&translator, table, &clauses)?, seen) => {
                 trials.push(Trial {
@@ -82,15 +89,18 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
             Some(_) | None => open.push((number, (table, clauses))),
         }
     }
+
     let mut runners = JoinSet::new();
     for runner in 0..N_RUNNERS {
         let conns = [pair.source.session().await?, pair.target.session().await?];
         let cases = open.iter().skip(runner).step_by(N_RUNNERS).cloned().collect();
         runners.spawn(try_cases(conns, translator.clone(), format!("d{runner}"), cases));
     }
+
     for of_runner in runners.join_all().await {
         trials.extend(of_runner?);
     }
+
     trials.sort_by_key(|trial| trial.number);
     let mut text = String::new();
     for of_table in trials.chunk_by(|one, other| one.table == other.table) {
@@ -100,11 +110,14 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
             .filter(|trial| trial.fault.is_none())
             .try_for_each(|trial| writeln!(text, "{}", trial.line))?;
     }
+
     if records {
         fs::write(RECORDING, text)?;
     }
+
     let wrong: Vec<String> = trials.into_iter().filter_map(|trial| trial.fault).collect();
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+
     Ok(())
 }
 
@@ -132,6 +145,7 @@ async fn try_cases(
         conn.query_drop("CREATE TABLE parent (id INT PRIMARY KEY, x INT, UNIQUE (id, x))").await?;
         conn.query_drop("INSERT INTO parent VALUES (1, 1), (2, 2)").await?;
     }
+
     let mut trials = Vec::new();
     for (number, (table, clauses)) in cases {
         let written = Plan {
@@ -140,12 +154,15 @@ async fn try_cases(
             is_never_sent: false,
         };
         let Ok(wanted) = written.run(&mut source, table).await?.facts else { continue };
+
         let mut outcomes = Vec::new();
         let mut line = String::new();
         let mut faults = Vec::new();
+
         for (plan, is_known) in Plan::both(&translator, table, &clauses)?.iter().zip([true, false])
         {
             let Outcome { answers, facts } = plan.outcome(&mut tidb, table, &mut outcomes).await?;
+
             // A step of the fallback may have the same text.
             let is_taken = |at: usize| {
                 answers.iter().find(|(sql, _)| *sql == plan.steps[at].0).is_some_and(|it| it.1)
@@ -154,9 +171,11 @@ async fn try_cases(
             let only = |these: &[String], those: &[String]| -> Vec<String> {
                 these.iter().filter(|it| !those.contains(it)).cloned().collect()
             };
+
             let verdict =
                 if is_whole { "whole" } else { facts.as_ref().map_or("stops", |_| "steps") };
             write!(line, "{verdict}:{} ", plan.figures())?;
+
             match facts {
                 _ if plan.is_never_sent => {}
                 // Without the table definition, nothing shows which keys are in the way of a step.
@@ -171,6 +190,7 @@ async fn try_cases(
                 }
                 Ok(_) => {}
             }
+
             if !is_whole
                 && !plan.is_never_sent
                 && written.outcome(&mut tidb, table, &mut outcomes).await?.facts.is_ok()
@@ -178,10 +198,12 @@ async fn try_cases(
                 faults.push(format!("TiDB takes it as it is written, but got {answers:?}"));
             }
         }
+
         line.push_str(&clauses);
         let fault = (!faults.is_empty()).then(|| format!("{line}: {}", faults.join("; ")));
         trials.push(Trial { number, table, line, fault });
     }
+
     Ok(trials)
 }
 
@@ -214,16 +236,19 @@ fn combinations(clauses: &[&str]) -> Vec<String> {
     lists.extend(
         (0..n).flat_map(|a| (0..n).map(move |b| (a, b))).filter(is_tried).map(|(a, b)| vec![a, b]),
     );
+
     let mut state = 1_u64;
     let mut next = || {
         state =
             state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % n
     };
+
     let longer =
         (0..n * n / 4).map(|number| (0..3 + number % 3).map(|_| next()).collect::<Vec<_>>());
     lists
         .extend(longer.filter(|list| (1..list.len()).all(|idx| !list[..idx].contains(&list[idx]))));
+
     lists
         .iter()
         .map(|list| list.iter().map(|idx| clauses[*idx]).collect::<Vec<_>>().join(", "))
@@ -256,6 +281,7 @@ impl Plan {
             parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default())?.2;
         before.charset.get_or_insert_with(|| "utf8mb4".to_owned());
         before.collation.get_or_insert_with(|| COLLATION.to_owned());
+
         let piece =
             dm_ddl::pieces(&format!("ALTER TABLE t {clauses}"), &ParseContext::default(), "d")?
                 .remove(0);
@@ -264,17 +290,20 @@ impl Plan {
             let mut steps =
                 translator.translate(&piece, Subject { before, ..Subject::default() })?.steps;
             steps.retain(|step| step.piece.kind() == StatementKind::AlterTable);
+
             let first_try =
                 steps.iter().position(|step| step.n_fallbacks > 0).unwrap_or(steps.len());
             let is_whole = |step: &Step| n_changes(&step.piece) >= n_changes(&piece);
             let whole = steps.iter().take(first_try + 1).position(is_whole);
             let text = |step: &Step| (step.piece.text().replace("`d`.", ""), step.n_fallbacks);
+
             anyhow::Ok(Self {
                 steps: steps.iter().map(text).collect(),
                 whole,
                 is_never_sent: needs_table_def && before.is_none(),
             })
         };
+
         Ok([plan(Some(&before))?, plan(None)?])
     }
 
@@ -314,6 +343,7 @@ impl Plan {
             at += 1 + if *is_taken { *n_fallbacks as usize } else { 0 };
             *is_taken || *n_fallbacks > 0
         };
+
         answers.iter().all(is_next) && at == self.steps.len()
     }
 
@@ -326,23 +356,28 @@ impl Plan {
              INSERT INTO t VALUES {rows}"
         ))
         .await?;
+
         if definition.contains("COMMENT 'has a child'") {
             conn.query_drop("CREATE TABLE child (u INT, FOREIGN KEY (u) REFERENCES t (u))").await?;
         }
+
         let mut answers = Vec::new();
         let mut rest = self.steps.iter();
         while let Some((sql, n_fallbacks)) = rest.next() {
             let mut error = conn.query_drop(sql).await.err();
+
             // TiDB hides its refusal behind this error if another runner has changed a table
             // meanwhile.
             while error.as_ref().and_then(error_number::number) == Some(8028) {
                 error = conn.query_drop(sql).await.err();
             }
+
             answers.push((sql.clone(), error.is_none()));
             let Some(error) = error else {
                 rest.by_ref().take(*n_fallbacks as usize).for_each(drop);
                 continue;
             };
+
             let goes_on = error_number::number(&error).is_some_and(|number| match n_fallbacks {
                 // A step has nothing to drop or to rename.
                 0 => matches!(number, 1091 | 1176) && self.steps.len() > 1,
@@ -359,8 +394,10 @@ impl Plan {
                 return Ok(Outcome { answers, facts: Err(format!("{sql}: {error}")) });
             }
         }
+
         let name =
             if self.steps.iter().any(|(sql, _)| sql.contains("RENAME TO")) { "u" } else { "t" };
+
         Ok(Outcome { answers, facts: Ok(facts(conn, name).await?) })
     }
 }
@@ -371,6 +408,7 @@ fn n_changes(piece: &Piece) -> usize {
     let mut converts = false;
     let mut has_options = false;
     let mut n_others = 0;
+
     for change in piece.alter_changes() {
         match change {
             Change::ConvertCharset { .. } => converts = true,
@@ -383,6 +421,7 @@ fn n_changes(piece: &Piece) -> usize {
             _ => n_others += 1,
         }
     }
+
     usize::from(converts) + usize::from(has_options) + n_others
 }
 
@@ -391,6 +430,7 @@ async fn facts(conn: &mut Conn, name: &str) -> Result<Vec<String>> {
     let (_, create): (String, String) =
         conn.query_first(format!("SHOW CREATE TABLE {name}")).await?.context("a table")?;
     let table = parse_create(&create, SqlMode::default())?.2;
+
     // MySQL leaves out the default collation of utf8mb3, and TiDB calls that charset utf8.
     let collation = |name: Option<&str>| name.unwrap_or("utf8_general_ci").replace("mb3", "");
     let mut facts = vec![format!(
@@ -399,6 +439,7 @@ async fn facts(conn: &mut Conn, name: &str) -> Result<Vec<String>> {
         table.comment,
         table.partitioning().is_empty()
     )];
+
     for (idx, column) in table.columns.iter().enumerate() {
         let traits = (
             column.nullable,
@@ -408,6 +449,7 @@ async fn facts(conn: &mut Conn, name: &str) -> Result<Vec<String>> {
         );
         facts.push(format!("{idx} {} {:?} {traits:?}", column.name, column.data_type));
     }
+
     facts.extend(
         table
             .indexes
@@ -415,13 +457,16 @@ async fn facts(conn: &mut Conn, name: &str) -> Result<Vec<String>> {
             .map(|key| dm_ddl::table::print::index(key).replace(['(', ')', ' '], "")),
     );
     facts.extend(table.foreign_keys.iter().map(|key| format!("{:?} {:?}", key.name, key.columns)));
+
     let rows: Vec<Row> = conn.query(format!("SELECT * FROM {name}")).await?;
     facts.extend(rows.into_iter().map(|row| format!("{:?}", row.unwrap())));
+
     // MySQL does not know the statement. TiDB compares its keys with the rows.
     let checked = conn.query_drop(format!("ADMIN CHECK TABLE {name}")).await;
     facts.extend(
         checked.err().map(|error| error.to_string()).filter(|text| !text.contains("ERROR 1064")),
     );
     facts.sort();
+
     Ok(facts)
 }

@@ -38,12 +38,14 @@ async fn prepare(bench: &mut Bench, tables: &[&str], more: &str) -> Result<()> {
         let create = format!("CREATE TABLE {table} (id INT PRIMARY KEY, v INT)");
         script(&bench.source, &format!("{create}; {}; ANALYZE TABLE {table}", fill(table))).await?;
     }
+
     script(&bench.source, more).await?;
     (bench.mode, bench.instance) =
         ("all", "block-allow-list: b, route-rules: [u], mydumper-config-name: d".to_owned());
     configure(bench, LONG, "added");
     bench.begin().await?.drain().await?;
     configure(bench, SHORT, "none");
+
     Ok(())
 }
 
@@ -72,22 +74,27 @@ async fn copy_with_a_crash(bench: &mut Bench, table: &str, writes: &str) -> Resu
     while_writing(&bench.source, writes, until_partial(bench, table, 3)).await?;
     run.abort().await;
     configure(bench, LONG, "none");
+
     let lock = hold(&bench.target, &format!("SELECT 1 FROM {CHUNKS} LOCK IN SHARE MODE")).await?;
     let finish = async {
         let run = bench.begin().await?;
         let n_waiting = "SELECT COUNT(*) FROM information_schema.processlist \
                          WHERE info LIKE 'REPLACE%dm_snapshot_chunk%'";
         until_number(&bench.target, n_waiting, 2).await?;
+
         script(&bench.source, "INSERT INTO other VALUES (1)").await?;
         until_number(&bench.target, "SELECT COUNT(*) FROM app.other", 1).await?;
         lock.disconnect().await?;
+
         until_back(&run).await.map(|()| run)
     };
+
     let run =
         while_writing(&bench.source, &writes.replace('#', "(# + 50000)"), Box::pin(finish)).await?;
     let n_owners =
         format!("SELECT COUNT(DISTINCT epoch) FROM {CHUNKS} WHERE src_table = '{table}'");
     ensure!(bench.number_on_target(&n_owners).await? == 2, "the copy began again");
+
     Ok(run)
 }
 
@@ -96,6 +103,7 @@ async fn a_parent_and_its_child_resume_after_a_crash(mut bench: Bench) -> Result
                REFERENCES a (id) ON DELETE CASCADE ON UPDATE CASCADE";
     prepare(&mut bench, &["a", "child"], key).await?;
     script(&bench.target, "UPDATE a SET v = -1; DELETE FROM child WHERE id % 9 = 0").await?;
+
     let writes = "DELETE FROM a WHERE id = # * 997 % 10240; UPDATE a SET id = -id \
                   WHERE id = # * 499 % 10240; UPDATE a SET v = # WHERE id % 500 = # % 500; \
                   UPDATE child SET id = -id WHERE id = # * 251 % 10240";
@@ -113,17 +121,20 @@ async fn a_shard_resumes_after_a_crash(mut bench: Bench) -> Result<()> {
     prepare(&mut bench, &["u_1"], "CREATE TABLE u_2 LIKE u_1; INSERT INTO u_2 VALUES (20000, 0)")
         .await?;
     script(&bench.target, "UPDATE u SET v = -1 WHERE id < 20000").await?;
+
     let writes = "DELETE FROM u_1 WHERE id = # * 997 % 10240; UPDATE u_1 SET id = -id \
                   WHERE id = # * 499 % 10240; UPDATE u_1 SET v = # WHERE id % 500 = # % 500; \
                   INSERT INTO u_2 VALUES (#, 0)";
     let run = Box::pin(copy_with_a_crash(&mut bench, "u_1", writes)).await?;
     bench.settle(&run).await?;
+
     same(
         &bench,
         "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2",
         "SELECT *, 0 FROM app.u",
     )
     .await?;
+
     run.drain().await
 }
 
@@ -144,16 +155,20 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
         ("d", Copy, "DELETE FROM d WHERE id % 99 = 0", Copy),
         ("e", Copy, "DROP TABLE e", Resume),
     ];
+
     for (table, action, change, _) in cases {
         suspend_midway(&bench, &run, table, action).await?;
         script(&bench.source, change).await?;
     }
+
     run.drain().await?;
     configure(&mut bench, LONG, "none");
+
     let run = bench.begin().await?;
     for (table, .., action) in cases {
         command(&run, table, action).await?;
     }
+
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
 
@@ -161,6 +176,7 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     command(&run, "d", Copy).await?;
     until_partial(&bench, "d", 1).await?;
+
     script(
         &bench.source,
         "DROP DATABASE app; CREATE DATABASE app; CREATE TABLE app.d (n INT); \
@@ -168,6 +184,7 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
     )
     .await?;
     bench.settle_same(&run, &["app"]).await?;
+
     run.drain().await
 }
 
@@ -176,20 +193,25 @@ on_pairs!(ddl_between_rounds_needs_no_operator: mariadb_to_mariadb = (MariaDb, M
 async fn a_partly_overwritten_shard_is_not_forgotten(mut bench: Bench) -> Result<()> {
     prepare(&mut bench, &["u_1", "u_2"], "UPDATE u_2 SET id = -id; CREATE TABLE u_3 LIKE u_1")
         .await?;
+
     let run = bench.begin().await?;
     for table in ["u_1", "u_2"] {
         suspend_midway(&bench, &run, table, Copy).await?;
     }
+
     run.drain().await?;
     bench.syncer.push_str(", safe-mode: true");
+
     let run = bench.begin().await?;
     command(&run, "u_1", Resume).await?;
     until_reason(&run, "u_1", "safe mode").await?;
+
     script(&bench.source, "DROP TABLE u_1; DROP TABLE u_2").await?;
     command(&run, "u_2", Copy).await?;
     for table in ["u_1", "u_2"] {
         until_reason(&run, table, "60710").await?;
     }
+
     run.drain().await
 }
 
@@ -205,10 +227,12 @@ async fn other_shards_do_not_wait_for_a_failed_copy() -> Result<()> {
     command(&group.runs[0], "orders_0", Copy).await?;
     group.until_detached(0, "orders_0", DetachedState::NeedsCopy).await?;
     until_reason(&group.runs[0], "orders_0", "60712").await?;
+
     let widen = "ALTER TABLE orders_0 MODIFY v BIGINT";
     group.on((1, 0), &format!("{widen}; INSERT INTO orders_0 (id) VALUES (-1)")).await?;
     until_number(&group.target, "SELECT COUNT(*) FROM app.orders WHERE id = -1", 1).await?;
     group.on((0, 0), widen).await?;
     command(&group.runs[0], "orders_0", Copy).await?;
+
     group.same().await
 }

@@ -57,10 +57,13 @@ impl Replica {
                 (it.parent_table, it.on_delete, it.on_update) =
                     (key.parent.to_string(), key.on_delete, key.on_update);
             }
+
             table
         });
+
         let links = names.iter().zip(&tables).flat_map(|(name, table)| Link::all(name, table));
         let cascades = Arc::new(Cascades::new(links));
+
         Self { mutant, names, cascades }
     }
 
@@ -82,6 +85,7 @@ impl Replica {
                     .iter()
                     .map(|table| (Resource(number(table) as u32), Access::Exclusive)),
             );
+
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
             graph.add(
                 SequenceNumber(n),
@@ -90,15 +94,18 @@ impl Replica {
                 uses,
             );
         }
+
         let mut ends = Vec::new();
         let mut open = vec![(graph, Vec::new(), first)];
         while let Some((mut graph, mut sent, rows)) = open.pop() {
             sent.extend(std::iter::from_fn(|| graph.batch(Limit { n_rows: 1, n_bytes: 1 }).pop()));
             ends.extend(sent.is_empty().then_some(rows));
+
             for index in 0..sent.len() {
                 let mut graph = graph.clone();
                 let mut sent = sent.clone();
                 let mut rows = rows;
+
                 let committed: SequenceNumber = sent.remove(index);
                 let change = &history[committed.0 as usize];
                 change.write(&mut rows);
@@ -107,6 +114,7 @@ impl Replica {
                 open.push((graph, sent, rows));
             }
         }
+
         ends
     }
 
@@ -135,6 +143,7 @@ impl Replica {
             &action,
             old,
         );
+
         while let Some(step) = walk.take_step() {
             let mut found = Vec::new();
             for (id, row) in rows[number(&step.link.target)].iter_mut().enumerate() {
@@ -148,6 +157,7 @@ impl Replica {
                     };
                 }
             }
+
             if !step.reads.is_empty() && !self.is(Mutant::OneLevel) {
                 walk.found(&step, &found);
             }

@@ -62,17 +62,21 @@ pub(crate) fn next_changes(schema: &Schema, rows: &Rows) -> Vec<(Change, Rows)> 
             None if is_parent => vec![None],
             None => continue,
         };
+
         for (id, row) in rows[table].iter().enumerate() {
             let change = |new| Change { table, old: row.map(|_| id), new, is_checked: true };
             changes.extend(
                 ups.iter().filter(|up| *row != Some(**up)).map(|up| change(Some((id, *up)))),
             );
+
             let Some(up) = row else { continue };
+
             changes.push(change(None));
             changes.extend((table == 0).then_some(Change { is_checked: false, ..change(None) }));
             changes.extend(rows[table][1 - id].is_none().then(|| change(Some((1 - id, *up)))));
         }
     }
+
     changes
         .into_iter()
         .filter_map(|change| Some((change, executed(schema, *rows, change)?)))
@@ -91,12 +95,15 @@ pub(crate) fn cascaded(schema: &Schema, mut rows: Rows, change: Change) -> Optio
     let Some(old) = change.old.filter(|old| change.is_checked && Some(*old) != new) else {
         return Some(rows);
     };
+
     for (table, key) in schema.iter().enumerate() {
         let Some(key) = key.filter(|key| key.parent == change.table) else { continue };
+
         for id in 0..2 {
             if rows[table][id] != Some(Some(old)) {
                 continue;
             }
+
             let new = match if new.is_some() { key.on_update } else { key.on_delete } {
                 ReferentialAction::Restrict | ReferentialAction::SetDefault => return None,
                 ReferentialAction::SetNull => Some((id, None)),
@@ -105,5 +112,6 @@ pub(crate) fn cascaded(schema: &Schema, mut rows: Rows, change: Change) -> Optio
             rows = executed(schema, rows, Change { table, old: Some(id), new, is_checked: true })?;
         }
     }
+
     Some(rows)
 }

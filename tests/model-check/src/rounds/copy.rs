@@ -38,6 +38,7 @@ impl Rounds {
                 || [table, through].iter().all(|it| scenario.one_view.contains(it))
         };
         let parent = scenario.schema[table].map(|key| key.parent);
+
         parent.filter(|parent| scenario.schema[*parent].is_some()).is_none_or(is_ready)
             || scenario.kind == Kind::AddedForeignKeys
             || self.is(Mutant::ChildFirst)
@@ -66,6 +67,7 @@ impl Rounds {
             // A read view has old rows, but no old table names.
             state.binlog[view..].iter().for_each(|it| it.event.execute_ddl(&mut rows));
         }
+
         for (id, row) in rows[table].into_iter().enumerate() {
             let Some(up) = row.filter(|up| self.scenario.chunk_key(table, id, *up) == key) else {
                 continue;
@@ -75,6 +77,7 @@ impl Rounds {
             }
             self.scenario.insert(&mut state.target, table, id, up)?;
         }
+
         Ok(())
     }
 }

@@ -232,6 +232,7 @@ impl Scenario {
         if let Some(rows) = self.rows {
             return rows;
         }
+
         let row = |value| Some(Some(value));
         match self.kind {
             Kind::UniqueKey => [[row(0), None], [None; 2], [None; 2]],
@@ -251,10 +252,12 @@ impl Scenario {
         if self.is_table_copy() {
             (plans[1], target[0]) = (Plan::FINISHED, source[1]);
         }
+
         if self.kind == Kind::OverwrittenShard {
             (plans[0], target[0][0]) =
                 (Plan::Chunks { is_done: [false; 2], is_replicated: true }, Some(None));
         }
+
         (plans, target)
     }
 
@@ -279,6 +282,7 @@ impl Scenario {
             Kind::Shards | Kind::AddedShard | Kind::OverwrittenShard => self.next_changes(2, rows),
             Kind::Ddl => self.next_changes(3, rows),
         };
+
         let mut events: Vec<_> =
             changes.into_iter().map(|(change, rows)| (Event::Row(change), rows)).collect();
         for ddl in if self.kind == Kind::Ddl { next_ddls(binlog) } else { Vec::new() } {
@@ -286,6 +290,7 @@ impl Scenario {
             ddl.execute_ddl(&mut rows);
             events.push((ddl, rows));
         }
+
         events
     }
 
@@ -296,6 +301,7 @@ impl Scenario {
             let row = rows[table][id];
             let change = |new| Change { table, old: row.map(|_| id), new, is_checked: true };
             let values = if self.kind == Kind::UniqueKey { 0..2 } else { 3 + table..4 + table };
+
             changes.extend(
                 values.filter(|it| row != Some(Some(*it))).map(|it| change(Some((id, Some(it))))),
             );
@@ -304,16 +310,19 @@ impl Scenario {
                 row.filter(|_| rows[table][1 - id].is_none()).map(|up| change(Some((1 - id, up)))),
             );
         }
+
         let executed = |change: Change| {
             let mut rows = rows;
             let mut merged = Rows::default();
             change.write(&mut rows);
+
             cells()
                 .all(|(table, id)| {
                     rows[table][id].is_none_or(|up| self.insert(&mut merged, table, id, up).is_ok())
                 })
                 .then_some((change, rows))
         };
+
         changes.into_iter().filter_map(executed).collect()
     }
 }
@@ -328,11 +337,13 @@ fn next_ddls(binlog: &[Transaction]) -> Vec<Event> {
             Event::Truncate(_) | Event::ChangeKey(_) | Event::Swap | Event::Exchange => {}
         }
     }
+
     let mut ddls =
         if exists == [true, true, false] { vec![Event::Swap, Event::Exchange] } else { Vec::new() };
     for table in (0..3).filter(|table| exists[*table]) {
         ddls.extend([Event::Truncate(table), Event::Drop(table), Event::ChangeKey(table)]);
         ddls.extend((0..3).filter(|to| !exists[*to]).map(|to| Event::Rename(table, to)));
     }
+
     ddls
 }

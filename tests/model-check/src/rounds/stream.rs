@@ -20,6 +20,7 @@ impl Rounds {
                         state.restarts = Restarts::Counted;
                         return Ok(());
                     }
+
                     let is_after_ddl = self.scenario.kind == Kind::AddedForeignKeys;
                     return if is_after_ddl {
                         Ok(())
@@ -27,6 +28,7 @@ impl Rounds {
                         Err("a cascade restarts a table needlessly")
                     };
                 }
+
                 self.apply(change, self.source_at(state, position), plans, &mut state.target)?
             }
             ddl => {
@@ -39,6 +41,7 @@ impl Rounds {
             }
         };
         state.worker = Worker::Streaming { position: position + 1, plans, view };
+
         Ok(())
     }
 
@@ -48,6 +51,7 @@ impl Rounds {
         {
             self.apply(change, self.source_at(state, state.main), state.plans, &mut state.target)?;
         }
+
         state.main += 1;
         Ok(())
     }
@@ -66,11 +70,13 @@ impl Rounds {
             plans[table].is_done(self.scenario.chunk_key(table, id, up))
                 || (plans[table].is_replicated() && !self.is(Mutant::SkipsReplicated))
         };
+
         let old = change.old.filter(|id| is_covered(*id, before[table][*id].flatten()));
         let by_old_key = self.is(Mutant::JudgesOldKey) && change.old.is_some();
         let mut new = change
             .new
             .filter(|(id, up)| if by_old_key { old.is_some() } else { is_covered(*id, *up) });
+
         if let Some(id) = old {
             let found = rows[target][id].take().ok_or("row not found")?;
             if self.is(Mutant::WritesChangedColumns) {
@@ -81,9 +87,11 @@ impl Rounds {
         } else if let Some(id) = change.old.filter(|_| self.is(Mutant::DeletesUncovered)) {
             rows[target][id] = None;
         }
+
         if let Some((id, up)) = new {
             self.scenario.insert(rows, table, id, up)?;
         }
+
         // Stale rows get no cascades.
         let schema =
             [0, 1, 2].map(|child| self.scenario.schema[child].filter(|_| plans[child].is_begun()));
@@ -96,8 +104,10 @@ impl Rounds {
             *rows =
                 source::cascaded(&schema, *rows, cause).ok_or("a child that the source lacks")?;
         }
+
         let cascades =
             change.old.is_some() && schema.iter().flatten().any(|key| key.parent == table);
+
         Ok(old.is_some() || new.is_some() || cascades)
     }
 
@@ -107,6 +117,7 @@ impl Rounds {
         let new = change.new.map(|(id, _)| id);
         change.old.filter(|old| change.is_checked && Some(*old) != new)?;
         let parent = |table: usize| self.scenario.schema[table].map(|key| key.parent);
+
         (0..3).filter(|child| plans[*child].is_begun()).find(|child| match (parent(*child), new) {
             (None, _) => false,
             (Some(through), None) => {
@@ -127,13 +138,16 @@ impl Rounds {
             if plans[from] == Plan::Stale && self.is(Mutant::StaleRenamedAsEmpty) {
                 plans[from] = Plan::EMPTY;
             }
+
             let is_kept = self.is(Mutant::RenameMovesRanges)
                 || (plans[from].is_finished() && plans[to].is_finished());
             plans[to] = if is_kept { plans[from] } else { restarted(plans[from]) };
+
             if !plans[from].is_finished() {
                 plans[from] = Plan::EMPTY;
             }
         };
+
         match ddl {
             Event::Rename(from, to) => rename(from, to),
             Event::Swap => {

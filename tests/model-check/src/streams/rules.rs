@@ -114,6 +114,7 @@ impl Rules {
             (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
         let stored = Metadata { table_defs: Vec::new(), suspended: before.clone() };
         let mut core = Coordinator::new(Arc::clone(&self.config), stored, Vec::new());
+
         let held = |it: Halt| ReaderPause {
             point: point(it.read),
             resumed: numbers(it.resumed),
@@ -141,6 +142,7 @@ impl Rules {
                 (before.into_iter().filter(|row| core.row(&row.table).is_none()).collect(), 0)
             }
         };
+
         let row = |table| changed.iter().find(|row| row.table == name(table)).map(shrink);
         (!changed.is_empty()).then(|| (std::array::from_fn(row), start))
     }
@@ -181,6 +183,7 @@ fn expand(table: usize, row: Row) -> TableStream {
         start: point(row.start),
         ..TableProgress::of_stream(&resume(row.progress))
     };
+
     let suspended = if row.partners == 0 { TableState::Ready } else { TableState::AtMultiTableDdl };
     let state = row.stream.map_or(suspended, |stream| TableState::Applied(StreamId(stream.into())));
     let mut expanded = TableStream::new(name(table), progress, state, NOW);
@@ -207,6 +210,7 @@ fn config() -> Config {
         source: Capabilities::new(Product::MySql),
         target: Capabilities::new(Product::MySql),
     };
+
     Config {
         source: SourceId::parse("source").expect("invariant: the name is valid"),
         flavor: Flavor::MySql,

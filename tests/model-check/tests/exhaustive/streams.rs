@@ -31,6 +31,7 @@ fn every_mutant_is_caught() {
             is_caught
         })
     };
+
     let missed: Vec<Mutant> =
         Mutant::ALL.iter().copied().filter(|mutant| !is_caught(*mutant)).collect();
     assert_eq!(missed, []);

@@ -29,6 +29,7 @@ fn main() -> ExitCode {
             }
             _ => false,
         };
+
         if !known {
             eprintln!(
                 "dm-sim: `{arg}` is not understood; see the top of tests/sim/src/bin/dm-sim.rs"
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
+
     let result = campaign::run(&campaign);
     println!("{result}");
     if result.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

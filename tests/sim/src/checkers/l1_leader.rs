@@ -33,9 +33,11 @@ impl Checker for LeaderInTime {
 
     fn tick(&mut self, at: Duration) -> Result<(), String> {
         let Some(healed) = self.healed else { return Ok(()) };
+
         if !self.leads.is_empty() {
             self.healed = None;
         }
+
         let limit = ELECTION_MAX * 2 + Duration::from_secs(1);
         ensure(self.healed.is_none() || at <= healed + limit, || {
             format!("nobody leads {limit:?} after the last fault")

@@ -59,10 +59,12 @@ impl Checker for Owned {
                 self.served.insert(subtask.clone(), *heard);
             }
         }
+
         let Some(healed) = self.healed else { return Ok(()) };
         let served = |subtask: &String| self.served.get(subtask).copied().unwrap_or_default();
         let orphan =
             self.owners.iter().find(|(subtask, _)| at > served(subtask).max(healed) + LIMIT);
+
         ensure(orphan.is_none(), || {
             format!("{orphan:?}: nobody who had it was heard for {LIMIT:?}")
         })
@@ -80,6 +82,7 @@ mod tests {
         let mut checker = Owned { healed: Some(at(10)), owners: with(Some(7)), ..Owned::default() };
         checker.event(at(20), &Event::Heard { node: 1, session: 7 }).unwrap();
         assert_eq!(checker.tick(at(21)), Ok(()));
+
         checker.owners = with(None);
         assert_eq!(checker.tick(at(25)), Ok(()));
         assert!(checker.tick(at(27)).is_err());

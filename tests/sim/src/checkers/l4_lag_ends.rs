@@ -25,6 +25,7 @@ impl Checker for LagEnds {
     fn end(&mut self, _: Duration) -> Result<(), String> {
         let written = world::transactions_written();
         let n_whole = self.n_committed.values().filter(|n| **n == written).count() as u64;
+
         ensure(n_whole == SOURCES, || {
             format!(
                 "each of {SOURCES} sources wrote {written} transactions, committed are {:?}",

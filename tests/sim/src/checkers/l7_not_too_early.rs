@@ -51,6 +51,7 @@ impl Checker for NotTooEarly {
             }
             _ => {}
         }
+
         Ok(())
     }
 
@@ -58,6 +59,7 @@ impl Checker for NotTooEarly {
         let (Some(entry), Some(Reply::Expired(expired))) = (applied.entry, applied.reply) else {
             return Ok(());
         };
+
         let silence = u64::try_from(entry.time.0).ok().and_then(|id| self.proposed.get(&id));
         let Some(silence) = silence.filter(|_| applied.is_first) else { return Ok(()) };
         for id in &expired.sessions {
@@ -65,6 +67,7 @@ impl Checker for NotTooEarly {
             else {
                 continue;
             };
+
             let is_early = *silent < Duration::from_millis(TTL.0 * 9 / 20);
             ensure(!is_early || self.dead.contains(session.worker.as_str()), || {
                 format!(
@@ -73,6 +76,7 @@ impl Checker for NotTooEarly {
                 )
             })?;
         }
+
         Ok(())
     }
 }
@@ -115,10 +119,12 @@ mod tests {
             }),
             Command::OpenSession(open),
         ];
+
         let mut state = State::default();
         for (index, command) in (1..).zip(commands) {
             apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
+
         state
     }
 
@@ -130,6 +136,7 @@ mod tests {
             places: Vec::new(),
             reason: String::new(),
         };
+
         let command = Command::ExpireAndAssign(expire);
         let proposed = Event::Proposed {
             id: PROPOSAL,
@@ -137,19 +144,23 @@ mod tests {
             leadership: None,
             command: command.to_string(),
         };
+
         let heard = heard_ms.iter().map(|at| (*at, Event::Heard { node: 1, session: SESSION }));
         let mut events: Vec<(u64, Event)> = heard.chain([(proposed_ms, proposed)]).collect();
         events.sort_by_key(|(at, _)| *at);
+
         let mut checker = NotTooEarly::default();
         for (at, event) in &events {
             checker.event(Duration::from_millis(*at), event)?;
         }
+
         let before = state();
         let mut after = before.clone();
         let entry =
             Entry { time: UnixMillis(PROPOSAL as i64), client: None, command: command.clone() };
         let reply = apply(&mut after, EntryMetadata::new(Revision(4), entry.time), command).reply;
         assert!(after.session(SessionId(SESSION)).is_none(), "{reply:?}");
+
         let applied = AppliedEntry {
             node: 2,
             log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, 4),
@@ -161,6 +172,7 @@ mod tests {
             digest: 0,
             is_first: true,
         };
+
         checker.applied(Duration::from_millis(applied_ms), &applied)
     }
 

@@ -42,6 +42,7 @@ impl Checker for Linearizable {
                                  been returned"
                             )
                         })?;
+
                         let was =
                             self.values.get(key).and_then(|of| of.range(..=*index).next_back());
                         ensure(was.map(|(_, value)| value) == seen.as_ref(), || {
@@ -52,10 +53,12 @@ impl Checker for Linearizable {
                         })?;
                     }
                 }
+
                 self.seen = self.seen.max(*index);
             }
             _ => {}
         }
+
         Ok(())
     }
 

@@ -23,10 +23,12 @@ impl Checker for DedupOnce {
         let (Some(client), Command::PutMeta(put)) = (&entry.client, &entry.command) else {
             return Ok(());
         };
+
         let index = applied.log_id.index;
         if applied.after.meta(&put.key).is_none_or(|value| value.revision.0 != index) {
             return Ok(());
         }
+
         let earlier = self.effects.insert((client.client.0.clone(), client.seq), index);
         ensure(earlier.is_none(), || {
             format!(

@@ -28,6 +28,7 @@ impl Checker for LeaderActs {
         else {
             return Ok(());
         };
+
         let was = (applied.log_id.leader_id.term, applied.log_id.leader_id.node_id);
         ensure(meant == was, || {
             format!(

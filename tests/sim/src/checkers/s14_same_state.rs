@@ -36,6 +36,7 @@ impl Checker for SameState {
         ensure(entry == applied.hash, || {
             format!("nodes {by} and {} applied different entries at {index}", applied.node)
         })?;
+
         ensure(state == applied.digest, || {
             format!("nodes {by} and {} differ after the same entry at {index}", applied.node)
         })

@@ -46,19 +46,23 @@ impl Checker for Durable {
             }
             _ => {}
         }
+
         Ok(())
     }
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         let index = applied.log_id.index;
         self.applied.insert(applied.node, index);
+
         if let Some(Command::PutMeta(put)) = applied.entry.map(|entry| &entry.command)
             && applied.after.meta(&put.key).is_some_and(|value| value.revision.0 == index)
         {
             self.effects.entry(put.value.clone()).or_insert(index);
         }
+
         let Some((key, value)) = self.acked.get(&index) else { return Ok(()) };
         let found = applied.after.meta(key).map(|found| &found.value);
+
         ensure(found == Some(value), || {
             format!(
                 "the write of {key} acknowledged at {index} is not there: node {} has {found:?}",

@@ -17,12 +17,14 @@ impl Checker for TokenMonotone {
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         for now in applied.after.subtasks().filter(|_| applied.is_first) {
             let Some(before) = applied.before.subtask(&now.id) else { continue };
+
             ensure(now.last_epoch >= before.last_epoch, || {
                 format!(
                     "the newest token of {} fell from {} to {}",
                     now.id, before.last_epoch, now.last_epoch
                 )
             })?;
+
             if let Some(owner) = now.owner.filter(|owner| Some(*owner) != before.owner) {
                 ensure(owner.epoch > before.last_epoch, || {
                     format!(
@@ -32,6 +34,7 @@ impl Checker for TokenMonotone {
                 })?;
             }
         }
+
         Ok(())
     }
 }

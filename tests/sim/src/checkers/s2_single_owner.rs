@@ -29,6 +29,7 @@ impl Checker for SingleOwner {
                 )
             })?;
         }
+
         Ok(())
     }
 }

@@ -21,9 +21,11 @@ impl Checker for FenceMonotone {
         let Event::Committed { subtask, applier, before, after, low_watermark, .. } = event else {
             return Ok(());
         };
+
         ensure(before.is_none_or(|before| before.0 <= after.0), || {
             format!("the row of applier {applier} of {subtask} went from {before:?} to {after:?}")
         })?;
+
         let old = self.lows.insert((subtask.clone(), *applier), *low_watermark).unwrap_or_default();
         ensure(old <= *low_watermark, || {
             format!(

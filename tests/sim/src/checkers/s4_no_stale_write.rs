@@ -18,6 +18,7 @@ impl Checker for NoStaleWrite {
         let Event::Committed { subtask, applier, before, after, transactions, .. } = event else {
             return Ok(());
         };
+
         let is_guarded = before.is_some_and(|(epoch, seq)| (epoch, seq + 1) == *after);
         ensure(transactions.is_empty() || is_guarded, || {
             format!(

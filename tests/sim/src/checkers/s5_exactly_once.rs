@@ -37,11 +37,13 @@ impl Checker for ExactlyOnce {
         else {
             return Ok(());
         };
+
         let of = self.subtasks.entry(subtask.clone()).or_default();
         for transaction in transactions {
             ensure(of.transactions.insert(*transaction), || {
                 format!("transaction {transaction} of {subtask} was committed twice")
             })?;
+
             let last =
                 of.last.insert(world::key_of(*transaction), *transaction).unwrap_or_default();
             ensure(last < *transaction, || {
@@ -51,9 +53,11 @@ impl Checker for ExactlyOnce {
                 )
             })?;
         }
+
         while of.transactions.contains(&(of.prefix + 1)) {
             of.prefix += 1;
         }
+
         of.rows.insert(*applier, (*low_watermark, done.iter().copied().collect()));
         let low_watermark =
             of.rows.values().map(|(low_watermark, _)| *low_watermark).max().unwrap_or_default();
@@ -63,6 +67,7 @@ impl Checker for ExactlyOnce {
                 of.prefix + 1
             )
         })?;
+
         let listed: BTreeSet<u64> = of
             .rows
             .values()
@@ -70,6 +75,7 @@ impl Checker for ExactlyOnce {
             .copied()
             .collect();
         let above: BTreeSet<u64> = of.transactions.range(low_watermark + 1..).copied().collect();
+
         ensure(listed == above, || {
             format!(
                 "above {low_watermark}, {subtask} has committed {above:?}, its rows say {listed:?}"

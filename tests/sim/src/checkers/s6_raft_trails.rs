@@ -32,6 +32,7 @@ impl Checker for RaftTrails {
             else {
                 continue;
             };
+
             let target = self.lows.get(&subtask.id).copied().unwrap_or_default();
             ensure(reported.sequence_number <= target, || {
                 format!(
@@ -40,6 +41,7 @@ impl Checker for RaftTrails {
                 )
             })?;
         }
+
         Ok(())
     }
 }

@@ -17,6 +17,7 @@ impl Checker for WatermarkMonotone {
         let low_watermark = |subtask: &dm_state::record::Subtask| {
             Some(subtask.progress.as_ref()?.low_watermark.as_ref()?.sequence_number)
         };
+
         for now in applied.after.subtasks().filter(|_| applied.is_first) {
             let before = applied.before.subtask(&now.id).and_then(low_watermark);
             ensure(before <= low_watermark(now), || {
@@ -27,6 +28,7 @@ impl Checker for WatermarkMonotone {
                 )
             })?;
         }
+
         Ok(())
     }
 }

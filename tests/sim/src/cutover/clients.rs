@@ -44,6 +44,7 @@ pub(super) async fn application() {
                     world.acknowledged[shard] += 1;
                     world.coverage.n_writes += 1;
                     world.write(idx, shard, world.acknowledged[shard]);
+
                     if !world.servers[idx].has_triggers {
                         world.violate(
                             Invariant::ExactlyOnce,
@@ -80,6 +81,7 @@ fn replicate(world: &mut World, state: &State, direction: &Direction) {
         if subtask.desired_stage != DesiredStage::Running || is_fenced || one_in(3) {
             continue;
         }
+
         let start = subtask.config.as_str().parse().expect("invariant: a task's file is an offset");
         let from = world.servers[target].checkpoints[source].unwrap_or(start);
         let end = world.servers[source].binlog.len();
@@ -87,8 +89,10 @@ fn replicate(world: &mut World, state: &State, direction: &Direction) {
             let (shard, number) = world.servers[source].binlog[offset];
             world.write(target, shard, number);
         }
+
         let server = &mut world.servers[target];
         (server.checkpoints[source], server.epoch) = (Some(end), subtask.created.0);
+
         if server.has_triggers && from < end {
             world.violate(
                 Invariant::ExactlyOnce,
@@ -106,12 +110,14 @@ pub(super) async fn operator(leader: Leader) {
         sleep(up_to(Duration::from_millis(150))).await;
         proxies::remove_dead(&leader).await;
         world::with(log::migrate_again);
+
         let is_discarding = world::with(decide_on_discard);
         let (direction, is_calm, is_changed_by_hand, now) = world::with(|world| {
             let direction =
                 world.directions[runtime::draw(|rng| rng.usize(..world.directions.len()))].clone();
             (direction, world.is_calm, world.is_changed_by_hand, world.wall())
         });
+
         let record = leader.local(|state| state.cutover(&direction.task).cloned());
         let advance =
             async |record: &Arc<CutoverRecord>, event| leader.advance(&record.cutover, event).await;
@@ -164,6 +170,7 @@ pub(super) async fn operator(leader: Leader) {
                 let servers = proxies::servers(&direction);
                 let Direction { task, opposite, .. } = direction;
                 let term = leader.term;
+
                 let subtasks = vec![servers.files];
                 let target_address = servers.target_address;
                 let begin =
@@ -171,6 +178,7 @@ pub(super) async fn operator(leader: Leader) {
                 let begun = leader.propose(Command::BeginCutover(begin)).await;
                 last_cutover =
                     last_cutover.or(begun.as_ref().ok().filter(|_| is_calm).map(|id| id.0));
+
                 begun
             }
         };
@@ -199,6 +207,7 @@ fn decide_on_discard(world: &mut World) -> bool {
     {
         world.is_discarding = true;
     }
+
     world.is_discarding
 }
 
@@ -224,6 +233,7 @@ async fn discard_past_proxies(leader: &Leader) {
         world.state.cutovers().all(|it| it.cutover.is_settled())
             && world.proxies.iter().all(|it| side.is_some() && it.forwards_to() == side)
     };
+
     let flow = async || {
         while !world::with(is_flowing) {
             proxies::remove_dead(leader).await;
@@ -231,11 +241,13 @@ async fn discard_past_proxies(leader: &Leader) {
         }
     };
     flow().await;
+
     let record = world::with(|world| {
         (world.is_discarding, world.proxies[0].cut_until) =
             (true, runtime::world_time() + up_to(MAX_DOWNTIME));
         world.directions.iter().find_map(|it| world.state.cutover_in_force(&it.task)).cloned()
     });
+
     let record = record.expect("invariant: the last cutover was committed");
     leader.advance(&record.cutover, discard()).await.expect("invariant: the faults are over");
     flow().await;
@@ -255,6 +267,7 @@ fn options(direction: &Direction, is_calm: bool) -> Options {
     if !is_calm && one_in(3) {
         traffic.commands.extend(TrafficCommand::ALL.map(|it| (it, String::new())));
     }
+
     let is_rollback = direction.target == 0;
     Options {
         rollback: is_rollback.then(|| if one_in(3) { Method::Compare } else { Method::Reverse }),
@@ -285,6 +298,7 @@ pub(super) async fn monitor() {
                 .any(|it| it.cutover.needs_decision(world.term(), world.wall()));
             let reachable_since =
                 leader.cut_until.iter().copied().fold(leader.isolated_until, Duration::max);
+
             if world.is_writable() || leader.is_lost || is_undecided {
                 since = now;
             } else if world.state.cutovers().all(|it| it.cutover.is_settled()) {

@@ -44,9 +44,11 @@ impl Driver<'_> {
         while let Some(record) = self.record().filter(|it| it.cutover.step.is_some()) {
             let run =
                 Run { leader: self.leader, direction: self.direction, cutover: &record.cutover };
+
             if record.cutover.step.is_some_and(Step::is_timed) {
                 outage_began.get_or_insert_with(runtime::world_time);
             }
+
             let next = self.decide(&record.cutover, outage_began);
             let decision_changes = self.until(|cutover| self.decide(cutover, outage_began) != next);
             let proposed = match next.clone() {
@@ -64,6 +66,7 @@ impl Driver<'_> {
                     self.conclude(&run, step, outcome).await
                 }
             };
+
             if proposed.is_err() {
                 let _unchanged =
                     timeout(RETRY, self.until(|cutover| cutover.step != record.cutover.step)).await;
@@ -77,9 +80,11 @@ impl Driver<'_> {
         } else {
             world::with(|world| world.wall())
         };
+
         let began = outage_began.filter(|_| !world::is(Mutant::NoLimit));
         let downtime_ms =
             began.map_or(0, |began| (runtime::world_time() - began).as_millis() as u64);
+
         cutover.next(View { term: self.leader.term, now, downtime_ms, is_client_gone: false })
     }
 

@@ -39,10 +39,12 @@ pub(super) async fn hold(run: &Run<'_>) -> Result<Event> {
                 instances: held.into_iter().map(|it| it.instance_uuid).collect(),
             });
         }
+
         if world::is(Mutant::RemovesSilentProxy) {
             let instances = census(run, order).1.into_iter().map(|it| it.instance_uuid).collect();
             run.leader.propose(Command::DetachProxies(DetachProxies { instances })).await?;
         }
+
         run.leader.advance(run.cutover, Event::Release { attempt }).await?;
         sleep(world::up_to(MAX_RECOVERY)).await;
         run.leader.advance(run.cutover, Event::HoldAgain { attempt }).await?;
@@ -71,9 +73,11 @@ fn census(run: &Run<'_>, order: Order) -> (Vec<Proxy>, Vec<Proxy>) {
         state.route(&run.cutover.task).map(|it| (it.proxies.clone(), it.directive(state)))
     });
     let Some((attached, directive)) = route else { return Default::default() };
+
     let counts = |status: Status| {
         status.has_stopped_for(&Directive { order, ..directive })
             || (world::is(Mutant::StaleReport) && status.phase == Phase::Held)
     };
+
     attached.into_iter().partition(|it| proxies::report(run.leader.term, it).is_some_and(counts))
 }

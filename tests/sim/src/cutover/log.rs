@@ -55,6 +55,7 @@ impl Leader {
                         world.isolate_leader(up_to(MAX_FAULT));
                     }
                 });
+
                 world::transmit(isolated_until).await;
                 let outcome = world::with(|world| {
                     if world.term() == term { commit(world, command) } else { Err(Failed) }
@@ -63,6 +64,7 @@ impl Leader {
                 let _abandoned = answer.send(outcome);
             }
         });
+
         Self { term, proposals }
     }
 
@@ -110,6 +112,7 @@ pub(super) fn bootstrap() {
             config: config.clone(),
             expect: Expect::Absent,
         };
+
         let mut commands = vec![
             Command::Bootstrap(Bootstrap {
                 cluster_id: ClusterId("c".to_owned()),
@@ -119,6 +122,7 @@ pub(super) fn bootstrap() {
         ];
         commands.extend((0..world.servers.len()).map(source).map(Command::PutSource));
         commands.push(create_task(&world.directions[0], 0));
+
         for command in commands {
             commit(world, command).expect("invariant: a new cluster accepts these commands");
         }
@@ -159,12 +163,15 @@ fn commit(world: &mut World, command: Command) -> Result<Revision> {
     if applied.reply.rejection().is_some() {
         return Err(Failed);
     }
+
     world.applied.notify_waiters();
+
     let Some(record) = world.state.cutovers().find(|it| it.revision == applied.revision).cloned()
     else {
         world.note(text);
         return Ok(applied.revision);
     };
+
     let cutover = &record.cutover;
     if let Some(old) = before.iter().map(|it| &it.cutover).find(|it| it.id == cutover.id) {
         let commits = usize::from(cutover.commit_point != old.commit_point);
@@ -176,9 +183,11 @@ fn commit(world: &mut World, command: Command) -> Result<Revision> {
         world.coverage.n_discards += usize::from(cutover.is_discarded() && !old.is_discarded());
         world.coverage.n_undos += usize::from(cutover.undo != old.undo);
     }
+
     world.note(format!(
         "{text}: {:?}, undo {:?}, commands {:?}",
         cutover.step, cutover.undo, cutover.outstanding
     ));
+
     Ok(applied.revision)
 }

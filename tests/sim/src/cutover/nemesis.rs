@@ -88,6 +88,7 @@ impl Fault {
             faults.extend([Self::KillProxy, Self::FreezeProxy, Self::CutProxy]);
             aims.push(Step::Hold);
         }
+
         (faults, aims)
     }
 }
@@ -95,6 +96,7 @@ impl Fault {
 pub(super) async fn run(path: Path) {
     let (faults, aims) = Fault::with_aims(path);
     elect();
+
     while runtime::world_time() < STORM && !world::with(|world| world.is_changed_by_hand) {
         let (fault, aim) =
             runtime::draw(|rng| (faults[rng.usize(..faults.len())], aims[rng.usize(..aims.len())]));
@@ -104,14 +106,17 @@ pub(super) async fn run(path: Path) {
             }
         };
         let _missed = timeout(AIM_LIMIT, aimed).await;
+
         if !one_in(3) {
             sleep(up_to(MAX_AIM_DELAY)).await;
         }
+
         let hits = steps().into_iter().map(|step| (fault, step));
         world::with(|world| world.coverage.hits.extend(hits));
         strike(fault, up_to(MAX_FAULT)).await;
         sleep(up_to(MAX_FAULT / 4)).await;
     }
+
     sleep(MAX_FAULT + MAX_UNAWARE).await;
     world::with(|world| world.is_calm = true);
 }
@@ -130,9 +135,11 @@ async fn strike(fault: Fault, duration: Duration) {
             "FAULT {fault:?} in term {} for {duration:.1?}, server {server}",
             world.term()
         ));
+
         if matches!(fault, Fault::Isolate | Fault::Partition | Fault::SlowQuorum) {
             world.isolate_leader(duration);
         }
+
         let master = world.masters.last_mut().expect("invariant: a leader was elected");
         match fault {
             Fault::Crash | Fault::Freeze | Fault::Isolate | Fault::Blackout => {
@@ -154,22 +161,27 @@ async fn strike(fault: Fault, duration: Duration) {
             Fault::FreezeProxy => world.proxies[server].frozen_until = until,
             Fault::CutProxy => world.proxies[server].cut_until = until,
         }
+
         (master.process, master.is_lost)
     });
+
     if !is_lost {
         return;
     }
+
     if matches!(fault, Fault::Crash | Fault::Blackout) {
         runtime::kill(process);
     } else {
         runtime::spawn(depose(process, duration));
     }
+
     if fault == Fault::Freeze {
         runtime::pause(process);
     }
     if fault == Fault::Blackout {
         black_out().await;
     }
+
     sleep(up_to(MAX_ELECTION)).await;
     elect();
 }
@@ -211,13 +223,16 @@ fn elect() {
             cut_until,
             is_lost: false,
         });
+
         world.note(format!("term {} begins", world.term()));
         (world.term(), world.directions.clone())
     });
+
     let leader = Leader::new(term);
     for direction in directions {
         runtime::spawn_in(process, driver::supervise(leader.clone(), direction));
     }
+
     for idx in 0..world::with(|world| world.proxies.len()) {
         runtime::spawn_in(process, proxies::serve(leader.clone(), idx));
     }

@@ -55,6 +55,7 @@ impl Host {
             cut_until: self.cut_until.max(until),
             ..Self::default()
         };
+
         if one_in(4) {
             self.frozen_until = until;
         } else if let Some(directive) = self.stored {
@@ -86,6 +87,7 @@ pub(super) fn servers(direction: &Direction) -> record::Direction {
         source_file: file.clone(),
         task_file: file,
     };
+
     record::Direction {
         task: direction.task.clone(),
         files,
@@ -105,6 +107,7 @@ pub(super) async fn remove_dead(leader: &Leader) {
     let is_alive = |proxy: &&Proxy| world::with(|world| host_of(world, proxy).is_some());
     let (alive, mut dead): (Vec<&Proxy>, Vec<&Proxy>) = members.iter().partition(is_alive);
     dead.retain(|proxy| alive.iter().any(|successor| successor.address == proxy.address));
+
     if !dead.is_empty() && one_in(4) {
         let instances = dead.into_iter().map(|it| it.instance_uuid.clone()).collect();
         let _failed = leader.propose(Command::DetachProxies(DetachProxies { instances })).await;
@@ -119,6 +122,7 @@ pub(super) async fn serve(leader: Leader, idx: usize) {
             world.proxies[idx].cut_until.max(world.proxies[idx].frozen_until)
         })
     };
+
     loop {
         transmit().await;
         let (proxy, is_new, directions) = world::with(|world| {
@@ -130,22 +134,26 @@ pub(super) async fn serve(leader: Leader, idx: usize) {
                 .or_else(|| directions.iter().find(|it| state.cutover_in_force(&it.task).is_some()))
                 .map(servers)
         });
+
         let Direction { task, opposite, .. } = directions[idx % 2].clone();
         let attach =
             AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
         let is_attached = leader.propose(Command::AttachProxy(attach)).await.is_ok();
+
         let current = || {
             leader.local(|state| {
                 Some(state.route(&task).filter(|it| it.proxies.contains(&proxy))?.directive(state))
             })
         };
         let is_alive = || world::with(|world| process(world, idx) == proxy);
+
         while let Some(directive) = current().filter(|_| is_attached) {
             transmit().await;
             let Some(status) = is_alive().then(|| world::with(|world| obey(world, idx, directive)))
             else {
                 break;
             };
+
             transmit().await;
             if is_alive() {
                 world::with(|world| world.proxies[idx].reports.insert(leader.term, status));
@@ -154,6 +162,7 @@ pub(super) async fn serve(leader: Leader, idx: usize) {
                 log::changed().await;
             }
         }
+
         log::changed().await;
     }
 }
@@ -178,14 +187,17 @@ fn obey(world: &mut World, idx: usize, mut directive: Directive) -> Status {
     {
         directive.revision = directive.revision.max(last.revision + 1);
     }
+
     let actions = gate.on_directive(directive);
     execute(world, idx, actions);
+
     let host = &mut world.proxies[idx];
     let status = host.gate.status();
     host.stored = status
         .resumable()
         .or(host.stored.filter(|_| world.mutant == Some(Mutant::KeepsStoredSide)));
     host.has_attached = true;
+
     status
 }
 
@@ -194,10 +206,12 @@ fn execute(world: &mut World, idx: usize, actions: Vec<Action>) {
         world.note(format!("proxy {idx}: {:.40}", format!("{action:?}")));
         let host = &mut world.proxies[idx];
         host.hold = None;
+
         match action {
             Action::Forward(side) => {
                 let moves = host.side.replace(side) == Some(side.other());
                 world.coverage.n_moves += usize::from(moves);
+
                 if !std::mem::take(&mut host.is_held) && moves {
                     world.violate(
                         Invariant::Unnoticed,
@@ -231,6 +245,7 @@ async fn sessions(idx: usize) {
             write(world, idx);
             let host = &mut world.proxies[idx];
             let Some((hold, limit)) = host.hold else { return };
+
             if runtime::world_time() >= limit {
                 // The timer also fires after a complete hold, which the gate must ignore.
                 host.is_held &= world.mutant != Some(Mutant::ReleaseAfterReport);
@@ -247,14 +262,17 @@ async fn sessions(idx: usize) {
 fn write(world: &mut World, idx: usize) {
     let Some(side) = world.proxies[idx].forwards_to() else { return };
     let server = usize::from(side == Side::Target);
+
     if world.proxies.iter().any(|it| it.forwards_to() == Some(side.other())) {
         world
             .violate(Invariant::ProxiesAgree, format!("only proxy {idx} forwards to the {side:?}"));
     }
+
     if world.servers[server].is_blocked {
         world
             .violate(Invariant::Unnoticed, format!("proxy {idx} forwards to the blocked {side:?}"));
     }
+
     world.acknowledged[0] += 1;
     world.coverage.n_writes += 1;
     world.coverage.n_resumed_writes += u64::from(!world.proxies[idx].has_attached);

@@ -60,12 +60,15 @@ impl Session {
         loop {
             let holder =
                 session.execute(Statement::GetLock).await?.holder.filter(|it| *it != session.id);
+
             if !world::is(Mutant::NoConfirmation) {
                 leader.advance(cutover, Event::Found(Vec::new())).await?;
             }
+
             let Some(holder) = holder.filter(|_| !world::is(Mutant::NoKill)) else {
                 return Ok(session);
             };
+
             session.execute(Statement::Kill(holder)).await?;
             sleep(KILL_POLL).await;
         }
@@ -77,6 +80,7 @@ impl Session {
             world.servers[server].sessions.insert(world.n_sessions);
             world.n_sessions
         });
+
         let (statements, mut queue) = mpsc::unbounded_channel::<(Statement, oneshot::Sender<_>)>();
         runtime::spawn_in(ProcessId(0), async move {
             let cut_until = move |world: &World| world.master(term).cut_until[server];
@@ -89,9 +93,11 @@ impl Session {
                 world::transmit(cut_until).await;
                 let _abandoned = answer.send(outcome);
             }
+
             world::transmit(cut_until).await;
             world::with(|world| end(world, server, id));
         });
+
         Self { id, statements }
     }
 
@@ -112,8 +118,10 @@ fn execute(
     if !world.servers[idx].sessions.contains(&session) {
         return Err(Failed);
     }
+
     world.coverage.n_late_statements += usize::from(term < world.term());
     world.note(format!("server {idx}, session {session} of term {term}: {statement:?}"));
+
     let server = &mut world.servers[idx];
     match statement {
         Statement::Read => {}
@@ -136,7 +144,9 @@ fn execute(
             server.checkpoints.fill(None);
         }
     }
+
     let server = &world.servers[idx];
+
     Ok(Answer {
         is_blocked: server.is_blocked,
         binlog_end: server.binlog.len(),

@@ -100,6 +100,7 @@ impl Run<'_> {
             (Step::Unblock, _) => self.unblock().await?,
             (Step::Revert, _) => self.revert().await?,
         }
+
         Ok(Event::Completed(step))
     }
 
@@ -116,16 +117,19 @@ impl Run<'_> {
             ReverseTask { source_id, source_file: String::new(), task_file: String::new() };
         let has_reverse = self.direction.sources.len() == 1 && !self.cutover.compares();
         let plan = Plan { reverse: has_reverse.then_some(reverse), ..Plan::default() };
+
         Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan }
     }
 
     async fn first_pass(&self) -> Result<()> {
         self.stop_task(&self.direction.task).await?;
+
         // An earlier attempt may have deleted the task, whose worker has not noticed that yet.
         let target = self.session(self.direction.target).await?;
         let epoch = self.leader.advance(self.cutover, Event::Found(Vec::new())).await?.0;
         target.execute(Statement::RemoveCheckpoints { epoch }).await?;
         target.execute(Statement::DropTriggers).await?;
+
         let source = Session::connect(self.leader.term, self.direction.sources[0]);
         let last_write = source.execute(Statement::Read).await?.last_write;
         sleep(world::up_to(MAX_FIRST_PASS)).await;
@@ -152,6 +156,7 @@ impl Run<'_> {
             obeyed(self.set_stage(DesiredStage::Paused).await?).await;
         }
         prepared.target.execute(Statement::CreateTriggers).await?;
+
         let verified =
             try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
         if verified
@@ -161,10 +166,12 @@ impl Run<'_> {
         {
             return Err(Failed);
         }
+
         let offset = prepared.target.execute(Statement::Read).await?.binlog_end as u64;
         if world::is(Mutant::OpenBeforeCommit) && !self.cutover.options.is_rehearsal {
             prepared.target.execute(Statement::Unblock).await?;
         }
+
         let target = Location::new(BinlogPosition { file: String::new(), offset }, None);
         Ok(CommitPoint { target: Some(target), ..CommitPoint::default() })
     }
@@ -173,15 +180,19 @@ impl Run<'_> {
         let Direction { task, opposite, sources, target } = self.direction.clone();
         let back =
             Direction { task: opposite, opposite: task, sources: vec![target], target: sources[0] };
+
         if !world::is(Mutant::StaleTaskList) {
             self.leader.advance(self.cutover, Event::Found(Vec::new())).await?;
         }
+
         if self.leader.local(|state| state.task(&back.task).is_some()) {
             return Ok(());
         }
+
         let source = self.session(back.target).await?;
         source.execute(Statement::DropTriggers).await?;
         self.stop_task(&back.task).await?;
+
         let mut offset = self.cutover.target_position().ok_or(Failed)?.position.offset as usize;
         if world::is(Mutant::ReverseFromNow) {
             offset = Session::connect(self.leader.term, target)
@@ -189,12 +200,14 @@ impl Run<'_> {
                 .await?
                 .binlog_end;
         }
+
         // `start-task --remove-meta` takes an epoch from the log, and uses a connection of its own.
         let epoch = self.leader.advance(self.cutover, Event::Found(Vec::new())).await?.0;
         Session::connect(self.leader.term, back.target)
             .execute(Statement::RemoveCheckpoints { epoch })
             .await?;
         obeyed(self.leader.propose(log::create_task(&back, offset)).await?).await;
+
         Ok(())
     }
 
@@ -216,6 +229,7 @@ impl Run<'_> {
                 self.set_stage(DesiredStage::Running).await?;
             }
         }
+
         Ok(())
     }
 

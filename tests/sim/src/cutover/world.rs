@@ -165,6 +165,7 @@ impl World {
             checkpoints: vec![None; n_sources + 1],
             ..Server::default()
         };
+
         let [task, back] =
             ["t", "t-back"].map(|name| TaskName::parse(name).expect("invariant: a good name"));
         let sources = (0..n_sources).collect();
@@ -174,13 +175,16 @@ impl World {
             sources,
             target: n_sources,
         }];
+
         directions.extend((n_sources == 1).then(|| Direction {
             task: back,
             opposite: task,
             sources: vec![1],
             target: 0,
         }));
+
         let servers = (0..=n_sources).map(server).collect();
+
         Self {
             mutant,
             servers,
@@ -238,6 +242,7 @@ impl World {
         let server = &mut self.servers[idx];
         let last = std::mem::replace(&mut server.rows[shard], number);
         server.binlog.push((shard, number));
+
         if number != last + 1 {
             self.violate(
                 Invariant::ExactlyOnce,

@@ -29,15 +29,18 @@ pub(super) async fn reconcile(leading: Arc<Leading>) {
     let mut changes = leading.service.applied.changes();
     let mut last_look = now();
     let mut moves = Moves::inherit(moving_sources(&leading.service.local()), last_look);
+
     loop {
         if leading.is_over() {
             return;
         }
+
         match timeout(TICK, changes.recv()).await {
             Err(_) | Ok(Ok(_)) | Ok(Err(RecvError::Lagged(_))) => {}
             Ok(Err(RecvError::Closed)) => return,
         }
         look_at_clock(&leading, &mut last_look);
+
         if leading.service.has_quorum_lease() {
             let mut turn = pin!(turn(&leading, last_look, &mut moves));
             while timeout(TICK, &mut turn).await.is_err() {
@@ -61,12 +64,14 @@ async fn turn(leading: &Leading, at: Millis, moves: &mut Moves) {
     let ttl = if mutants::is(Mutant::Impatient) { Millis(300) } else { TTL };
     let (mut facts, lost) = leading.sessions.facts(&state, at, ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
+
     let plan = plan(&SchedulerView::of(&state, &facts), BALANCE);
     for step in &plan.moves {
         if leading.propose(step.command()).await.is_none() {
             return;
         }
     }
+
     for _ in lost {
         history::count("expired sessions");
     }
@@ -75,10 +80,12 @@ async fn turn(leading: &Leading, at: Millis, moves: &mut Moves) {
 pub(super) async fn push(leading: Arc<Leading>) {
     let mut changes = leading.service.applied.changes();
     leading.sessions.wake_all();
+
     loop {
         if leading.is_over() {
             return;
         }
+
         match timeout(PROGRESS, changes.recv()).await {
             Ok(Ok(StateChange::Applied { touched, .. })) => {
                 leading.sessions.wake(&concerned(&leading.service.local(), &touched));

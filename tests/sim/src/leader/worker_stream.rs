@@ -56,10 +56,12 @@ pub async fn serve(service: Arc<Service>, mut inbox: Inbox, outbox: Outbox) {
     else {
         return;
     };
+
     let Some(leading) = service.leading() else {
         drop(outbox.send(rejected(&service, Reason::NotLeader)));
         return;
     };
+
     let session = match admit(&leading, &hello).await {
         Ok(session) => session,
         Err(reason) => {
@@ -67,6 +69,7 @@ pub async fn serve(service: Arc<Service>, mut inbox: Inbox, outbox: Outbox) {
             return;
         }
     };
+
     let stream = leading.sessions.attach(session, now());
     let end = converse(&leading, &stream, &mut inbox, &outbox).await;
     finish(&leading, &stream, &hello.advertise_addr, &outbox, end).await;
@@ -84,6 +87,7 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
             Some(_) | None => Err(Reason::SessionExpired),
         };
     }
+
     if state.worker(&worker).is_none() {
         let register = RegisterWorker {
             name: worker.clone(),
@@ -92,6 +96,7 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
         };
         leading.propose(Command::RegisterWorker(register)).await.ok_or(Reason::NotReady)?;
     }
+
     let open = OpenSession {
         worker,
         instance_uuid: hello.instance_uuid.clone(),
@@ -122,12 +127,15 @@ async fn converse(
     if outbox.send(LeaderMessage { body: Some(Down::Welcome(welcome)) }).is_err() {
         return End::Broken;
     }
+
     let mut sent: Option<wire::Assignments> = None;
     stream.wake.notify_one();
+
     loop {
         if leading.is_over() {
             return End::LetGo;
         }
+
         tokio::select! {
             biased;
             () = leading.over.notified() => return End::LetGo,
@@ -139,8 +147,10 @@ async fn converse(
                 if state.session(stream.session).is_none() {
                     return End::Expired;
                 }
+
                 let next = assignments::for_session(&state, stream.session);
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
+
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
                     if outbox
                         .send(LeaderMessage { body: Some(Down::Assignments(next.clone())) })
@@ -158,6 +168,7 @@ async fn converse(
                         node: leading.service.node,
                         session: stream.session.0,
                     });
+
                     if outbox.send(take_heartbeat(leading, stream.session, heartbeat)).is_err() {
                         return End::Broken;
                     }
@@ -181,6 +192,7 @@ fn take_heartbeat(
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.lock().insert(report.subtask.clone(), report);
     }
+
     let commands =
         reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     if !commands.is_empty() {
@@ -193,6 +205,7 @@ fn take_heartbeat(
             }
         });
     }
+
     let ack = wire::Ack {
         seq,
         leader_id: leading.token.node,
@@ -201,6 +214,7 @@ fn take_heartbeat(
         revision: state.applied().0,
         ..wire::Ack::default()
     };
+
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
@@ -223,6 +237,7 @@ async fn finish(
                     node: leading.service.node,
                     session: stream.session.0,
                 });
+
                 let leading = Arc::clone(leading);
                 let stream = stream.clone();
                 let addr = addr.to_owned();

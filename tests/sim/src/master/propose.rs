@@ -54,11 +54,13 @@ impl Service {
             leadership,
             command: command.to_string(),
         });
+
         // what was thought out may be proposed much later
         if token.is_some() && runtime::draw(|rng| rng.u64(..100) < 3) {
             let micros = runtime::draw(|rng| rng.u64(..1_500_000));
             runtime::sleep(std::time::Duration::from_micros(micros)).await;
         }
+
         // the clock of an entry is for display only, so it carries the proposal's name here
         let time = dm_model::UnixMillis(i64::try_from(id).unwrap_or(i64::MAX));
         let bytes = codec::encode_command(&Entry { time, client, command });
@@ -67,10 +69,12 @@ impl Service {
         if let Some(token) = token.filter(|_| !mutants::is(Mutant::AnyLeadership)) {
             request = request.with_leader(LeaderId { term: token.term, node_id: token.node });
         }
+
         let outcome = timeout(WAIT_LIMIT, async {
             request.await.ok()?;
             answer.await.ok()
         });
+
         match outcome.await {
             Ok(Some(Ok(done))) => match done.data.0 {
                 Some(reply) => Outcome::Done { index: done.log_id.index, reply },
@@ -94,6 +98,7 @@ impl Service {
         if mutants::is(Mutant::StaleRead) {
             return Some(self.local());
         }
+
         let (read, _) = timeout(WAIT_LIMIT, self.raft.get_read_log_id(ReadPolicy::ReadIndex))
             .await
             .ok()?
@@ -108,6 +113,7 @@ impl Service {
             }
             true
         };
+
         timeout(WAIT_LIMIT, caught_up).await.ok()?.then(|| self.local())
     }
 }

@@ -38,6 +38,7 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         Ok(log) => log,
         Err(error) => return format!("cannot open the log: {error}"),
     };
+
     let (machine, applied, revision) = Machine::new(node, disk);
     let config = match parts::config(Profile::Lan, SNAPSHOTS, "sim") {
         Ok(config) => config,
@@ -47,6 +48,7 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         Ok(raft) => raft,
         Err(fatal) => return fatal.to_string(),
     };
+
     let service = Arc::new(Service {
         node,
         raft,
@@ -57,13 +59,16 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
     });
     network::listen(Addr::Master(node), Arc::clone(&service) as _);
     history::record(Event::MasterStarted { node });
+
     if service.raft.is_initialized().await.is_ok_and(|is| !is) {
         // refused where a faster founder's entries are here already
         let _ = service.raft.initialize(founders(n_masters)).await;
     }
+
     runtime::spawn(show_leadership(Arc::clone(&service)));
     runtime::spawn(leader::supervise(Arc::clone(&service)));
     runtime::spawn(early_election::run(service.raft.clone(), node, Prober { node }));
+
     fatal(&service).await
 }
 
@@ -127,6 +132,7 @@ async fn show_leadership(service: Arc<Service>) {
         } else {
             None
         };
+
         let shown = service.token();
         if shown != next {
             if let Some(token) = shown {
@@ -137,9 +143,11 @@ async fn show_leadership(service: Arc<Service>) {
             }
             service.set_token(next);
         }
+
         if is_refused {
             runtime::sleep(LOOK).await;
         }
+
         if let Ok(false) = timeout(LOOK, metrics.wait()).await {
             return;
         }

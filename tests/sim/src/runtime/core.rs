@@ -96,6 +96,7 @@ impl Core {
             processes: BTreeMap::new(),
             next_process: 0,
         };
+
         core.new_process(1000);
         core
     }
@@ -161,6 +162,7 @@ impl Core {
         let id = self.next_task;
         self.next_task += 1;
         home.tasks.insert(id);
+
         let waker = Arc::new(TaskWaker {
             id,
             queued: AtomicBool::new(false),
@@ -168,6 +170,7 @@ impl Core {
         });
         waker.wake_by_ref();
         self.tasks.insert(id, Slot { process, future: Some(future), waker });
+
         None
     }
 
@@ -190,6 +193,7 @@ impl Core {
             if self.ready.is_empty() {
                 break;
             }
+
             let at = self.rng.usize(..self.ready.len());
             let id = self.ready.swap_remove(at);
             let Some(slot) = self.tasks.get_mut(&id) else { continue };
@@ -199,8 +203,10 @@ impl Core {
                 continue;
             }
             let Some(future) = slot.future.take() else { continue };
+
             slot.waker.queued.store(false, Ordering::Relaxed);
             self.current = slot.process;
+
             let waker = Waker::from(Arc::clone(&slot.waker));
             self.n_polls += 1;
             self.n_spins += 1;
@@ -210,20 +216,25 @@ impl Core {
                 slot.process,
                 self.now
             );
+
             let now = self.now;
             self.note(id);
             self.note(now);
+
             return Turn::Poll { id, future, waker };
         }
+
         match self.timers.first_key_value() {
             Some(((at, _), _)) if *at <= until => {
                 self.now = *at;
                 self.n_spins = 0;
+
                 while let Some(first) =
                     self.timers.first_entry().filter(|first| first.key().0 <= self.now)
                 {
                     first.remove().wake();
                 }
+
                 Turn::Moved
             }
             Some(_) | None => {
@@ -247,6 +258,7 @@ impl Core {
     ) -> (Option<Future_>, Waker) {
         self.current = ProcessId(0);
         let Some(slot) = self.tasks.get_mut(&id) else { return (future, waker) };
+
         match future {
             Some(future) => slot.future = Some(future),
             None => {
@@ -257,6 +269,7 @@ impl Core {
                 }
             }
         }
+
         (None, waker)
     }
 }

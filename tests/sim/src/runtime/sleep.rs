@@ -42,6 +42,7 @@ impl Future for Sleep {
         if now() >= self.deadline {
             return Poll::Ready(());
         }
+
         let deadline = self.deadline;
         self.timer = Some(with(|core| core.add_timer(deadline, cx.waker().clone())));
         Poll::Pending

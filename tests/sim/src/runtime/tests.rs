@@ -22,6 +22,7 @@ fn a_fast_clock_waits_shorter_and_a_paused_process_waits_longer() {
     let paused = new_process(1000);
     let one = say.clone();
     let two = say;
+
     spawn_in(fast, async move {
         sleep(Duration::from_millis(100)).await;
         one("fast");
@@ -30,6 +31,7 @@ fn a_fast_clock_waits_shorter_and_a_paused_process_waits_longer() {
         sleep(Duration::from_millis(100)).await;
         two("paused");
     });
+
     run(Duration::from_millis(10), || false);
     pause(paused);
     run(Duration::from_millis(500), || false);
@@ -48,12 +50,14 @@ fn a_killed_process_does_nothing_more_and_its_waiters_are_told() {
         sleep(Duration::from_secs(1)).await;
         unreachable!("killed before");
     });
+
     spawn(async move {
         sleep(Duration::from_millis(10)).await;
         kill(process);
         assert_eq!(task.await, Err::<(), _>(Killed));
         say("told");
     });
+
     run(Duration::from_secs(2), || false);
     end();
     assert_eq!(lines(&seen), ["10 told"]);
@@ -68,11 +72,13 @@ fn equal_seeds_run_alike_and_others_interleave_otherwise() {
             let say = say.clone();
             spawn(async move { say(name) });
         }
+
         run(Duration::from_secs(1), || false);
         let trace = trace();
         end();
         (lines(&seen), trace)
     };
+
     assert_eq!(order(3), order(3));
     assert!((0..10).any(|seed| order(seed) != order(3)));
 }

@@ -57,6 +57,7 @@ impl<T> Shared<T> {
     fn changed(&self) {
         let mut state = self.state.lock();
         state.version += 1;
+
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         for waker in waiting.into_values() {
@@ -97,6 +98,7 @@ impl<T> WatchReceiver<T> {
             if state.n_senders == 0 {
                 return Poll::Ready(false);
             }
+
             state.waiting.insert(self.id, cx.waker().clone());
             Poll::Pending
         })
@@ -115,6 +117,7 @@ impl<T> Drop for WatchSender<T> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.n_senders -= 1;
+
         if state.n_senders == 0 {
             let waiting = std::mem::take(&mut state.waiting);
             drop(state);

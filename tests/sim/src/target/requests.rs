@@ -124,6 +124,7 @@ impl Target {
             Request::OpenApplier { key, epoch, session } => {
                 self.begin(connection)?;
                 self.take(connection, &key).await.inspect_err(|_| self.roll_back(connection))?;
+
                 let row = self.row(connection, &key);
                 if row.as_ref().is_some_and(|row| row.epoch == epoch) {
                     self.change(connection, |transaction| {
@@ -133,6 +134,7 @@ impl Target {
                 } else {
                     self.roll_back(connection);
                 }
+
                 Ok(Reply::Row(row))
             }
             Request::LockRow(key) => {
@@ -151,12 +153,15 @@ impl Target {
                     self.roll_back(connection);
                     return Err(SqlError::Conflict);
                 };
+
                 row.row_version += 1;
                 if clear {
                     row.batch_crc = None;
                 }
+
                 self.change(connection, |transaction| transaction.rows.insert(key, row))?;
                 self.commit(connection)?;
+
                 Ok(Reply::Done)
             }
             Request::Commit => {
@@ -181,6 +186,7 @@ impl Target {
                 self.take(connection, key).await?;
             }
         }
+
         Ok(Reply::Rows(self.rows_of(connection, subtask)))
     }
 
@@ -202,21 +208,25 @@ impl Target {
             self.roll_back(connection);
             return Err(SqlError::Conflict);
         }
+
         for row in &mut rows {
             row.cluster_id = cluster_id.clone();
             row.epoch = epoch;
             row.row_version += 1;
             row.batch_crc = None;
         }
+
         rows.extend(insert.iter().map(|applier| {
             ProgressRow::first(StreamId::MAIN, *applier, cluster_id.clone(), epoch, slicing)
         }));
+
         self.change(connection, |transaction: &mut Transaction| {
             transaction.rows =
                 rows.into_iter().map(|row| ((subtask.clone(), row.applier), row)).collect();
             transaction.session = Some((subtask.clone(), session));
         })?;
         self.commit(connection)?;
+
         Ok(Reply::Done)
     }
 
@@ -230,27 +240,33 @@ impl Target {
     ) -> Result<Reply, SqlError> {
         self.begin(connection)?;
         self.take(connection, &key).await.inspect_err(|_| self.roll_back(connection))?;
+
         let row = self.row(connection, &key);
         let mut matched = row
             .clone()
             .filter(|row| row.epoch == update.epoch && row.row_version == update.row_version);
         let is_held = matched.is_some();
+
         if mutants::is(Mutant::NoFence) {
             matched = row.clone();
         }
+
         let Some(mut new) = matched else {
             return Ok(Reply::Affected(0, row));
         };
+
         // a fence that matched nothing changes nothing, and here the statements go on without it
         if is_held {
             new.apply(&update, Some(crc));
         }
+
         self.change(connection, |transaction| {
             transaction
                 .transactions
                 .extend(transactions.into_iter().map(|transaction| (key.clone(), transaction)));
             transaction.rows.insert(key, new);
         })?;
+
         Ok(Reply::Affected(1, None))
     }
 }

@@ -52,6 +52,7 @@ pub(super) async fn run(
     let key = (life.subtask.clone(), row.applier);
     let mut applier = Applier { me, life, key, row, connection: None, old: Vec::new() };
     let mut pinged = runtime::now();
+
     loop {
         if applier.life.is_stopped() {
             applier.close().await;
@@ -62,6 +63,7 @@ pub(super) async fn run(
         {
             return applier.ended(end);
         }
+
         let transaction = engine.lock().take(world::transactions_written());
         let Some(transaction) = transaction else {
             if pinged.elapsed() > PING {
@@ -70,11 +72,14 @@ pub(super) async fn run(
                     continue;
                 }
             }
+
             sleep(IDLE).await;
             continue;
         };
+
         let low_watermark = engine.lock().low_watermark();
         applier.life.believes(transaction);
+
         match applier.write(transaction, low_watermark).await {
             Ok(true) => engine.lock().acknowledged(transaction),
             Ok(false) => engine.lock().give_back(transaction),
@@ -92,9 +97,11 @@ impl Applier {
                 epoch: self.life.epoch,
             });
         }
+
         if let Some(connection) = self.connection {
             runtime::spawn(async move { connection.execute(Request::Kill(connection.id)).await });
         }
+
         end
     }
 
@@ -113,12 +120,14 @@ impl Applier {
             if self.life.is_stopped() {
                 return Err(End::Stopped);
             }
+
             self.connection = Connection::open(self.me).await;
             let epoch = Epoch(self.life.epoch);
             let mut is_ready = self.connection.is_some();
             for old in self.old.clone() {
                 is_ready &= self.execute(Request::Kill(old)).await.is_ok();
             }
+
             if is_ready
                 && let Some(session) =
                     self.connection.as_ref().map(|it| it.session(epoch, Some(self.key.1)))
@@ -129,6 +138,7 @@ impl Applier {
                     return Ok(row);
                 }
             }
+
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -166,6 +176,7 @@ impl Applier {
             source_uuid: String::new(),
             src_ts: None,
         };
+
         let update = self.row.advance(progress).map_err(|_| End::Broken)?;
         let crc = u32::try_from(transaction).unwrap_or(u32::MAX);
         let attempt = Attempt {
@@ -175,12 +186,14 @@ impl Applier {
             row_version: update.row_version,
             batch_crc: crc,
         };
+
         let request = Request::Update {
             key: self.key.clone(),
             update: Box::new(update.clone()),
             crc,
             transactions: vec![transaction],
         };
+
         match self.execute(request).await {
             Ok(Reply::Affected(affected, row)) => {
                 match classify_update(&attempt, affected, row.as_ref()) {
@@ -196,6 +209,7 @@ impl Applier {
             Err(SqlError::LockTimeout | SqlError::Lost | SqlError::Conflict) => return Ok(false),
             Ok(_) => return Err(End::Broken),
         }
+
         nemesis::before_commit(self.me).await;
         match self.execute(Request::Commit).await {
             Ok(_) => {
@@ -212,6 +226,7 @@ impl Applier {
                     self.row.row_version = seq;
                     self.life.row_acknowledged(self.row.low_watermark.0);
                 }
+
                 Ok(is_committed)
             }
         }
@@ -226,6 +241,7 @@ impl Applier {
         } else {
             None
         };
+
         let mut lost_probes = 0;
         loop {
             if self.connection.is_none() {
@@ -234,6 +250,7 @@ impl Applier {
                     return Err(End::Fenced);
                 }
             }
+
             let row = match self.execute(Request::LockRow(self.key.clone())).await {
                 Ok(Reply::Row(row)) => row,
                 Ok(_) | Err(_) => continue,
@@ -244,18 +261,21 @@ impl Applier {
                 self.row.row_version = row.row_version;
                 return Ok(guess);
             }
+
             let (is_committed, seq) = match verdict {
                 CommitVerdict::Committed { row_version: seq } => (true, seq),
                 CommitVerdict::NotCommitted { row_version: seq } => (false, seq),
                 CommitVerdict::Fenced { .. } => return Err(End::Fenced),
                 CommitVerdict::Broken(_) => return Err(End::Broken),
             };
+
             let probe = Request::Probe {
                 key: self.key.clone(),
                 epoch: attempt.epoch,
                 seq,
                 clear: !is_committed,
             };
+
             match self.execute(probe).await {
                 Ok(_) => {
                     self.row.row_version = seq + 1;

@@ -51,6 +51,7 @@ impl Engine {
                 .iter()
                 .all(|other| *other >= transaction || key_of(*other) != key_of(transaction))
         };
+
         let again = self.returned.iter().copied().find(|transaction| free(*transaction));
         let transaction = match again {
             Some(transaction) => {
@@ -67,6 +68,7 @@ impl Engine {
                 transaction
             }
         };
+
         self.in_flight.insert(transaction);
         Some(transaction)
     }

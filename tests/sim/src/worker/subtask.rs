@@ -90,20 +90,25 @@ pub(super) async fn run(me: Addr, life: Arc<Life>) {
                         ))
                     })
                     .collect();
+
                 let mut ends = Vec::new();
                 for applier in appliers {
                     ends.push(applier.await);
                 }
+
                 // a breach is taken over again under the same epoch, a later owner is not
                 if ends.contains(&Ok(applier::End::Fenced)) {
                     break;
                 }
+
                 life.believes(engine.lock().low_watermark());
             }
             takeover::End::Superseded => break,
             takeover::End::Again => {}
         }
+
         sleep(Duration::from_millis(100)).await;
     }
+
     life.ended.store(true, Ordering::Relaxed);
 }

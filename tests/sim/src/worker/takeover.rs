@@ -32,6 +32,7 @@ pub(super) async fn run(me: Addr, life: &Life) -> End {
     let subtask = life.subtask.clone();
     let epoch = life.epoch;
     history::record(Event::TakeoverBegan { subtask: subtask.clone(), epoch });
+
     let claim = Claim {
         cluster_id: ClusterId("sim".to_owned()),
         epoch: Epoch(epoch),
@@ -39,12 +40,14 @@ pub(super) async fn run(me: Addr, life: &Life) -> End {
         slicing: Slicing::FIRST,
         from_foreign_cluster: false,
     };
+
     let mut takeover = Takeover::new(claim);
     let mut connection: Option<Connection> = None;
     let (end, result) = loop {
         if life.is_stopped() {
             break (End::Again, "stopped".to_owned());
         }
+
         match takeover.step() {
             TakeoverStep::Finished(taken) => break (End::Ours(taken), "ours".to_owned()),
             TakeoverStep::Stopped(stop) => {
@@ -58,11 +61,13 @@ pub(super) async fn run(me: Addr, life: &Life) -> End {
             }
         }
     };
+
     if let Some(connection) = connection {
         // closed in order: nobody has to end it
         let _ = connection.execute(Request::Kill(connection.id)).await;
         let _ = connection.execute(Request::Forget(subtask.clone(), connection.id)).await;
     }
+
     history::record(Event::TakeoverEnded { subtask, epoch, result });
     end
 }
@@ -84,9 +89,11 @@ async fn execute(
             }
         };
     }
+
     let Some(open) = connection.as_ref() else { return TakeoverAnswer::Lost };
     let subtask = life.subtask.clone();
     let claim = takeover.claim();
+
     if let TakeoverStep::End(victim, KillMethod::Kill) = &step {
         return match kill_and_wait(open, victim.connection).await {
             Ok(true) => TakeoverAnswer::Gone,
@@ -97,6 +104,7 @@ async fn execute(
             }
         };
     }
+
     let request = match &step {
         TakeoverStep::ReadSessions => Request::ReadSessions(subtask),
         TakeoverStep::Kill(session) | TakeoverStep::End(session, KillMethod::Kill) => {
@@ -127,6 +135,7 @@ async fn execute(
             return TakeoverAnswer::Lost;
         }
     };
+
     let reply = open.execute(request).await;
     match (step, reply) {
         (_, Err(SqlError::Lost)) => {
@@ -159,5 +168,6 @@ async fn kill_and_wait(open: &Connection, victim: u64) -> Result<bool, SqlError>
         }
         sleep(GONE_POLL).await;
     }
+
     Ok(true)
 }

@@ -113,7 +113,9 @@ pub async fn open(root: Storage, owner: Owner) -> Result<Opened, Error> {
             Some(_) | None => return Err(Error::InUse { directory: directory.root.to_string() }),
         }
     }
+
     directory.require_empty().await?;
+
     let record = Record {
         format: FORMAT,
         owner,
@@ -122,6 +124,7 @@ pub async fn open(root: Storage, owner: Owner) -> Result<Opened, Error> {
     };
     directory.append(&record).await?;
     directory.delete_staged(|attempt| attempt < record.attempt).await?;
+
     Ok(Opened::Begun(Attempt { directory, record, n_stored_bytes: AtomicU64::new(0) }))
 }
 
@@ -151,6 +154,7 @@ impl Attempt {
             self.discard().await?;
             return Err(self.directory.superseded());
         }
+
         self.directory.require_empty().await?;
         let commit =
             Commit { summary, n_stored_bytes: self.n_stored_bytes.load(Ordering::Relaxed) };
@@ -197,6 +201,7 @@ impl Directory {
         let Some(last) = entries.iter().rfind(|entry| entry.name.starts_with(RECORD)) else {
             return Ok(None);
         };
+
         let file = self.staging.describe(&last.name);
         let bytes = self.staging.get(&last.name).await?;
         let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -240,6 +245,7 @@ impl Directory {
                 ..it
             })
         };
+
         Ok(entries.into_iter().filter_map(own).collect())
     }
 
@@ -248,13 +254,16 @@ impl Directory {
             self.staged(record).await?.into_iter().partition(|file| file.name == METADATA);
         concurrently(others.iter().map(|file| self.publish_file(record, &file.name)).collect())
             .await?;
+
         let mut files = self.root.list().await?;
         if files.iter().all(|file| file.name != METADATA) {
             files.extend(metadata);
         }
+
         if files.iter().map(|file| file.size_bytes).sum::<u64>() != commit.n_stored_bytes {
             return Err(Error::Changed { directory: self.root.to_string() });
         }
+
         self.publish_file(record, METADATA).await?;
         self.delete_staged(|attempt| attempt <= record.attempt).await
     }

@@ -10,6 +10,7 @@ const OCCUPIED: Code = Code::new(
     "Set `dir` in `loaders` to a new or empty directory. Or move the existing one away, \
      then run `resume-task`.",
 );
+
 const DAMAGED: Code = Code::new(
     61264,
     Class::DumpUnit,
@@ -17,6 +18,7 @@ const DAMAGED: Code = Code::new(
     Level::High,
     "Do not load this dump. Delete its directory, including `.dm-dump`, then run `resume-task`.",
 );
+
 const NEWER: Code = Code::new(
     61423,
     Class::DumpUnit,

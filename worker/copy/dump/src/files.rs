@@ -63,6 +63,7 @@ impl File {
         let mut text = format!(
             "Started dump at: {started_at}\nDM dump format: {FORMAT}\nFLOAT values: exact\n"
         );
+
         if !location.is_empty() {
             let position = &location.position;
             let gtid = location.gtid.as_ref().map(ToString::to_string);
@@ -72,8 +73,10 @@ impl File {
             text +=
                 &format!("SHOW MASTER STATUS:\n\tLog: {file}\n\tPos: {offset}\n\tGTID:{gtid}\n\n");
         }
+
         text.extend(manifest.iter().map(|(name, n_rows)| format!("Rows in {name}: {n_rows}\n")));
         text += &format!("Finished dump at: {finished_at}\n");
+
         Self { name: METADATA.to_owned(), content: text.into_bytes(), n_rows: 0 }
     }
 
@@ -87,6 +90,7 @@ impl File {
             Compression::Gzip => ("gz", gzip(&self.content)),
             Compression::Zstd => ("zst", zstd(&self.content)),
         };
+
         let name = format!("{}.{extension}", self.name);
         let content = compressed.map_err(|source| Error::Compress { file: self.name, source })?;
         Ok(Self { name, content, n_rows: self.n_rows })
@@ -115,6 +119,7 @@ impl<'a> Inserts<'a> {
         } else {
             self.content.push(b',');
         }
+
         self.content.push(b'\n');
         self.content.extend_from_slice(row);
         self.n_rows += 1;
@@ -129,6 +134,7 @@ impl<'a> Inserts<'a> {
     pub fn take(&mut self, name: String) -> File {
         self.content.extend_from_slice(b";\n");
         self.statement_start = 0;
+
         File {
             name,
             content: std::mem::take(&mut self.content),
@@ -155,6 +161,7 @@ fn escape(name: &str) -> String {
             || lower[at..].starts_with("-schema");
         if is_special { format!("%{:02X}", u32::from(c)) } else { c.to_string() }
     };
+
     name.char_indices().map(escaped).collect()
 }
 
@@ -188,6 +195,7 @@ mod tests {
             ["(1)", "(2)", "(3)", "(a long row)", "(4)"]
                 .iter()
                 .for_each(|row| inserts.push(row.as_bytes()));
+
             let text = String::from_utf8(inserts.take(String::new()).content).unwrap();
             assert_eq!(
                 text,

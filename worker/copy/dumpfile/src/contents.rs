@@ -87,6 +87,7 @@ impl Loss {
         if column.data_type == DataType::Float {
             return Some(Self::FloatDigits);
         }
+
         if matches!(column.data_type, DataType::Timestamp { .. }) {
             return format
                 .time_zone_rules()?
@@ -94,6 +95,7 @@ impl Loss {
                 .next()
                 .map(|_| Self::RepeatedHour);
         }
+
         let charset = name_of(table, column).filter(|_| column.data_type.has_charset())?;
         let is_narrower = match format.encoding {
             Encoding::Utf8mb3 => {
@@ -102,6 +104,7 @@ impl Loss {
             Encoding::Latin1 => !["latin1", "ascii", "binary"].contains(&charset),
             Encoding::Utf8mb4 | Encoding::Binary | Encoding::ByQuote => false,
         };
+
         is_narrower.then_some(Self::Characters)
     }
 }
@@ -119,6 +122,7 @@ impl Contents {
         other.positions.into_iter().for_each(|position| self.add_position(position));
         self.n_skipped_tables += other.n_skipped_tables;
         self.has_other_objects |= other.has_other_objects;
+
         other.tables.into_iter().try_for_each(|(name, definition)| self.add_table(name, definition))
     }
 
@@ -160,9 +164,11 @@ impl Contents {
                 losses.entry(loss).or_default().insert(name);
             }
         }
+
         if self.has_exact_floats {
             losses.remove(&Loss::FloatDigits);
         }
+
         losses
     }
 }

@@ -17,6 +17,7 @@ pub(crate) fn read_row(
 ) -> Result<(), FileDefect> {
     input.begin_row();
     row.clear();
+
     loop {
         row.push(|out| {
             if input.accept(b"\"")? {
@@ -27,6 +28,7 @@ pub(crate) fn read_row(
                 read_number(input, out)
             }
         })?;
+
         if !input.accept(b",")? {
             let is_complete = input.accept(b"\r\n")? || input.accept(b"\n")?;
             return if is_complete {

@@ -70,11 +70,13 @@ pub(crate) fn column_runs(
             None => runs.push(idx..idx + 1),
         }
     }
+
     let missing = table
         .columns
         .iter()
         .zip(is_listed)
         .find(|(column, is_listed)| !is_listed && column.generated.is_none());
+
     missing.map_or(Ok(runs), |(column, _)| Err(FileDefect::MissingColumn(column.name.clone())))
 }
 
@@ -118,6 +120,7 @@ impl Decoder {
             },
             encoding: format.encoding,
         };
+
         Self {
             columns: format
                 .column_indexes()
@@ -135,12 +138,14 @@ impl Decoder {
                 n_columns: self.columns.len(),
             });
         }
+
         for (column, (literal, range)) in self.columns.iter().zip(&mut row.values) {
             if let Some(converted) = column.convert(*literal, &row.bytes[range.clone()])? {
                 *range = row.bytes.len()..row.bytes.len() + converted.len();
                 row.bytes.extend(converted);
             }
         }
+
         Ok(())
     }
 }
@@ -148,10 +153,12 @@ impl Decoder {
 impl Kind {
     fn of(table: &Table, column: &Column, format: &Format) -> Self {
         use DataType as T;
+
         // Of two equal members, the server selects the first.
         let indexes = |members: &[String]| {
             members.iter().cloned().zip(0..u32::from(u16::MAX)).rev().collect()
         };
+
         match &column.data_type {
             T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Number,
             T::Float | T::Double | T::Decimal { .. } | T::Year => Self::Number,
@@ -193,6 +200,7 @@ impl ColumnDecoder {
         let digits = |number: Option<u64>| {
             number.map(|it| Some(it.to_string().into_bytes())).ok_or_else(invalid)
         };
+
         match (&self.kind, literal) {
             (_, Literal::Null) => Ok(None),
             (Kind::Number, _) => keep_if(literal != Literal::Bytes && is_number(bytes)),

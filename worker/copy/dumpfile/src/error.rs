@@ -14,6 +14,7 @@ const DAMAGED: Code = Code::new(
     Level::High,
     "Replace the file with an intact copy, or create a new dump. Then start or resume the task.",
 );
+
 const UNSUPPORTED: Code = Code::new(
     61301,
     Class::LoadUnit,
@@ -22,6 +23,7 @@ const UNSUPPORTED: Code = Code::new(
     "Create the dump with the tool's default output format, or remove this statement or file if \
      you do not need it. Then start or resume the task.",
 );
+
 const CHARSET: Code = Code::new(
     61302,
     Class::LoadUnit,
@@ -30,6 +32,7 @@ const CHARSET: Code = Code::new(
     "If the file's SET NAMES statement is wrong, \
      correct it. Otherwise create the dump in utf8mb4 or binary. Then start or resume the task.",
 );
+
 const TIME_ZONE: Code = Code::new(
     61303,
     Class::LoadUnit,
@@ -38,6 +41,7 @@ const TIME_ZONE: Code = Code::new(
     "Set `timezone` in the task file to the time zone of the session that wrote the dump, \
      and start the task again. Dumpling uses the source's global `time_zone` by default.",
 );
+
 const COLUMNS: Code = Code::new(
     61304,
     Class::LoadUnit,
@@ -46,6 +50,7 @@ const COLUMNS: Code = Code::new(
     "Old dump tools omit invisible columns and columns with expression defaults. Create the dump \
      with a current tool or `task-mode: dump`, or exclude the table with `block-allow-list`.",
 );
+
 const CHANGED: Code = Code::new(
     61305,
     Class::LoadUnit,
@@ -54,6 +59,7 @@ const CHANGED: Code = Code::new(
     "Restore the original file and run `resume-task`. To load another dump, run `stop-task`, \
      drop the target tables, and run `start-task --remove-meta`.",
 );
+
 const NEWER: Code = Code::new(
     61424,
     Class::LoadUnit,

@@ -83,16 +83,19 @@ impl<R: Read> Input<R> {
         if self.offset() - self.item_offset > self.max_item_bytes {
             return Err(FileDefect::TooLong(self.max_item_bytes));
         }
+
         self.hasher.update(&self.buffer[self.hashed..self.next]);
         self.buffer.copy_within(self.next..self.end, 0);
         self.base = self.offset();
         (self.hashed, self.next, self.end) = (0, 0, self.end - self.next);
+
         while self.end < n_bytes {
             match self.reader.read(&mut self.buffer[self.end..])? {
                 0 => break,
                 n_read => self.end += n_read,
             }
         }
+
         Ok(())
     }
 
@@ -161,6 +164,7 @@ impl<R: Read> Input<R> {
             let n_bytes = stop.unwrap_or(ahead.len());
             out.extend_from_slice(&ahead[..n_bytes]);
             self.next += n_bytes;
+
             if stop.is_some() || n_bytes == 0 {
                 return Ok(());
             }

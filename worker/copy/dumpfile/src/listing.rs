@@ -57,6 +57,7 @@ impl Listing {
         let mut listing = Self::default();
         let mut views = BTreeSet::new();
         let mut texts = Vec::new();
+
         for file in files.into_iter().filter(|file| !file.starts_with('.')) {
             let (name, _) = Compression::split(file);
             match name.rsplit_once('.') {
@@ -82,11 +83,14 @@ impl Listing {
                 }
             }
         }
+
         if let Some((_, file)) = texts.iter().find(|(stem, _)| listing.data.contains_key(*stem)) {
             return Err(FileDefect::Unsupported("the output of `mysqldump --tab`").at(file, 0));
         }
+
         // Each view also has a placeholder table.
         listing.tables.retain(|prefix, _| !views.contains(prefix.as_str()));
+
         Ok(listing)
     }
 
@@ -100,6 +104,7 @@ impl Listing {
             (None, Some(prefix)) => (&mut self.tables, prefix),
             (None, None) => (&mut self.data, stem),
         };
+
         files
             .insert(key.to_owned(), file.to_owned())
             .map_or(Ok(()), |_| Err(FileDefect::DuplicateFile.at(file, 0)))

@@ -52,6 +52,7 @@ impl Manifest {
         let files =
             listing.databases.values().chain(listing.tables.values()).chain(listing.data.values());
         let present: BTreeSet<&str> = files.map(|file| Compression::split(file).0).collect();
+
         for file in
             self.0.keys().filter(|file| table_of(file).is_some_and(|table| includes(&table)))
         {
@@ -63,8 +64,10 @@ impl Manifest {
                 return Err(Mismatch::Missing(missing.clone()));
             }
         }
+
         let is_unlisted =
             |file: &&String| !self.0.is_empty() && !self.0.contains_key(Compression::split(file).0);
+
         listing
             .data
             .values()
@@ -85,6 +88,7 @@ impl Manifest {
         segments
             .iter()
             .for_each(|(_, segment)| *counts.entry(&segment.file).or_default() += segment.n_rows);
+
         counts.into_iter().try_for_each(|(file, n_found)| {
             match self.0.get(Compression::split(file).0) {
                 Some(&n_expected) if n_expected != n_found => {

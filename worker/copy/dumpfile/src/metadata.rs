@@ -59,6 +59,7 @@ impl Metadata {
         let mut metadata = Self::default();
         let mut section = "";
         let mut offset = 0;
+
         for raw in text.split_inclusive('\n') {
             // mydumper comments the position out by default.
             let line = raw.trim_start_matches('#').trim();
@@ -71,6 +72,7 @@ impl Metadata {
                 }
                 return Ok(metadata);
             }
+
             if line.starts_with("SHOW ") || line.starts_with('[') {
                 metadata.is_ini |= line.starts_with('[');
                 section = line;
@@ -79,17 +81,21 @@ impl Metadata {
             } else {
                 metadata.read_line(section, line).map_err(|problem| problem.at(file, offset))?;
             }
+
             offset += raw.len() as u64;
         }
+
         Err(FileDefect::Truncated("the line `Finished dump at`").at(file, offset))
     }
 
     fn read_line(&mut self, section: &str, line: &str) -> Result<(), FileDefect> {
         const OWN: [&str; 4] =
             ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS", "[master]", "[source]"];
+
         if let Some(entry) = line.strip_prefix("Rows in ") {
             return self.manifest.add(entry);
         }
+
         if let Some(format) = line.strip_prefix("DM dump format: ") {
             let found: u64 = format.parse().map_err(|_| FileDefect::Expected("a format number"))?;
             return if found > FORMAT {
@@ -98,6 +104,7 @@ impl Metadata {
                 Ok(())
             };
         }
+
         let (key, value) = line.split_once([':', '=']).unwrap_or_default();
         let key = key.trim().to_ascii_lowercase();
         let value = value.trim().trim_matches(['"', '\'']);
@@ -107,11 +114,13 @@ impl Metadata {
             }
             return Ok(());
         }
+
         let position = if section.contains("AFTER CONNECTION") {
             &mut self.after_connecting
         } else {
             &mut self.position
         };
+
         match key.as_str() {
             // A GTID set continues on the next line after a comma.
             _ if position.gtids.ends_with(',') => position.gtids += line.trim_matches('"'),
@@ -124,6 +133,7 @@ impl Metadata {
             "gtid" | "executed_gtid_set" => position.gtids = value.to_owned(),
             _ => {}
         }
+
         Ok(())
     }
 }

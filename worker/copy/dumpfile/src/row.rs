@@ -52,9 +52,11 @@ impl Row {
         if self.values.len() == MAX_COLUMNS {
             return Err(FileDefect::Expected("the end of the row"));
         }
+
         let start = self.bytes.len();
         let literal = read(&mut self.bytes)?;
         self.values.push((literal, start..self.bytes.len()));
+
         Ok(())
     }
 
@@ -73,6 +75,7 @@ pub(crate) fn read_string(
     out: &mut Vec<u8>,
 ) -> Result<(), FileDefect> {
     const MISSING: &str = "the end of a string";
+
     let escape = if backslash == Backslash::Plain { quote } else { b'\\' };
     loop {
         input.copy_while(|byte| byte != quote && byte != escape, out)?;

@@ -89,6 +89,7 @@ pub fn scan(
         time_zone: options.time_zone.clone(),
         ..Format::default()
     };
+
     let input = Input::new(reader, 0, options.limits.clone());
     let row = Row::default();
     let position = Position::default();
@@ -103,6 +104,7 @@ pub fn scan(
         position,
         needs_footer: false,
     };
+
     scanner.run().map_err(|problem| {
         let offset = scanner.input.offset_of(&problem);
         problem.at(file, offset)
@@ -169,6 +171,7 @@ impl<R: Read> Scanner<'_, R> {
     fn scan_csv(&mut self) -> Result<(), FileDefect> {
         let (table, _) = self.scope.table.clone().ok_or(FileDefect::NoDefinition)?;
         csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
+
         let header =
             (0..self.row.values.len()).map(|idx| self.row.value(idx).unwrap_or_default().to_vec());
         let mut run = self.begin_run(table, &header.collect::<Vec<_>>())?;
@@ -177,6 +180,7 @@ impl<R: Read> Scanner<'_, R> {
             self.add_row(&mut run)?;
             self.split_if_full(&mut run)?;
         }
+
         self.split(&mut run)
     }
 
@@ -196,8 +200,10 @@ impl<R: Read> Scanner<'_, R> {
                 }
                 Item::StoredPrograms => self.contents.has_other_objects = true,
             }
+
             next = sql::read_item(&mut self.input)?;
         }
+
         self.end_dump()
     }
 
@@ -205,12 +211,14 @@ impl<R: Read> Scanner<'_, R> {
         if self.needs_footer {
             return Err(FileDefect::Truncated("the final comment `-- Dump completed`"));
         }
+
         if !self.contents.tables.is_empty() {
             self.options
                 .limits
                 .reserve(self.position.binlog.file.len() + self.position.gtids.len())?;
             self.contents.add_position(std::mem::take(&mut self.position));
         }
+
         Ok(())
     }
 
@@ -223,14 +231,17 @@ impl<R: Read> Scanner<'_, R> {
         let next = loop {
             let has_more = sql::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
             run.iter_mut().try_for_each(|run| self.add_row(run))?;
+
             if !has_more {
                 match sql::read_item(&mut self.input)? {
                     Some(Item::Insert(next)) if next == *insert => {}
                     other => break other,
                 }
             }
+
             run.iter_mut().try_for_each(|run| self.split_if_full(run))?;
         };
+
         run.iter_mut().try_for_each(|run| self.split(run))?;
         Ok(next)
     }
@@ -246,6 +257,7 @@ impl<R: Read> Scanner<'_, R> {
             .or(self.contents.tables.get(&table))
             .ok_or(FileDefect::NoDefinition)?
             .table_def;
+
         let names: Vec<String> = columns.iter().map(|name| self.lossy_text(name)).collect();
         let format = Format { columns: column_runs(table_def, &names)?, ..self.session.clone() };
         let decoder = Decoder::new(table_def, &format);
@@ -255,6 +267,7 @@ impl<R: Read> Scanner<'_, R> {
             segment: Segment { file: self.file.to_owned(), format, ..Segment::default() },
         };
         self.split(&mut run)?;
+
         Ok(run)
     }
 
@@ -280,6 +293,7 @@ impl<R: Read> Scanner<'_, R> {
                 Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };
             self.contents.segments.push((run.table.clone(), segment));
         }
+
         (run.segment.offset, run.segment.n_rows) = (end, 0);
         Ok(())
     }
@@ -327,6 +341,7 @@ impl<R: Read> Scanner<'_, R> {
             Statement::OtherObject => self.contents.has_other_objects = true,
             Statement::Ignored => {}
         }
+
         Ok(())
     }
 
@@ -345,11 +360,13 @@ impl<R: Read> Scanner<'_, R> {
             Some("binary") => Encoding::Binary,
             Some(other) => return Err(FileDefect::Charset(other.to_owned())),
         };
+
         self.session.time_zone = time_zone.or(self.session.time_zone.take());
         if let Some(mode) = sql_mode {
             let is_plain = mode.to_ascii_uppercase().contains("NO_BACKSLASH_ESCAPES");
             self.session.backslash = if is_plain { Backslash::Plain } else { Backslash::Escapes };
         }
+
         Ok(())
     }
 
@@ -361,10 +378,12 @@ impl<R: Read> Scanner<'_, R> {
             self.contents.n_skipped_tables += 1;
             return Ok(());
         }
+
         // The text is also kept in parsed form, where a column is the largest element of a list.
         let n_elements = bytes.split(|byte| *byte == b',').count();
         self.options.limits.reserve(2 * bytes.len() + n_elements * size_of::<Column>())?;
         let create_sql = self.definition_text(bytes).ok_or(FileDefect::StatementEncoding)?;
+
         // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must
         // not hide the query.
         if create_sql.contains("/*M!") || create_sql.contains("/*T!") {
@@ -372,12 +391,14 @@ impl<R: Read> Scanner<'_, R> {
             parse_definition(&for_mysql)?;
             parse_definition(&for_mysql.replace("/*M!", "/*!"))?;
             parse_definition(&create_sql.replace("/*M!", "/*!"))?;
+
             if has_ambiguous_comment(&create_sql) {
                 return Err(FileDefect::Expected(
                     "an executable comment without open quotes or nested comments",
                 ));
             }
         }
+
         let table_def = parse_definition(&create_sql)?;
         self.contents.add_table(name, Arc::new(Definition { create_sql, table_def }))
     }

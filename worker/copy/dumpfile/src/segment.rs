@@ -70,6 +70,7 @@ impl<'a> Rows<'a> {
                     .at(&segment.file, segment.offset)
             })
         };
+
         Ok(Self {
             segment,
             input: Input::new(bytes, segment.offset, Limits::default()),
@@ -92,10 +93,12 @@ impl<'a> Rows<'a> {
     pub fn next_row(&mut self) -> Result<Option<Vec<Option<&[u8]>>>, Error> {
         let Some(n_left) = self.n_left.checked_sub(1) else { return Ok(None) };
         self.n_left = n_left;
+
         if let Err(problem) = self.read() {
             let offset = self.input.offset_of(&problem);
             return Err(problem.at(&self.segment.file, offset));
         }
+
         Ok(Some(self.selected.iter().map(|idx| self.row.value(*idx)).collect()))
     }
 
@@ -110,6 +113,7 @@ impl<'a> Rows<'a> {
             }
             self.is_in_statement = sql::read_row(&mut self.input, backslash, &mut self.row)?;
         }
+
         self.decoder.decode(&mut self.row)
     }
 }

@@ -36,6 +36,7 @@ pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, Fi
     input.begin_statement();
     input.skip_space()?;
     input.begin_statement();
+
     Ok(Some(if input.peek()?.is_none() {
         return Ok(None);
     } else if input.accept(b"INSERT ")? || input.accept(b"REPLACE ")? {
@@ -74,6 +75,7 @@ fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), FileDefect> 
         }
         is_done = input.line()?.trim_ascii().eq_ignore_ascii_case(b"DELIMITER ;");
     }
+
     Ok(())
 }
 
@@ -81,6 +83,7 @@ fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), FileDefect> 
 /// identifiers then get backticks, as in all other stored definitions.
 fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     const MISSING: &str = "the end of a statement";
+
     let mut text = Vec::new();
     let mut first_quote = None;
     loop {
@@ -89,6 +92,7 @@ fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
         if quote == b';' {
             return Ok(text);
         }
+
         let is_ansi = *first_quote.get_or_insert(quote) == b'"';
         if quote == b'`' || (quote == b'"' && is_ansi) {
             let mut name = Vec::new();
@@ -98,6 +102,7 @@ fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
                 .for_each(|part| text.extend([b"`", part, b"`"].concat()));
             continue;
         }
+
         text.push(quote);
         loop {
             input.copy_while(|byte| byte != quote && byte != b'\\', &mut text)?;
@@ -116,10 +121,12 @@ fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, FileDefect> {
     input.token(b"DELAYED")?;
     input.token(b"IGNORE")?;
     input.require(b"INTO", "INTO")?;
+
     let mut insert = Insert { database: None, table: read_identifier(input)?, columns: Vec::new() };
     if input.token(b".")? {
         insert.database = Some(std::mem::replace(&mut insert.table, read_identifier(input)?));
     }
+
     if input.token(b"(")? {
         insert.columns.push(read_identifier(input)?);
         while insert.columns.len() < MAX_COLUMNS && input.token(b",")? {
@@ -127,7 +134,9 @@ fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, FileDefect> {
         }
         input.require(b")", "the end of the column list")?;
     }
+
     input.require(b"VALUES", "VALUES")?;
+
     Ok(insert)
 }
 
@@ -143,6 +152,7 @@ fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> 
             &mut name,
         )?;
     }
+
     if name.is_empty() { input.unexpected("an identifier") } else { Ok(name) }
 }
 
@@ -156,16 +166,19 @@ pub(crate) fn read_row(
     input.begin_row();
     row.clear();
     input.require(b"(", "a row")?;
+
     loop {
         row.push(|out| read_value(input, backslash, out))?;
         if !input.token(b",")? {
             break;
         }
     }
+
     input.require(b")", "a comma or the end of the row")?;
     if input.token(b",")? {
         return Ok(true);
     }
+
     input.require(b";", "a comma or the end of the INSERT statement").map(|()| false)
 }
 
@@ -179,6 +192,7 @@ fn read_value(
         let literal = read_literal(input, backslash, out)?;
         return input.require(b"USING UTF8MB4)", "USING UTF8MB4").map(|()| literal);
     }
+
     // Dump tools write an introducer only for bytes that the column stores unchanged.
     if input.accept(b"_binary")? {
         input.skip_space()?;
@@ -187,6 +201,7 @@ fn read_value(
         input.skip_space()?;
         return read_literal(input, backslash, out).map(|_| Literal::Bytes);
     }
+
     read_literal(input, backslash, out)
 }
 
@@ -234,5 +249,6 @@ fn read_bits(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), File
             .rev()
             .map(|bits| bits.iter().fold(0_u8, |byte, bit| (byte << 1) | (bit & 1))),
     );
+
     input.require(b"'", "the end of a bit literal")
 }

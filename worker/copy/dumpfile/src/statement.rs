@@ -71,6 +71,7 @@ impl Statement {
         {
             return Ok(statement);
         }
+
         let harmless = pattern!(concat!(
             r"^(?:$|(?:drop|lock|unlock|start|stop|flush|analyze|change|select|prepare|execute|deallocate) ",
             r"|(?:begin|commit)$|alter database |alter table NAME (?:dis|en)able keys$)"
@@ -114,6 +115,7 @@ fn create(text: &str, bare: &str) -> Option<Statement> {
         let database = found.get(1).map(|name| unquote(name.as_str()));
         return Some(Statement::CreateTable { database, table: unquote(&found[2]) });
     }
+
     if let Some(found) =
         pattern!("^create (?:database|schema) (?:if not exists )?(NAME)([^']*)").captures(bare)
     {
@@ -124,6 +126,7 @@ fn create(text: &str, bare: &str) -> Option<Statement> {
             SchemaDefaults { charset, collation },
         ));
     }
+
     if let Some(found) =
         pattern!(r"^create sequence (NAME)((?:[a-z0-9_=\s]|-[0-9])*?)(?:$| comment)").captures(bare)
     {
@@ -132,6 +135,7 @@ fn create(text: &str, bare: &str) -> Option<Statement> {
             options: found[2].to_owned(),
         });
     }
+
     if let Some(found) = pattern!(r"^(?:do|select) setval\((NAME)\s*,\s*(-?[0-9]+)").captures(bare)
     {
         return Some(Statement::SetSequence {
@@ -139,6 +143,7 @@ fn create(text: &str, bare: &str) -> Option<Statement> {
             next: found[2].parse().ok()?,
         });
     }
+
     let other = pattern!(
         "^create (?:table|(?:or replace )?(?:algorithm|definer|view|trigger|user|role|logfile))"
     );
@@ -151,6 +156,7 @@ fn position(text: &str) -> Option<Statement> {
     {
         return Some(Statement::Position(BinlogPosition::new(&found[1], found[2].parse().ok()?)));
     }
+
     let mysql = capture(pattern!(r"^set @@global.gtid_purged=.*'\+?([^']*)';?$"), text);
     let mariadb = || capture(pattern!("^set global gtid_slave_pos='([^']*)'"), text);
     mysql.map(Statement::MySqlGtids).or_else(|| mariadb().map(Statement::MariaDbGtids))

@@ -33,19 +33,23 @@ fn load(columns: &str, file: &str, bytes: &[u8], options: &Options) -> Result<Ve
         table: Some((name, table.clone())),
         may_be_empty: false,
     };
+
     let mut found = Contents::default();
     let mut all = Vec::new();
     scan(file, Trickle(bytes), scope, options, &mut found)?;
+
     for (_, segment) in found.segments {
         let segment = Segment::decode(&segment.encode()).unwrap();
         let bytes = &bytes[segment.offset as usize..][..segment.size_bytes as usize];
         assert_eq!(crc32fast::hash(bytes), segment.crc32);
+
         let columns = Vec::from_iter(0..table.table_def.columns.len());
         let mut rows = Rows::new(&segment, bytes, &table.table_def, &columns).unwrap();
         while let Some(row) = rows.next_row().unwrap() {
             all.push(row.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect());
         }
     }
+
     Ok(all)
 }
 
@@ -54,6 +58,7 @@ fn value(setting: &str, data_type: &str, literal: &[u8]) -> String {
     let sql =
         [format!("/*!40101 SET {setting}*/;\nINSERT INTO `t` VALUES (").as_bytes(), literal, b");"]
             .concat();
+
     match load(
         &format!("c {data_type}"),
         "d.t.sql",
@@ -72,6 +77,7 @@ fn strings_are_read_in_the_character_set_of_their_tool() {
     assert_eq!(value("NAMES binary", latin1, b"\"\xc3\xa9\""), r"\xff\xc3\xa9");
     assert_eq!(value("NAMES utf8mb4", latin1, b"0xE9"), r"\xff\xe9");
     assert_eq!(value("NAMES latin1", "TEXT", b"'\x80'"), r"\xe2\x82\xac");
+
     assert_eq!(value("NAMES latin1", "BLOB", b"_binary '\x80'"), r"\x80");
     assert_eq!(value("NAMES binary", "JSON", b"CONVERT(\"[1]\" USING UTF8MB4)"), "[1]");
     assert_eq!(value("NAMES binary", "SET('a','é') CHARSET latin1", b"\"a,\xe9\""), "3");
@@ -125,6 +131,7 @@ fn exact_floats_are_no_loss() {
     let mut found =
         contents(b"USE d; CREATE TABLE t (f FLOAT); INSERT INTO t VALUES (1);").unwrap();
     assert_eq!(found.losses().len(), 1);
+
     let metadata =
         Metadata::parse("metadata", "FLOAT values: exact\nFinished dump at: 2026").unwrap();
     found.has_exact_floats = metadata.has_exact_floats;
@@ -188,6 +195,7 @@ fn nothing_but_literals_and_definitions_is_accepted() {
     ] {
         assert_eq!(value("NAMES utf8mb4", "INT", literal.as_bytes()), "61300", "{literal}");
     }
+
     for sql in [
         "DELETE FROM t",
         "GRANT ALL ON *.* TO secret",
@@ -232,6 +240,7 @@ fn a_mysqldump_file_is_understood_and_every_truncation_is_noticed() {
     assert_eq!(Vec::from_iter(found.tables.keys().map(ToString::to_string)), ["`d`.`t``;`"]);
     assert_eq!(found.positions[0].binlog, BinlogPosition::new("bin.000002", 9));
     assert_eq!((found.positions[0].gtids.as_str(), found.segments[0].1.n_rows), ("a:1,\nb:2", 2));
+
     for end in SCRIPT.find('\n').unwrap()..SCRIPT.len() {
         assert!(contents(&SCRIPT.as_bytes()[..end]).is_err(), "{end}");
     }
@@ -275,6 +284,7 @@ fn no_file_with_rows_is_ignored_or_listed_twice() {
     .unwrap();
     assert_eq!(["d.1", "d.1.00001.00002"].map(|key| listing.table_of(key)), [Some("d.1"); 2]);
     assert_eq!(["d.v", "d.1.old"].map(|key| listing.table_of(key)), [None; 2]);
+
     for other in [
         "d.t.0.sql.gz",
         "d.t.0.csv",
@@ -319,11 +329,13 @@ proptest! {
                 1 => b";\n-- comment\nREPLACE INTO t (b, n) VALUES(",
                 _ => b";\nINSERT INTO `t` (`b`,`n`) VALUES (",
             });
+
             sql.extend(blob.as_ref().map_or(b"NULL".to_vec(), |it| quoted(it, b'\'')));
             csv.extend(blob.as_ref().map_or(b"\\N".to_vec(), |it| quoted(it, b'"')));
             sql.extend(format!(",{number})").bytes());
             csv.extend(format!(",{number}\r\n").bytes());
         }
+
         sql.push(b';');
         let expected = Vec::from_iter(
             rows.into_iter().map(|(n, blob, _)| vec![Some(n.to_string().into_bytes()), blob]),
@@ -351,10 +363,12 @@ proptest! {
         prop_assert!(
             contents(&script).err().is_none_or(|error| error.offset <= script.len() as u64)
         );
+
         let _ = Metadata::parse(
             "metadata",
             &String::from_utf8_lossy(&damage("[master]\nFile = b\nPosition = 4\n")),
         );
+
         let rows = damage(
             "SET TIME_ZONE='+01:00';INSERT INTO t \
              VALUES ('2024-01-01 00:00:00','a,b',b'1'),(NULL,3,1);",

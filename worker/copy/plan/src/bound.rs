@@ -52,6 +52,7 @@ impl Bound {
             );
             bytes.extend_from_slice(literal);
         }
+
         bytes
     }
 
@@ -63,12 +64,15 @@ impl Bound {
             let length = u32::from_le_bytes(*length);
             let (literal, rest) =
                 rest.split_at_checked((length & !DESCENDING) as usize).ok_or(Error::Bound)?;
+
             if length & DESCENDING != 0 {
                 descending.push(literals.len());
             }
+
             literals.push_literal(literal);
             bytes = rest;
         }
+
         if literals.is_empty() { Err(Error::Bound) } else { Ok(Self { literals, descending }) }
     }
 }

@@ -63,6 +63,7 @@ impl Copy {
         let key = ChunkKey::of(spec.source_table_def);
         let mut select_list = Vec::new();
         let mut columns = Vec::new();
+
         for column in (0..).map_while(|index| mapping.column(index)) {
             columns.push(match &column.from {
                 ValueOrigin::Row { column, plan } => {
@@ -74,9 +75,11 @@ impl Copy {
                 ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
             });
         }
+
         let key_columns =
             key.as_ref().map(|key| key_plans(spec.source_table_def, key)).unwrap_or_default();
         select_list.extend(key.iter().flat_map(|key| key_list(spec.source_table_def, key)));
+
         Self {
             mapping,
             table_def: spec.source_table_def.clone(),
@@ -123,6 +126,7 @@ impl Copy {
             }
             Some(partitions) => format!("{name} PARTITION ({})", partitions.join(",")),
         };
+
         select::chunk(
             &from,
             &self.table_def,
@@ -141,15 +145,18 @@ impl Copy {
             Verb::InsertIgnore => ("INSERT", " IGNORE"),
             Verb::Replace => ("REPLACE", ""),
         };
+
         let mut sql = Vec::with_capacity(256);
         write_to(
             &mut sql,
             format_args!("{}{ignore} INTO {} (", self.mapping.verb(verb), self.mapping.target()),
         );
+
         for (index, column) in self.mapping.columns().enumerate() {
             sql.extend_from_slice(if index == 0 { b"" } else { b"," });
             sql.extend_from_slice(column.as_bytes());
         }
+
         sql.extend_from_slice(b") VALUES ");
         sql
     }
@@ -171,6 +178,7 @@ impl Copy {
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
+
         let mut values = values.iter();
         let mut separator = b'(';
         for (at, column) in self.columns.iter().enumerate() {
@@ -180,7 +188,9 @@ impl Copy {
             let literal = start..sql.len();
             self.mapping.guard_literal(sql, at, literal);
         }
+
         sql.push(b')');
+
         Ok(())
     }
 
@@ -208,6 +218,7 @@ impl Copy {
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
+
         let mut sql =
             format!("{} {} SET", self.mapping.verb("UPDATE"), self.mapping.target()).into_bytes();
         for (at, (column, name)) in self.columns.iter().zip(self.mapping.columns()).enumerate() {
@@ -217,6 +228,7 @@ impl Copy {
             let literal = start..sql.len();
             self.mapping.guard_literal(&mut sql, at, literal);
         }
+
         Ok(sql)
     }
 
@@ -230,9 +242,11 @@ impl Copy {
         let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else {
             return Ok(());
         };
+
         let is_first = sql.pop().is_none();
         for (nth, at) in key.columns.iter().enumerate() {
             let name = self.mapping.columns().nth(*at).unwrap_or_default();
+
             // All servers use the index for OR, but MariaDB does not for `(a,b) IN (…)`.
             match (key.columns.len(), nth, is_first) {
                 (1, _, true) => write_to(sql, format_args!("{name} IN (")),
@@ -241,10 +255,13 @@ impl Copy {
                 (_, 0, false) => write_to(sql, format_args!(") OR ({name}=")),
                 _ => write_to(sql, format_args!(" AND {name}=")),
             }
+
             // Selected columns come before constant ones.
             write_column(&self.columns[*at], values.get(*at).copied().flatten(), sql)?;
         }
+
         sql.push(b')');
+
         Ok(())
     }
 
@@ -255,6 +272,7 @@ impl Copy {
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
+
         let start = values.len() - self.key_columns.len();
         key_bound(&self.key_columns, values.get(start..).unwrap_or_default(), chunk.descending(key))
             .map(Some)

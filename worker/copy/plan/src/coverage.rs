@@ -65,6 +65,7 @@ pub fn has_same_key(before: &Table, after: &Table) -> bool {
     let order = |table: &Table, at| {
         [table.column_charset(at), table.column_collation(at)].map(|it| it.map(standard_name))
     };
+
     old_prefixes == new_prefixes
         && old.into_iter().zip(new).all(|(old, new)| {
             keeps_values(&before.columns[old], &after.columns[new])
@@ -87,6 +88,7 @@ pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
         let lowest = |bound: &Bound| {
             i128::from(column_idx + 1 < key.len() || bound.descending.contains(&column_idx))
         };
+
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let column = &mut widened.columns[*at];
         column.unsigned |= column.data_type.integer_bytes().is_some()
@@ -95,6 +97,7 @@ pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
                 bound.integer_at(column_idx).is_some_and(|value| value >= lowest(bound))
             });
     }
+
     has_same_key(&widened, after)
 }
 
@@ -102,6 +105,7 @@ pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
 /// not compared.
 pub fn keeps_values(old: &Column, new: &Column) -> bool {
     use DataType as T;
+
     let width = |of: &DataType| {
         [T::TinyInt, T::SmallInt, T::MediumInt, T::Int, T::BigInt].iter().position(|it| it == of)
     };
@@ -111,6 +115,7 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
         (T::Enum { members: old }, T::Enum { members: new }) => new.starts_with(old),
         (old, new) => old == new || (width(old).is_some() && width(old) < width(new)),
     };
+
     // A column that becomes AUTO_INCREMENT gets a number in place of 0.
     is_as_wide
         && old.name.eq_ignore_ascii_case(&new.name)

@@ -74,6 +74,7 @@ impl TableDump {
             .map(|(column, kind)| selected_value(table, column, *kind))
             .collect();
         values.extend(self.key.iter().flat_map(|key| key_list(table, key)));
+
         let list = if values.is_empty() { "NULL".to_owned() } else { values.join(",") };
         select::chunk(&self.name, table, self.key(), &list, filter, chunk, true)
     }
@@ -93,11 +94,13 @@ impl TableDump {
         if values.len() < self.kinds.len() {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.kinds.len() });
         }
+
         out.push(b'(');
         for (idx, (kind, value)) in self.kinds.iter().zip(values).enumerate() {
             if idx > 0 {
                 out.push(b',');
             }
+
             match (kind, *value) {
                 (_, None) => out.extend_from_slice(b"NULL"),
                 (TextKind::Number | TextKind::Enum | TextKind::Set, Some(digits)) => {
@@ -110,7 +113,9 @@ impl TableDump {
                 }
             }
         }
+
         out.push(b')');
+
         Ok(())
     }
 }

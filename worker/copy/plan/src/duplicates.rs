@@ -91,9 +91,11 @@ impl CopiedShard {
                     return None;
                 }
             }
+
             let list = Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).join(",");
             Some((list, Condition::occurs_in(&columns, &other.name, filter)))
         };
+
         target
             .unique_keys()
             .filter(|key| is_unique_in(&other.table_def, key))

@@ -53,6 +53,7 @@ impl ChunkJob {
             partitions: self.row.partitions.clone(),
             ..ChunkRow::unplanned(self.row.table.clone(), Restart::Empty)
         };
+
         let upper = self.chunk.upper.replace(bound.clone());
         Self { row, chunk: Chunk { lower: Some(bound), upper }, split_from: None }
     }
@@ -187,6 +188,7 @@ impl Ledger {
                         state: ChunkState::Done,
                         ..row.clone()
                     };
+
                     let left = ChunkRow {
                         chunk: next,
                         lower_key: Some(last.clone()),
@@ -199,6 +201,7 @@ impl Ledger {
                         server: String::new(),
                         ..row.clone()
                     };
+
                     next += 1;
                     jobs.push(ChunkJob {
                         chunk: bounds(&left)?,
@@ -208,8 +211,10 @@ impl Ledger {
                 }
             }
         }
+
         // Interrupted chunks come first, so that the covered ranges stay few.
         jobs.sort_by_key(|job| job.split_from.is_none());
+
         Ok(jobs)
     }
 
@@ -231,6 +236,7 @@ impl Ledger {
             server: server.clone(),
             location: location.clone(),
         };
+
         let mut oldest = own(positions.next()?);
         let mut has_others = false;
         for (server, location) in positions {
@@ -239,6 +245,7 @@ impl Ledger {
                 oldest = own((server, location));
             }
         }
+
         Some((oldest, has_others))
     }
 
@@ -264,16 +271,19 @@ impl Ledger {
         if self.must_begin_again(table) {
             return Ok(Coverage::Restart(Restart::Stale));
         }
+
         // Bounds cannot be sorted here, but adjacent chunks share one. An empty range would hide
         // its successor.
         let mut covered = self.to_overwrite(table)?;
         covered.retain(|row| {
             row.is_replicated && (row.lower_key.is_none() || row.lower_key != row.upper_key)
         });
+
         let ends: BTreeSet<_> = covered.iter().filter_map(|row| row.upper_key.as_ref()).collect();
         let mut by_lower: BTreeMap<_, _> =
             covered.iter().filter_map(|row| Some((row.lower_key.as_ref()?, row))).collect();
         let mut ranges = Vec::new();
+
         for first in
             covered.iter().filter(|row| row.lower_key.as_ref().is_none_or(|it| !ends.contains(it)))
         {
@@ -283,14 +293,17 @@ impl Ledger {
             }
             ranges.push(Chunk { lower: bounds(first)?.lower, upper: bounds(last)?.upper });
         }
+
         let coverage = if ranges.is_empty() {
             Coverage::Restart(Restart::Empty)
         } else {
             Coverage::Ranges(ranges)
         };
+
         let to_read = self.chunks(table).filter(|row| row.state != ChunkState::Done);
         let partitions =
             to_read.flat_map(|row| row.partitions.iter().flatten()).chain(self.exchanged(table));
+
         Ok(partitions.fold(coverage, |coverage, partition| {
             Coverage::after_exchange(Some(&coverage), partition)
         }))
@@ -317,6 +330,7 @@ impl Ledger {
                 ..ChunkRow::unplanned(table.clone(), Restart::Empty)
             });
         }
+
         for row in &mut rows {
             if row.state == ChunkState::Done {
                 // It is not `Planned`, because the target has its other partitions.
@@ -329,6 +343,7 @@ impl Ledger {
                 partitions.dedup();
             }
         }
+
         Ok(rows)
     }
 
@@ -351,6 +366,7 @@ impl Ledger {
         if self.chunks(table).all(|row| row.state == ChunkState::Done) {
             return Ok(vec![ChunkRow { is_replicated: true, ..new }]);
         }
+
         let reset = |ChunkRow { chunk, lower_key, upper_key, state, is_replicated, .. }| ChunkRow {
             chunk,
             lower_key,
@@ -358,6 +374,7 @@ impl Ledger {
             is_replicated: is_replicated || state == ChunkState::Done,
             ..new.clone()
         };
+
         Ok(self.split_at_last_keys(table)?.into_iter().map(reset).collect())
     }
 
@@ -375,6 +392,7 @@ impl Ledger {
                 n_rows_done: 0,
                 is_split_lazily: first_bound.is_some_and(|bound| !bound.is_integer()),
             };
+
             for row in rows.values() {
                 // Both parts of a split chunk count as one, because the table's size is estimated
                 // from whole chunks.
@@ -382,11 +400,13 @@ impl Ledger {
                 of_table.n_chunks += u64::from(!is_split_off);
                 of_table.n_rows += row.n_rows;
                 of_table.n_bytes += row.n_bytes;
+
                 if row.state == ChunkState::Done {
                     of_table.n_chunks_done += u64::from(!is_split_off);
                     of_table.n_rows_done += row.n_rows;
                 }
             }
+
             counts.n_tables += 1;
             counts.n_tables_done += u64::from(self.is_done(table));
             counts.n_chunks += of_table.n_chunks;
@@ -395,6 +415,7 @@ impl Ledger {
             counts.n_bytes += of_table.n_bytes;
             counts.tables.push(of_table);
         }
+
         counts
     }
 

@@ -118,6 +118,7 @@ pub fn from_bounds(bounds: Vec<Bound>) -> Vec<Chunk> {
     for bound in bounds {
         chunks.push(Chunk { lower: lower.replace(bound.clone()), upper: Some(bound) });
     }
+
     chunks.push(Chunk { lower, upper: None });
     chunks
 }

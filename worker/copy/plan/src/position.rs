@@ -31,6 +31,7 @@ impl SnapshotPosition {
         };
         let order =
             read.position.try_cmp(&self.location.position).filter(|_| self.server == server);
+
         *self == Self::default()
             || self.is_at(server, read)
             || order.map_or_else(has_all, std::cmp::Ordering::is_gt)

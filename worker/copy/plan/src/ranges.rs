@@ -90,6 +90,7 @@ impl<'a> Ranges<'a> {
         if !self.is_started {
             return Some(RangeQuestion::MinMax(select::min_max(name, table, key)));
         }
+
         Some(match self.open.last()? {
             OpenQuestion::Count { range, .. } => {
                 RangeQuestion::Rows(select::expected_rows(name, table, key, range.low, range.high))
@@ -114,6 +115,7 @@ impl<'a> Ranges<'a> {
             }
             return;
         }
+
         self.n_questions += 1;
         match self.open.pop() {
             Some(OpenQuestion::Count { range, guess }) => {
@@ -122,8 +124,10 @@ impl<'a> Ranges<'a> {
                     _ if numbers.is_empty() => guess,
                     _ => 0,
                 };
+
                 // There are never more rows than keys.
                 let n_rows = n_rows.min(range.width());
+
                 // The first estimate covers the whole table: it may be a single chunk, and its MIN
                 // and MAX are known.
                 let is_whole = self.cells.is_empty() && self.open.is_empty();
@@ -132,6 +136,7 @@ impl<'a> Ranges<'a> {
                 } else {
                     n_rows
                 };
+
                 let is_small =
                     if is_whole { n_rows <= self.wanted } else { n_rows <= self.cell_rows() };
                 if is_small || range.width() == 1 || self.is_exhausted() {
@@ -160,6 +165,7 @@ impl<'a> Ranges<'a> {
         let guess = n_rows / n_parts.max(1);
         let n = i128::from(n_parts);
         let width = range.high.saturating_sub(range.low).saturating_add(1);
+
         // The k-th bound lies at low + width·k/n, which spreads the remainder evenly.
         let high_of = |k: i128| range.low - 1 + (width / n) * k + (width % n) * k / n;
         for k in (1..=n).rev() {
@@ -182,6 +188,7 @@ impl<'a> Ranges<'a> {
     /// The chunks, once all queries have run. An empty table gets one unbounded chunk.
     pub fn finish(self) -> Vec<Chunk> {
         let n_rows: u64 = self.cells.iter().map(|cell| cell.n_rows).fold(0, u64::saturating_add);
+
         // Servers overestimate wide ranges by up to a factor of two, and the table's own estimate
         // may be outdated.
         let n_believed = self.estimate.n_rows.clamp(n_rows / 2, n_rows.max(1));
@@ -189,6 +196,7 @@ impl<'a> Ranges<'a> {
         let wanted = n_rows.div_ceil(n_chunks).max(1);
         let mut bounds: Vec<i128> = Vec::new();
         let mut held: Option<EstimatedRange> = None;
+
         for cell in &self.cells {
             held = Some(match held {
                 // The chunk ends before this cell if that is closer to the requested size.
@@ -203,6 +211,7 @@ impl<'a> Ranges<'a> {
                 None => *cell,
             });
         }
+
         if let Some(rest) = held {
             // A remainder that is too small for a chunk is merged into the previous one.
             if rest.n_rows < wanted / 3 {
@@ -210,6 +219,7 @@ impl<'a> Ranges<'a> {
             }
             bounds.push(rest.high);
         }
+
         from_bounds(bounds.into_iter().map(Bound::of_integer).collect())
     }
 }

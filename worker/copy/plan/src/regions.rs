@@ -56,8 +56,10 @@ impl Regions {
                 extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name))?;
             Some(Part::Constant(binary(value.as_bytes())))
         };
+
         let parts =
             index.parts.iter().map(|index_part| part(&index_part.on)).collect::<Option<_>>()?;
+
         // A definition does not show whether its primary key is clustered. If it is, TiDB refuses
         // the first form.
         let mut subjects = vec![format!("{target} INDEX {}", quote_identifier(&index.name))];
@@ -71,6 +73,7 @@ impl Regions {
         if !matches!(self.columns.as_slice(), [only] if *only == counter.column.name) {
             return Vec::new();
         }
+
         let n_regions = n_regions.min(MAX_REGIONS as u64).min(counter.next);
         let bound =
             |number: u64| i128::from(counter.next) * i128::from(number) / i128::from(n_regions);
@@ -86,10 +89,12 @@ impl Regions {
         if keys.is_empty() {
             return Vec::new();
         }
+
         let keys = keys.join(&b","[..]);
         let statement = |subject: &String| {
             [format!("SPLIT TABLE {subject} BY ").as_bytes(), keys.as_slice()].concat()
         };
+
         self.subjects.iter().map(statement).collect()
     }
 
@@ -101,6 +106,7 @@ impl Regions {
                 Part::Constant(literal) => literal.as_bytes(),
             });
         }
+
         Some([&b"("[..], values.join(&b","[..]).as_slice(), &b")"[..]].concat())
     }
 }

@@ -44,6 +44,7 @@ pub struct Leftover<'a> {
 /// Decides how a target table is prepared.
 pub fn clear(left: &Leftover<'_>) -> Clearing {
     let Some(target) = left.target else { return Clearing::Nothing };
+
     // The target table matches the planned definition, but the source table was altered since.
     let was_made_from = left.then.is_some_and(|then| same_layout(then, target))
         && (left.needs_binary || !same_layout(left.now, target));
@@ -72,6 +73,7 @@ pub fn same_layout(a: &Table, b: &Table) -> bool {
     let is_like = |(a, b): (&Column, &Column)| {
         a.name == b.name && a.nullable == b.nullable && a.data_type == b.data_type
     };
+
     a.columns.len() == b.columns.len()
         && a.columns.iter().zip(&b.columns).all(is_like)
         && keys(a) == keys(b)

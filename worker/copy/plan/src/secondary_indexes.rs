@@ -48,8 +48,10 @@ impl SecondaryIndexes {
         let mut indexes = Vec::new();
         for piece in dm_ddl::pieces(create_sql, &ParseContext::default(), "target")? {
             let Body::CreateTable(create) = &piece.statement().body else { continue };
+
             for (element, run) in create.elements.iter().zip(&create.element_runs) {
                 let Element::Constraint(Constraint::Index(def)) = element else { continue };
+
                 match def.index.kind {
                     // Servers sort these before or after all others.
                     IndexKind::Primary | IndexKind::Unique | IndexKind::Fulltext => {}
@@ -66,6 +68,7 @@ impl SecondaryIndexes {
                 }
             }
         }
+
         Ok(Self { table_def, indexes })
     }
 
@@ -103,6 +106,7 @@ impl SecondaryIndexes {
                 clauses.push(format!("{}, ADD {}", kept.drop_clause(), kept.sql));
             }
         }
+
         (!names.is_empty()).then(|| AddIndexes {
             sql: format!("ALTER TABLE {table} {}", clauses.join(", ")),
             names,
@@ -146,6 +150,7 @@ fn is_deferrable(table: &Table, index: &Index) -> bool {
                 .find(|it| it.begins_with(&prefix))
                 .is_some_and(|first| first.name == index.name)
         });
+
     // An index makes the server evaluate a virtual column, which may refuse a row.
     let is_virtual = index.parts.iter().any(|part| match &part.on {
         IndexOn::Column(name) => table
@@ -154,6 +159,7 @@ fn is_deferrable(table: &Table, index: &Index) -> bool {
             .is_some_and(|it| !it.stored),
         IndexOn::Expression(_) => true,
     });
+
     !is_needed
         && !is_virtual
         && table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
@@ -193,6 +199,7 @@ mod tests {
             "KEY z (v), KEY `a``;` (a DESC) COMMENT 'x,y' /*!80000 INVISIBLE */, \
              KEY i (id), KEY b (b)",
         );
+
         let mut now = with("KEY z (v), KEY i (id)");
         assert_eq!(
             complete.drop_sql(&table).unwrap(),
@@ -204,6 +211,7 @@ mod tests {
              ADD KEY i (id), ADD KEY b (b)"
         );
         assert_eq!((complete.add_to(&table, &complete), now.drop_sql(&table)), (None, None));
+
         complete.complete(&mut now.table_def);
         assert_eq!(now.table_def, complete.table_def);
     }

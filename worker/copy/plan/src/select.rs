@@ -41,6 +41,7 @@ pub(crate) fn min_max_in(
              AND {column}<={high}"
         ),
     );
+
     sql
 }
 
@@ -65,6 +66,7 @@ pub(crate) fn expected_rows(
              WHERE {column}>={low} AND {column}<={high}"
         ),
     );
+
     sql
 }
 
@@ -108,10 +110,12 @@ pub(super) fn last_key(
     let all = columns.join(",");
     let hint = force_index(table, key);
     let mut sql = format!("SELECT {list} FROM (SELECT {all} FROM {name}{hint}").into_bytes();
+
     let values = chunk.lower.iter().flat_map(|bound| bound.literals.iter());
     let equal =
         columns.iter().zip(values).map(|(column, value)| [column.as_bytes(), b"=", value].concat());
     push_where(&mut sql, &Vec::from_iter(equal.take(n_equal)));
+
     let order = order_terms(&columns, |at| !chunk.descending(key).contains(&at));
     write_to(
         &mut sql,
@@ -121,6 +125,7 @@ pub(super) fn last_key(
         ),
     );
     push_where(&mut sql, &condition::of_chunk(table, key, chunk));
+
     sql
 }
 
@@ -146,13 +151,16 @@ pub(super) fn chunk(
         Some(key) if key.has_prefix() || filter.is_none() => force_index(table, key),
         Some(_) | None => String::new(),
     };
+
     let mut sql = format!("SELECT {select_list} FROM {name}{hint}").into_bytes();
     let [lower, upper] = key.map(|key| condition::of_chunk(table, key, chunk)).unwrap_or_default();
     push_where(&mut sql, &[lower, upper, filter_text(filter)]);
+
     if let Some(key) = key.filter(|key| ordered && !key.has_prefix()) {
         let order = order_terms(&key_columns(table, key), |at| chunk.descending(key).contains(&at));
         write_to(&mut sql, format_args!(" ORDER BY {}", order.join(",")));
     }
+
     sql
 }
 

@@ -73,11 +73,13 @@ fn texts_of_questions_and_chunks() {
         Some(&dm_ddl::Condition::parse("v > 1 OR v IS NULL").unwrap()),
         true,
     )));
+
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t`"].assert_eq(&text(copy_by_id.select(
         &Chunk::ALL,
         None,
         false,
     )));
+
     let name = TableName::new("src", "t");
     let table_def = table(BY_ID);
     let key = ChunkKey::of(&table_def).expect("key");
@@ -85,6 +87,7 @@ fn texts_of_questions_and_chunks() {
         .assert_eq(&text(select::min_max(&name, &table_def, &key)));
     expect!["SELECT MIN(`id`),MAX(`id`) FROM `src`.`t` WHERE `id`>=-3 AND `id`<=9"]
         .assert_eq(&text(select::min_max_in(&name, &table_def, &key, -3, 9)));
+
     expect![
         "EXPLAIN FORMAT=TRADITIONAL SELECT `id` FROM `src`.`t` USE INDEX (`PRIMARY`) \
          WHERE `id`>=-3 AND `id`<=9"
@@ -121,6 +124,7 @@ fn a_key_of_mixed_directions_is_read_in_the_order_of_its_index() {
          WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7))) ORDER BY `a`,`b` DESC LIMIT 1 OFFSET 0"
     ]
     .assert_eq(&text(probe.nth_key(&rest, None, 1)));
+
     expect![
         "SELECT `a`,`b` FROM (SELECT `a`,`b` FROM `src`.`t` FORCE INDEX (`PRIMARY`) WHERE `a`=1 \
          ORDER BY `b` LIMIT 1) AS k WHERE (`a`>=1 AND ((`a`>1) OR (`a`=1 AND `b`<7)))"
@@ -146,6 +150,7 @@ fn partitions_are_not_pruned_by_a_date_near_an_invalid_one() {
         "",
         &["2023-03-04"],
     ));
+
     expect!["WHERE `d`>'2023-03-01' AND `d`<='2023-03-04' AND IF(`d`<='2023-03-01',1,0)"]
         .assert_eq(&condition("d", "", &["2023-03-01"]));
     expect![
@@ -171,9 +176,11 @@ fn a_stored_range_keeps_its_order() {
 #[test]
 fn a_prefix_is_usable_where_the_rows_are_stored_in_its_order() {
     const BY_URL: &str = "CREATE TABLE t (a TEXT, PRIMARY KEY (a(5))) CHARSET utf8mb4";
+
     expect!["SELECT `a`,LEFT(`a`,5) FROM `src`.`t` FORCE INDEX (`PRIMARY`)"]
         .assert_eq(&text(copy(BY_URL).select(&Chunk::ALL, None, true)));
     assert!(!has_same_key(&table(BY_URL), &table(&BY_URL.replace("(5)", "(6)"))));
+
     for unusable in [
         "CREATE TABLE t (a TEXT, PRIMARY KEY (a(5))) ENGINE=MyISAM",
         "CREATE TABLE t (a TEXT, b INT, PRIMARY KEY (a(5), b)) PARTITION BY HASH (b)",
@@ -182,6 +189,7 @@ fn a_prefix_is_usable_where_the_rows_are_stored_in_its_order() {
     ] {
         assert_eq!(ChunkKey::of(&table(unusable)), None, "{unusable}");
     }
+
     let with_whole_key =
         table("CREATE TABLE t (a TEXT, b INT NOT NULL, PRIMARY KEY (a(5)), UNIQUE (b))");
     assert_eq!(ChunkKey::of(&with_whole_key).map(|key| key.columns), Some(vec![1]));
@@ -198,10 +206,12 @@ fn rows_of_the_text_protocol_become_literals() {
         "SELECT `a`,`f`*1e0,`d`,`b`,`y`,`s`,`bin`,`e`+0,`ss`+0,`j`,`ts`,`n`,`a` FROM `src`.`t`"
     ]
     .assert_eq(&text(copy.select(&Chunk::ALL, None, false)));
+
     let written = |values: &[Option<&[u8]>]| {
         let mut sql = copy.insert(Verb::Replace);
         copy.row(values, &mut sql).map(|()| sql)
     };
+
     let row: [Option<&[u8]>; 13] = [
         Some(b"-1"),
         Some(b"0.10000000149011612"),
@@ -217,16 +227,19 @@ fn rows_of_the_text_protocol_become_literals() {
         None,
         Some(b"-1"),
     ];
+
     expect![[r#"REPLACE /*+ SET_VAR(sql_mode='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES') */ INTO `src`.`t` (`a`,`f`,`d`,`b`,`y`,`s`,`bin`,`e`,`ss`,`j`,`ts`,`n`) VALUES (-1,0.10000000149011612,1.50,511,0000,'a\'b',x'610000','y','p,q','{}','2024-01-01 00:00:00.500',NULL)"#]]
     .assert_eq(&text(written(&row).expect("row")));
     assert_eq!(copy.key_of(&row, &Chunk::ALL).expect("key"), Some(Bound::of_integer(-1)));
     assert!(written(&row[1..]).is_err());
+
     let mut signed = row;
     signed[1] = Some(b"-0");
     assert!(
         text(written(&signed).expect("row")).contains("-0e0,"),
         "an integer has no sign of zero"
     );
+
     let mut injected = row;
     injected[0] = Some(b"1);DROP");
     assert!(written(&injected).is_err());
@@ -242,6 +255,7 @@ fn stored_bounds_come_back_and_corrupt_ones_are_refused() {
     let bound = bound.expect("row").expect("key");
     let bytes = bound.encode();
     assert_eq!(Bound::decode(&bytes).expect("bound"), bound);
+
     for length in 0..bytes.len() {
         // A cut between two literals is a shorter bound, which the reader of the table checks; all
         // others are refused.

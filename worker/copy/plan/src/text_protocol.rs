@@ -57,6 +57,7 @@ pub(super) fn key_list(table: &Table, key: &ChunkKey) -> Vec<String> {
         };
         lossless(table, column, kind, expression)
     };
+
     key.columns
         .iter()
         .filter_map(|index| table.columns.get(*index))
@@ -84,6 +85,7 @@ pub(super) fn key_bound(
     if row.len() != columns.len() {
         return Err(Error::Answer { n_values: row.len(), n_columns: columns.len() });
     }
+
     let mut literals = LiteralRow::with_capacity(columns.len(), 32);
     for (column, value) in columns.iter().zip(row) {
         match column {
@@ -93,6 +95,7 @@ pub(super) fn key_bound(
             TextColumn::Constant(literal) => literals.push_literal(literal),
         }
     }
+
     Ok(Bound { literals, descending: descending.to_vec() })
 }
 
@@ -180,6 +183,7 @@ fn lossless(table: &Table, column: &Column, kind: TextKind, name: String) -> Str
     let Some(charset) = name_of(table, column).filter(|_| is_text).filter(may_lose_bytes) else {
         return name;
     };
+
     let bytes = format!("CAST({name} AS BINARY)");
     let utf8 = format!("CONVERT({name} USING utf8mb4)");
     format!(
@@ -199,6 +203,7 @@ pub(super) fn write_text(
         out.extend_from_slice(b"NULL");
         return Ok(());
     };
+
     match kind {
         TextKind::Number => write_number(bytes, out)?,
         TextKind::Bit => plan.write(&Value::Bit(bytes), out)?,
@@ -222,6 +227,7 @@ pub(super) fn write_text(
         TextKind::Set => plan.write(&Value::Set(number(bytes)?), out)?,
         TextKind::Vector => plan.write(&Value::Vector(bytes), out)?,
     }
+
     Ok(())
 }
 
@@ -231,12 +237,15 @@ pub(super) fn write_number(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error>
     if bytes.is_empty() || !bytes.iter().all(is_number) {
         return Err(unreadable(bytes, "number"));
     }
+
     // Year 0000 and zero-filled numbers have leading zeros, which change nothing.
     out.extend_from_slice(bytes);
+
     // `-0` would be parsed as the integer 0; `-0e0` keeps the sign.
     if bytes == b"-0" {
         out.extend_from_slice(b"e0");
     }
+
     Ok(())
 }
 

@@ -61,6 +61,7 @@ impl DdlGuard {
                     }
                 };
                 let logged = lock_and_catch_up(reader, table, watch, expired).await?;
+
                 // A filtered table keeps its view as long as the server allows. Replication adds
                 // the columns later.
                 if *needs_first_view {
@@ -79,6 +80,7 @@ impl DdlGuard {
                         || ids.matches(reader, table, identity).await.map_err(ReadEnd::of)?)
             }
         };
+
         if is_same { Ok(()) } else { Err(ReadEnd::Changed) }
     }
 
@@ -114,12 +116,15 @@ async fn lock_and_catch_up<'a>(
             .query_drop(format!("SELECT 1 FROM {table} WHERE FALSE"))
             .await
             .map_err(ReadEnd::of)?;
+
         let mut caught_up = pin!(watch.catch_up());
         if let Ok(logged) = timeout(MAX_LOCKED_WAIT, &mut caught_up).await {
             return logged.map_err(watch_lost);
         }
+
         read_view::release(reader).await.map_err(ReadEnd::of)?;
         debug!(%table, "the search for DDL lags; waiting for it without the metadata lock");
+
         tokio::select! {
             biased;
             () = &mut expired => return Err(ReadEnd::Expired),

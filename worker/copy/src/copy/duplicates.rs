@@ -61,6 +61,7 @@ impl DuplicateRules {
                 }
             }
         };
+
         Err(Error::Collision {
             table: mapping.source().clone(),
             target: mapping.target().clone(),
@@ -84,6 +85,7 @@ impl DuplicateRules {
         let Some(own) = shards.iter().find(|shard| shard.name == *copy.mapping().source()) else {
             return Ok(None);
         };
+
         let mut conn = self.source.connect().await?;
         let mut found = None;
         'shards: for other in shards.iter().filter(|other| other.name != own.name) {
@@ -96,7 +98,9 @@ impl DuplicateRules {
                 }
             }
         }
+
         let _closed = conn.disconnect().await;
+
         Ok(found)
     }
 }

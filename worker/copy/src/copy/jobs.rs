@@ -61,6 +61,7 @@ impl Jobs {
         if *is_splitting {
             return Next::Wait;
         }
+
         while let Some(job) = jobs.pop_front() {
             let name = &job.row.table;
             let table = &round.tables[&job.row.table];
@@ -70,6 +71,7 @@ impl Jobs {
             let is_begun = |last: &TableName| {
                 table.one_view.is_some() && table.one_view == round.tables[last].one_view
             };
+
             let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);
             if is_late || !round.can_copy(name) {
                 continue;
@@ -78,17 +80,20 @@ impl Jobs {
                 jobs.push_front(job);
                 return Next::Wait;
             }
+
             *last = Some(name.clone());
             let split = table
                 .split
                 .as_ref()
                 .filter(|split| split.is_due(&job, &round.cell.throttle().copy));
             *is_splitting = split.is_some();
+
             return match split {
                 Some(split) => Next::Split(Box::new(job), table, split),
                 None => Next::Job(Box::new(job), table),
             };
         }
+
         Next::End
     }
 
@@ -115,6 +120,7 @@ impl CopyRound {
             self.tables.contains_key(name) && !self.changed.lock().contains(name)
         };
         let is_done = |name: &TableName| self.ledger.lock().is_done(name);
+
         is_readable(name)
             && self.tables[name]
                 .prerequisites

@@ -59,20 +59,24 @@ impl LazySplit {
                 .await;
             let bound = found.map_err(|error| PairEnd::ReaderLost(Error::Read(error)))?;
             reader.give_back();
+
             Ok::<_, PairEnd>(bound)
         };
+
         let found = tokio::select! {
             biased;
             () = round.stop.requested() => return Err(PairEnd::Drained),
             found = find => found,
         };
         let Some(bound) = found? else { return Ok(None) };
+
         if let Some(regions) =
             round.tables.get(&job.row.table).and_then(|table| table.regions.as_ref())
         {
             let statements = regions.statements(std::slice::from_ref(&bound));
             target::regions::split(&round.target, &job.row.table, statements).await;
         }
+
         let mut rest = job.split_off(bound, self.next_number());
         let rows = [job.take_rows(), rest.take_rows()].concat();
         let statements = Vec::from_iter(rows.iter().map(|row| checkpoint::put(&round.target, row)));
@@ -80,8 +84,10 @@ impl LazySplit {
             EarlyEnd::End(UnitEnd::Drained) => PairEnd::Drained,
             early_end => PairEnd::Left(early_end),
         })?;
+
         let mut ledger = round.ledger.lock();
         rows.into_iter().for_each(|row| ledger.put(row));
+
         Ok(Some(rest))
     }
 

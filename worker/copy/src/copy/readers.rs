@@ -40,6 +40,7 @@ impl Readers {
     pub(crate) fn new(mut conns: Vec<Conn>, n_pairs: usize) -> Self {
         conns.truncate(n_pairs);
         let n_open = conns.len();
+
         Self {
             pool: Mutex::new(Pool { idle: conns, n_open }),
             idle: Semaphore::new(n_open),
@@ -81,6 +82,7 @@ impl Lease<'_> {
             pool.n_open -= usize::from(!is_last);
             is_last
         };
+
         if is_last {
             self.give_back();
         } else {

@@ -50,6 +50,7 @@ impl SegmentQueue {
                 next,
             });
         }
+
         Self { storage, jobs: Mutex::new(jobs) }
     }
 
@@ -70,10 +71,12 @@ impl SegmentQueue {
             if round.stop.is_requested() {
                 break PairEnd::Drained;
             }
+
             let Some(job) = self.jobs.lock().pop_front() else {
                 break small.finish(&mut writer).await;
             };
             let Some((name, table)) = round.tables.get_key_value(&job.row.table) else { continue };
+
             let (tx, rx) = mpsc::channel(QUEUE);
             let chunk = ChunkJob { row: job.row.clone(), chunk: Chunk::ALL, split_from: None };
             let read =
@@ -90,6 +93,7 @@ impl SegmentQueue {
                 break end;
             }
         };
+
         (writer, end)
     }
 
@@ -104,6 +108,7 @@ impl SegmentQueue {
         let open = if let Some(previous) = previous { previous.await.ok() } else { None };
         let mut file = open.unwrap_or_else(|| SegmentReader::new(self.storage.clone()));
         let bytes = file.read(&segment).await?;
+
         // This closes the file after its last segment.
         drop(next.send(file));
         let (table_def, columns) = table.copy.selected_columns();
@@ -122,17 +127,21 @@ async fn send_rows(
         rows.next_row()?;
         consume_budget().await;
     }
+
     let limiter = &round.cell.throttle().copy;
     let mut open = OpenBatch::default();
     let mut pacer = limiter.pacer();
+
     while let Some(mut values) = rows.next_row()? {
         // The direct copy selects the key a second time, for its checkpoint.
         values.resize(table.copy.select_list().1, None);
         let before = open.n_bytes;
         open.add(&values, table, round.statement_bytes)
             .map_err(|it| Error::of_row(&chunk.table, chunk.chunk, it))?;
+
         let row_bytes = (open.n_bytes - before) as u64;
         pacer.admit(1, row_bytes).await;
+
         let is_due = limiter.is_limited()
             && limiter.batch_rows(row_bytes).is_some_and(|n| open.n_rows as u64 >= n);
         if (is_due || open.is_full(round.n_shrinks))
@@ -140,8 +149,10 @@ async fn send_rows(
         {
             return Ok(ReadEnd::NotDesired);
         }
+
         // The writer runs in the same task, and may be within a transaction.
         consume_budget().await;
     }
+
     Ok(tx.send(open.finish(None, true)).await.map_or(ReadEnd::NotDesired, |()| ReadEnd::Complete))
 }

@@ -79,10 +79,12 @@ impl SharedScan {
             dm_subtask::fail_point::pass("shared-scan");
             return Some(OpenBatch::default().finish(None, true));
         };
+
         let batch = open.recv().await?;
         if batch.is_last {
             *rx = None;
         }
+
         Some(batch)
     }
 }

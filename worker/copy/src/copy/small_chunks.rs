@@ -57,6 +57,7 @@ impl<'a> SmallChunks<'a> {
                 PairEnd::Done => self.in_progress = None,
                 end => return Some(end),
             }
+
             loop {
                 tokio::select! {
                     biased;
@@ -68,6 +69,7 @@ impl<'a> SmallChunks<'a> {
                 }
             }
         }
+
         self.in_progress.get_or_insert_with(|| round.cell.copy_activity().begin(Activity::Pair));
         None
     }
@@ -83,6 +85,7 @@ impl<'a> SmallChunks<'a> {
         if self.held.is_empty() {
             self.due_at = Instant::now() + MAX_WAIT;
         }
+
         let may_share = self.round.tables.len() >= MIN_TABLES && self.round.n_shrinks == 0;
         let first =
             if may_share { timeout_at(self.due_at, rx.recv()).await.ok().flatten() } else { None };
@@ -120,6 +123,7 @@ impl<'a> SmallChunks<'a> {
         if self.held.is_empty() {
             return WriteEnd::Complete;
         }
+
         let mut statements = Vec::new();
         let mut rows = Vec::new();
         for (job, _, batch) in &self.held {
@@ -127,12 +131,15 @@ impl<'a> SmallChunks<'a> {
             rows.extend(job.split_from.clone());
             rows.push(batch.checkpoint(self.round, job));
         }
+
         statements.extend(rows.iter().map(|row| checkpoint::put(&self.round.target, row)));
         dm_subtask::fail_point::pass("small-chunks");
+
         let written = {
             let _writing = self.round.cell.copy_activity().begin(Activity::Writing);
             Box::pin(writer.write(&statements)).await
         };
+
         match written {
             Ok(_) => {
                 dm_subtask::fail_point::pass("small-chunks-done");
@@ -158,10 +165,12 @@ impl<'a> SmallChunks<'a> {
                 no_more,
             ))
             .await;
+
             if !matches!(end, WriteEnd::Complete) {
                 return end;
             }
         }
+
         WriteEnd::Complete
     }
 }

@@ -68,6 +68,7 @@ impl WriteLimit {
             warm: BTreeSet::new(),
             changed_at: Instant::now(),
         };
+
         Self {
             state: Mutex::new(state),
             turns: Semaphore::new(n_permits),
@@ -95,6 +96,7 @@ impl WriteLimit {
         if state.is_measurable(pair) {
             state.concurrency.on_sent(self.now(), pair);
         }
+
         Turn { limit: self, permit, pair }
     }
 
@@ -112,6 +114,7 @@ impl Turn<'_> {
         let n_running = state.n_running;
         state.concurrency.on_committed(self.limit.now(), self.pair, n_rows, n_running);
         state.warm.insert(self.pair);
+
         let n_writers = state.concurrency.limit();
         if n_writers != before {
             state.changed_at = Instant::now();
@@ -125,6 +128,7 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut state = self.limit.state.lock();
         state.n_running -= 1;
+
         let limit = state.concurrency.limit();
         if state.n_permits <= limit {
             self.limit.turns.add_permits(limit - state.n_permits);
@@ -159,6 +163,7 @@ mod tests {
         for turn in &turns {
             limit.state.lock().concurrency.on_committed(end, turn.pair, 1000, n_turns);
         }
+
         n_turns
     }
 

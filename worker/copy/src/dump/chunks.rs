@@ -81,6 +81,7 @@ impl ChunkQueue {
                 source::split(reader, &table.entry.name, &table.table_def, &table.entry, options)
                     .await?;
             read_view::release(reader).await.map_err(Error::Read)?;
+
             let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
             let splitter =
                 Splitter::new(&table.entry.name, &table.table_def, &table.entry, options);
@@ -89,11 +90,13 @@ impl ChunkQueue {
             let ranges = tokio::sync::Mutex::new(chunks.into_iter().enumerate().collect());
             tables.push(QueuedTable { source: table, dump, splitter, ranges, progress });
         }
+
         let mut order = Vec::from_iter(0..tables.len());
         order.sort_by_key(|table_idx| {
             let table: &QueuedTable = &tables[*table_idx];
             (table.splitter.is_some(), table.progress.n_chunks.load(Relaxed))
         });
+
         Ok(Self {
             attempt,
             files,
@@ -120,6 +123,7 @@ impl ChunkQueue {
                     self.store(File::table(&table.source.entry.name, &table.source.create_sql))
                         .await?;
                 }
+
                 let pages = Pages::new(&table.dump, &chunk, self.filter.as_ref(), limiter);
                 let n_rows =
                     Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
@@ -127,7 +131,9 @@ impl ChunkQueue {
                 table.progress.n_chunks_done.fetch_add(1, Relaxed);
             }
         }
+
         let _closed = reader.disconnect().await;
+
         Ok(())
     }
 
@@ -147,6 +153,7 @@ impl ChunkQueue {
     pub(super) fn counts(&self) -> Counts {
         let tables: Vec<TableCounts> = self.tables.iter().map(QueuedTable::counts).collect();
         let sum = |field: fn(&TableCounts) -> u64| tables.iter().map(field).sum::<u64>();
+
         Counts {
             n_rows: sum(|table| table.n_rows),
             n_bytes: sum(|table| table.n_bytes),
@@ -173,11 +180,13 @@ impl ChunkQueue {
             Some(1412 | 1146) => Error::Altered { table: name.clone() },
             Some(_) | None => Error::Read(error),
         };
+
         let mut inserts = Inserts::new(&head, self.files.statement_bytes);
         let mut n_rows = 0;
         let mut n_parts = 0;
         let mut text = Vec::new();
         let invalid = |error| Error::of_row(name, chunk_idx as u32, error);
+
         while let Some(select) = pages.next_select().await {
             let mut rows = reader.query_iter(select).await.map_err(unreadable)?;
             while let Some(row) = rows.next().await.map_err(unreadable)? {
@@ -188,20 +197,25 @@ impl ChunkQueue {
                 n_rows += 1;
                 table.progress.n_rows.fetch_add(1, Relaxed);
                 table.progress.n_bytes.fetch_add(text.len() as u64, Relaxed);
+
                 if inserts.size_bytes() >= self.files.file_bytes {
                     self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
                     n_parts += 1;
                 }
+
                 if pages.count(&values, text.len()).await.map_err(invalid)? == AfterRow::EndPage {
                     break;
                 }
             }
+
             rows.drop_result().await.map_err(unreadable)?;
             table.source.release(reader).await?;
         }
+
         if inserts.size_bytes() > 0 {
             self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
         }
+
         Ok(n_rows)
     }
 }
@@ -225,6 +239,7 @@ impl QueuedTable {
             ranges.push_front((chunk_idx + 1, Chunk { lower: Some(bound), upper }));
             self.progress.n_chunks.fetch_add(1, Relaxed);
         }
+
         Ok(Some((chunk_idx, chunk)))
     }
 

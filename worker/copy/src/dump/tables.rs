@@ -52,10 +52,12 @@ impl Snapshot {
             Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone())
                 .await?;
         let mut conn = source.rows.connect().await?;
+
         if source.facts.log_bin {
             read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?)
                 .await?;
         }
+
         let create_times = Arc::new(CreateTimes::new(&source));
         for _ in 0..TRIES {
             let before = read_tables(&mut conn, resolved, &create_times).await?;
@@ -63,6 +65,7 @@ impl Snapshot {
             let names: Vec<TableName> =
                 before.iter().map(|table| table.entry.name.clone()).collect();
             let view = view::open(&source, &context.cell, n_readers, consistency, &names).await?;
+
             let tables = read_tables(&mut conn, resolved, &create_times).await?;
             if before.len() == tables.len()
                 && before.iter().zip(&tables).all(|(before, after)| before.is_same(after))
@@ -71,8 +74,10 @@ impl Snapshot {
                 let _closed = conn.disconnect().await;
                 return Ok(Self { view, databases, tables });
             }
+
             info!("DDL ran while the snapshot was opened; opening another");
         }
+
         Err(Error::ListMoves)
     }
 }
@@ -111,6 +116,7 @@ async fn read_tables(
     let names: Vec<&TableName> = entries.iter().map(|entry| &entry.name).collect();
     let ignored = &resolved.rules.ignored_columns;
     ignored.check_list(&names, &[])?;
+
     let statements = schema::create_tables(conn, &names).await?;
     for (entry, create_sql) in entries.into_iter().zip(statements) {
         let create_sql = create_sql.ok_or(Error::ListMoves)?;
@@ -127,6 +133,7 @@ async fn read_tables(
             create_times: Arc::clone(create_times),
         });
     }
+
     Ok(tables)
 }
 
@@ -139,10 +146,12 @@ async fn read_databases(
     names.extend(tables.iter().map(|table| table.entry.name.schema.clone()));
     names.sort();
     names.dedup();
+
     let mut databases = Vec::with_capacity(names.len());
     for name in names {
         let create_sql = schema::create_schema(conn, &name).await?.ok_or(Error::ListMoves)?;
         databases.push((name, create_sql));
     }
+
     Ok(databases)
 }

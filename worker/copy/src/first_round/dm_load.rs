@@ -34,6 +34,7 @@ impl Round<'_> {
         let target = &self.ownership.target;
         let Some(handover) = task_fact::handover(conn, target).await? else { return Ok(()) };
         let Handover::Load { emptied } = &handover else { return Ok(()) };
+
         // If the original DM's checkpoint no longer matches the handover, that DM has continued to
         // run the task.
         if self.ownership.config.mode.has_sync()
@@ -41,11 +42,14 @@ impl Round<'_> {
         {
             return Err(Failure::new(Report::of(&ImportRefusal::DmRuns, Retry::Never)).into());
         }
+
         let mut last = tables::removal(conn, target).await?;
         last.push(task_fact::put(target, &Fact::Handover(None)));
+
         let mut writer = self.writer(0)?;
         let discarded = discard(&mut writer, emptied, &last).await;
         self.park(writer).await;
+
         discarded.map_err(WriteRefusal::into_early_end)
     }
 }

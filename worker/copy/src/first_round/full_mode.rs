@@ -22,6 +22,7 @@ impl Round<'_> {
         if !check::full_row_logging(facts).is_empty() {
             return Ok(Some("the source has no binlog with full row images"));
         }
+
         if self.options.filter.is_some()
             || !config.filters.is_empty()
             || !config.expression_filters.is_empty()
@@ -30,21 +31,25 @@ impl Round<'_> {
                 "`where` and filters make the copy and replication select different rows",
             ));
         }
+
         if config.enable_relay
             || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend)
         {
             return Ok(Some("the relay log and suspended tables need `task-mode: all`"));
         }
+
         if config.is_sharded()
             || self.list(&mut source.rows.connect().await?).await?.values().any(|it| !it.is_alone)
         {
             return Ok(Some("tables may be merged"));
         }
+
         // The source's binlog may have been enabled since. It would serve an empty file name from
         // its first file.
         if ledger.has_copied_rows() && start.location.is_empty() {
             return Ok(Some("rows were copied while the source had no binlog"));
         }
+
         let is_newer = |row: &dm_fence::ChunkRow| {
             let read_at = row
                 .snapshot
@@ -52,10 +57,12 @@ impl Round<'_> {
                 .map(|location| SnapshotPosition { server: row.server.clone(), location });
             read_at.is_some_and(|it| !it.is_reached(&start.server, &start.location))
         };
+
         let has_newer_rows = ledger.tables().any(|table| ledger.chunks(table).any(is_newer));
         if has_newer_rows || (ledger.has_copied_rows() && start.server != facts.server_uuid) {
             return Ok(Some("rows were copied without replication, or from another server"));
         }
+
         let read = async {
             let from = if ledger.has_copied_rows() {
                 start.location.clone()
@@ -64,6 +71,7 @@ impl Round<'_> {
             };
             start_time::first_time(source, &from.position.file).await
         };
+
         match Box::pin(read).await {
             Err(error)
                 if error.retry == Retry::Backoff && !takeover.taken.resume.location.is_empty() =>

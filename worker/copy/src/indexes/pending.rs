@@ -149,6 +149,7 @@ impl PendingIndexes {
                 it.sent = (intent.state == IntentState::Sent).then(|| intent.clone());
             });
         }
+
         for row in deferred_index::load(conn, &self.target).await? {
             let complete = parse(&row.table, &row.create_sql)?;
             self.update(&row.table, |it| it.complete = complete);
@@ -156,6 +157,7 @@ impl PendingIndexes {
                 self.claim(&row.table, &[]);
             }
         }
+
         Ok(())
     }
 
@@ -172,6 +174,7 @@ impl PendingIndexes {
                 }
             });
         }
+
         is_pending
     }
 
@@ -194,12 +197,14 @@ impl PendingIndexes {
         let Some(create_sql) = self.show_create(table).await? else { return Ok(()) };
         let complete = parse(table, &create_sql)?;
         let Some(sql) = complete.drop_sql(table) else { return Ok(()) };
+
         let record = deferred_index::put(&self.target, table, &create_sql);
         writer.write(&[record]).await.map_err(WriteRefusal::into_early_end)?;
         self.update(table, |it| {
             (it.shards, it.complete, it.state) = (shards, complete, BuildState::Waiting)
         });
         fail_point::pass("indexes-recorded");
+
         match writer.ddl_piece(&self.piece(table, sql, CHECK_FOREIGN_KEYS), None, &|_| {}).await {
             Ok(()) => info!(%table, "secondary indexes deferred until the rows are copied"),
             Err(WriteRefusal::Data { number, .. }) => {
@@ -207,6 +212,7 @@ impl PendingIndexes {
             }
             Err(WriteRefusal::EarlyEnd(end)) => return Err(end),
         }
+
         Ok(())
     }
 
@@ -225,6 +231,7 @@ impl PendingIndexes {
         let (table, pending) =
             tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && is_due(it))?;
         pending.state = BuildState::Building(IndexBuild::default());
+
         Some(table.clone())
     }
 
@@ -241,16 +248,19 @@ impl PendingIndexes {
                 None => writer.end_ddl(sent).await.map_err(WriteRefusal::into_early_end)?,
             }
         }
+
         // The earlier owner's statement may have been the one that drops the indexes.
         while let Some(add) = self.missing(table, &complete).await?
             && !self.add(table, add, None, writer).await?
         {}
+
         fail_point::pass("indexes-built");
         writer
             .write(&deferred_index::remove(&self.target, table, piece))
             .await
             .map_err(WriteRefusal::into_early_end)?;
         self.update(table, |it| (it.sent, it.state) = (None, BuildState::Built));
+
         Ok(())
     }
 
@@ -264,6 +274,7 @@ impl PendingIndexes {
     ) -> Result<bool, EarlyEnd> {
         let AddIndexes { sql, names } = add;
         info!(%table, indexes = names.join(", "), "building secondary indexes");
+
         let show =
             |ddl| self.update(table, |it| it.state = BuildState::Building(progress(&names, ddl)));
         match writer.ddl_piece(&self.piece(table, sql, SORT_BUFFER), sent, &show).await {
@@ -338,8 +349,10 @@ impl PendingIndexes {
             shards: Vec::new(),
             has_overflowed: false,
         };
+
         let result = change(tables.entry(table.clone()).or_insert(new));
         let mut indexes = IndexesView::default();
+
         for (table, pending) in tables.iter() {
             match &pending.state {
                 BuildState::Unclaimed => continue,
@@ -349,11 +362,13 @@ impl PendingIndexes {
             }
             indexes.total_tables += 1;
         }
+
         self.cell.update(|view| {
             if let UnitView::Load(load) = &mut view.unit_view {
                 load.indexes = indexes;
             }
         });
+
         result
     }
 }
@@ -373,5 +388,6 @@ fn progress(names: &[String], ddl: RunningDdl) -> IndexBuild {
             .map(|it| format!("connection {} ({})", it.connection, it.account))
             .collect();
     }
+
     build
 }

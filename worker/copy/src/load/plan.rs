@@ -46,9 +46,11 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     if !run.ownership.config.binary_columns.is_empty() {
         Box::pin(restart_for_binary_columns(run)).await?;
     }
+
     if run.ledger().has_copied_rows() {
         return Ok(());
     }
+
     let ownership = run.ownership;
     let n_threads = run.options.n_readers;
     let inspection = tokio::select! {
@@ -56,6 +58,7 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
         () = run.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
         inspection = check_dump(ownership, n_threads) => inspection?,
     };
+
     let start =
         inspection.start(&ownership.config, ownership.source.flavor).map_err(Error::from)?;
     let contents = &inspection.contents;
@@ -64,6 +67,7 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
         .ignored_columns
         .check_list(&Vec::from_iter(contents.tables.keys()), &[])
         .map_err(Error::from)?;
+
     for (loss, tables) in contents.losses() {
         warn!(
             n_tables = tables.len(),
@@ -71,11 +75,13 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
             "the dump may differ from the source"
         );
     }
+
     let segments = segments_by_table(contents);
     let tables = super::route(
         run,
         segments.iter().flat_map(|(name, all)| all.iter().map(move |it| (*name, it))),
     )?;
+
     let mut to = run.target_conn().await?;
     run.known = inspect_targets(&mut to, contents, &tables).await?;
     create_databases(&mut to, ownership, contents, &tables).await?;
@@ -86,6 +92,7 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
         segments.iter().flat_map(|(name, all)| chunk_rows(name, all)).collect();
     let statements = statements(run, contents, &chunks, &start);
     store(run, &statements).await?;
+
     info!(
         n_tables = tables.len(),
         n_segments = chunks.len(),
@@ -94,8 +101,10 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     );
     dm_subtask::fail_point::pass("plan");
     *run.ledger() = Ledger::new(chunks);
+
     let server = ownership.source.facts.server_uuid.clone();
     run.estimate(&tables, &SnapshotPosition { server, location: start.location });
+
     Ok(())
 }
 
@@ -106,10 +115,12 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
     let chunks = super::segments(&ledger)?;
     let mut tables = super::route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
     tables.retain(|name, _| !ledger.is_done(name));
+
     let mut to = run.target_conn().await?;
     let mut writer = run.writer(0)?;
     let found =
         target::inspect(&mut to, tables.values().map(|it| &it.target.table).collect()).await?;
+
     for (name, routed) in &tables {
         let there = found.get(&routed.target.table);
         if let Some(known) = run.known.get(name)
@@ -127,8 +138,10 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
             rows.into_iter().for_each(|row| run.ledger().put(row));
         }
     }
+
     let _closed = to.disconnect().await;
     run.park(writer).await;
+
     Ok(())
 }
 
@@ -145,10 +158,12 @@ async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Inspectio
             tokio::time::sleep(REPORT_EVERY).await;
         }
     };
+
     tokio::select! {
         inspected = Box::pin(dump.inspect(&mut inspection)) => inspected?,
         () = report => {}
     }
+
     Ok(inspection)
 }
 
@@ -159,9 +174,11 @@ fn segments_by_table(contents: &Contents) -> BTreeMap<&TableName, Vec<Segment>> 
         .segments
         .iter()
         .for_each(|(name, segment)| segments.entry(name).or_default().push(segment.clone()));
+
     for name in contents.tables.keys() {
         segments.entry(name).or_insert_with(|| vec![Segment::default()]);
     }
+
     segments
 }
 
@@ -179,6 +196,7 @@ async fn inspect_targets(
         tables.values().map(|routed| &routed.target.table).collect();
     let found = target::inspect(to, targets).await?;
     let mut known = BTreeMap::new();
+
     for (name, definition) in &contents.tables {
         let routed = &tables[name];
         let table_def = definition.table_def.clone();
@@ -189,11 +207,13 @@ async fn inspect_targets(
                 target: routed.target.table.clone(),
             });
         }
+
         known.insert(
             name.clone(),
             PlannedTable { table_def, identity: TableIdentity::default(), found_empty },
         );
     }
+
     Ok(known)
 }
 
@@ -218,6 +238,7 @@ async fn create_databases(
         .collect();
     let missing =
         target::missing_schemas(to, ownership, &targets, &databases(ownership, contents)).await?;
+
     let create_sql = |name: &String| {
         // `mysqldump shop` writes no CREATE DATABASE.
         if !contents.databases.contains_key(name) {
@@ -233,8 +254,10 @@ async fn create_databases(
                 }
             }
         }
+
         contents.create_database_sql(name)
     };
+
     let creates =
         missing.into_iter().map(|(name, target)| (create_sql(&name), name, target)).collect();
     target::create_schemas(to, ownership, creates).await
@@ -278,9 +301,11 @@ fn statements(
             },
         )
     };
+
     let mut statements: Vec<_> =
         run.ledger().tables().map(|table| chunk::remove(target, table)).collect();
     statements.push(table_def::clear(target));
+
     for name in databases(run.ownership, contents)
         .iter()
         .filter(|name| contents.databases[*name].charset.is_some())
@@ -291,6 +316,7 @@ fn statements(
             None,
         ));
     }
+
     for (name, table) in &contents.tables {
         statements.push(definition(
             name.clone(),
@@ -298,6 +324,7 @@ fn statements(
             run.known.get(name).map(PlannedTable::to_stored),
         ));
     }
+
     statements.extend(chunk::put_all(target, chunks));
     let server = source.facts.server_uuid.clone();
     let replay = start.consistent_from.clone().map(|until| Replay {
@@ -306,10 +333,12 @@ fn statements(
         ahead: Vec::new(),
         is_accepted: false,
     });
+
     statements.extend(
         [Fact::Replay(replay), Fact::CopyRules(CopyRules::of(config))]
             .map(|it| task_fact::put(target, &it)),
     );
+
     statements
 }
 

@@ -50,15 +50,18 @@ impl Round<'_> {
                 all.extend(jobs);
                 continue;
             };
+
             let table_def = &view.table_defs[name].1;
             let splitter = Splitter::new(name, table_def, &view.tables[name].entry, &self.options);
             let is_resumed = self.follows_binlog && self.ledger().is_partially_copied(name);
             let probe = if is_resumed { Probe::new(name, table_def) } else { None };
+
             let last_stored = self.ledger().chunks(name).map(|row| row.chunk).max();
             let mut last_number =
                 jobs.iter().map(|job| job.row.chunk).chain(last_stored).max().unwrap_or(0);
             let mut ordered = Pieces::default();
             let mut unscanned = BTreeSet::new();
+
             for job in jobs {
                 // It reads only exchanged partitions again, whereas a query for a bound would scan
                 // all of them.
@@ -66,6 +69,7 @@ impl Round<'_> {
                     ordered.others.push(job);
                     continue;
                 }
+
                 // If each round scanned the rest of an interrupted chunk again, short rounds would
                 // read the table many times. So that rest is split only after the chunk has proved
                 // to be large.
@@ -73,6 +77,7 @@ impl Round<'_> {
                     job.split_from.as_ref().is_none_or(|done| done.n_rows > splitter.chunk_rows)
                 };
                 let may_be_large = splitter.as_ref().is_some_and(is_large);
+
                 let pieces = match probe.as_ref().filter(|probe| self.may_grow(probe, &job)) {
                     Some(probe) => {
                         self.cut_and_store(&mut view.readers[0], probe, job, &mut last_number)
@@ -85,9 +90,11 @@ impl Round<'_> {
                 ordered.gaps.extend(pieces.gaps);
                 ordered.others.extend(pieces.others);
             }
+
             all.extend(ordered.gaps.into_iter().chain(ordered.others));
             copy.split = splitter.map(|splitter| LazySplit::new(splitter, unscanned, last_number));
         }
+
         Ok(all)
     }
 
@@ -114,6 +121,7 @@ impl Round<'_> {
             self.write(&statements).await?;
             rows.into_iter().for_each(|row| self.ledger().put(row));
         }
+
         Ok(pieces)
     }
 }
@@ -132,6 +140,7 @@ async fn cut_at_ends(
         let after = rest.split_off(bound, *last_number);
         std::mem::replace(rest, after)
     };
+
     let mut pieces = Pieces::default();
     let has_groups = rest.chunk.lower.is_some() && probe.is_seekable(&rest.chunk);
     let n_columns = if has_groups { probe.key().columns.len() } else { 1 };
@@ -139,22 +148,27 @@ async fn cut_at_ends(
         let sql = probe.last_key(&rest.chunk, n_equal);
         let Some(end) = find_bound(reader, probe, &rest.chunk, sql).await? else { continue };
         pieces.others.push(cut_off(&mut rest, end));
+
         // A bound is a key that exists, so the gap includes the first row of the next group.
         let sql = probe.nth_key(&rest.chunk, None, 1);
         let Some(next) = find_bound(reader, probe, &rest.chunk, sql).await? else {
             pieces.gaps.push(rest);
             return Ok(pieces);
         };
+
         pieces.gaps.push(cut_off(&mut rest, next));
     }
+
     if rest.chunk.upper.is_some() {
         pieces.others.push(rest);
         return Ok(pieces);
     }
+
     let sql = probe.last_key(&rest.chunk, 0);
     if let Some(end) = find_bound(reader, probe, &rest.chunk, sql).await? {
         pieces.others.push(cut_off(&mut rest, end));
     }
     pieces.gaps.push(rest);
+
     Ok(pieces)
 }

@@ -37,6 +37,7 @@ impl Round<'_> {
         if self.kind != RoundKind::Later {
             return Ok(());
         }
+
         let mut new = Vec::new();
         for table in tables {
             let changes = self.order.filtered_changes(table);
@@ -50,14 +51,17 @@ impl Round<'_> {
                 }
             }
         }
+
         if new.is_empty() {
             return Ok(());
         }
+
         let target = &self.ownership.target;
         let statements = Vec::from_iter(
             new.iter().map(|(table, kind)| copy_incident::add(target, table, *kind)),
         );
         self.write(&statements).await?;
+
         for (table, incident) in new {
             warn!(
                 %table,
@@ -66,7 +70,9 @@ impl Round<'_> {
             );
             self.incidents.insert((table, incident), 1);
         }
+
         self.show_incidents();
+
         Ok(())
     }
 
@@ -81,6 +87,7 @@ impl Round<'_> {
                 lines.push(format!("{table} {}", describe(*incident)));
             }
         }
+
         self.ownership.context.cell.update(|view| view.progress.copy_incidents = lines);
     }
 }

@@ -38,6 +38,7 @@ impl Round<'_> {
         if exchanged.is_empty() || self.ledger().must_begin_again(name) {
             return Ok(true);
         }
+
         let may_delete = routed.own_rows.is_some()
             && (self.kind == RoundKind::TableCopy || self.owns_rows(name, routed, to).await?);
         if !may_delete {
@@ -50,6 +51,7 @@ impl Round<'_> {
             .await?;
             return Ok(false);
         }
+
         for partition in &exchanged {
             let from = partition_of(&routed.target.table, partition);
             let has_rows = has_rows(to, &from)
@@ -59,6 +61,7 @@ impl Round<'_> {
                 return Ok(false);
             }
         }
+
         let rows = self.ledger().to_copy_exchanged(name).map_err(Error::from)?;
         self.replace_chunks(name, rows, writer).await?;
         info!(
@@ -66,6 +69,7 @@ impl Round<'_> {
             partitions = exchanged.join(", "),
             "exchanged partitions are copied again"
         );
+
         Ok(true)
     }
 
@@ -79,9 +83,11 @@ impl Round<'_> {
         let mut statements = vec![chunk::remove(target, name)];
         statements.extend(chunk::put_all(target, &rows));
         writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
+
         let mut ledger = self.ledger();
         ledger.remove(name);
         rows.into_iter().for_each(|row| ledger.put(row));
+
         Ok(())
     }
 }
@@ -103,9 +109,11 @@ pub(super) async fn skip_empty(
                 read_view::release(reader).await.map_err(Error::Read)?;
                 probed.insert(from.clone(), may_have_rows);
             }
+
             partitions.extend(probed[&from].then_some(partition));
         }
     }
+
     Ok(())
 }
 

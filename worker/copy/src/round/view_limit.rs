@@ -16,6 +16,7 @@ use crate::copy::CopyRound;
 
 const POLL: Duration = Duration::from_secs(1);
 const FILTERED_POLL: Duration = Duration::from_millis(100);
+
 /// MariaDB has a status variable. MySQL's metric needs the PROCESS privilege.
 const QUERIES: [&str; 2] = [
     "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
@@ -43,6 +44,7 @@ pub(crate) async fn wait_for_filtered(round: &CopyRound, mut tables: Vec<&TableN
             "the read view stays open until the tables with filters are copied"
         );
     }
+
     for table in tables {
         while round.is_copying(table) {
             sleep(FILTERED_POLL).await;
@@ -73,10 +75,12 @@ async fn history_length(source: &Connector, conn: &mut Option<Conn>) -> Option<u
     if conn.is_none() {
         *conn = source.connect().await.ok();
     }
+
     for sql in QUERIES {
         if let Some(row) = conn.as_mut()?.query_first::<mysql_async::Row, _>(sql).await.ok()? {
             return row.get_opt(1)?.ok();
         }
     }
+
     None
 }

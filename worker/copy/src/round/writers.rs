@@ -26,11 +26,13 @@ pub(crate) async fn provide(
         .unwrap_or(n_max)
         .clamp(n_min, n_max)
         .min(n_chunks);
+
     // A repair that is given up closes only its own stream, so it must not write through another.
     let n_further =
         if round.kind == RoundKind::Repair { 0 } else { n_wanted.saturating_sub(round.rows.len()) };
     let others = further(round, n_further).await?;
     let own = round.rows.iter().take(n_wanted).map(|row| round.ownership.writer(row.clone()));
+
     Ok(own.chain(others).collect())
 }
 
@@ -38,9 +40,11 @@ async fn further(round: &mut Round<'_>, n_writers: usize) -> Result<Vec<Writer>,
     if n_writers == 0 {
         return Ok(Vec::new());
     }
+
     let ownership = round.ownership;
     let target = &ownership.target;
     let slicing = ownership.takeover.taken.resume.slicing;
+
     let first = round.rows.iter().filter(|row| row.stream == StreamId::COPY).count();
     let appliers = first..first + n_writers;
     let n_rows = u16::try_from(appliers.end).expect("invariant: the number of writers is capped");
@@ -49,11 +53,14 @@ async fn further(round: &mut Round<'_>, n_writers: usize) -> Result<Vec<Writer>,
             &stream::reset(target, StreamId::COPY, n_rows, slicing, &ReadPoint::default())[first..],
         )
         .await?;
+
     let mut conn = round.target_conn().await?;
     let mut rows = stream::rows(&mut conn, target, StreamId::COPY).await?;
     let _closed = conn.disconnect().await;
+
     // An empty fenced transaction proves that no other owner took over before the rows were read.
     round.write(&[]).await?;
     rows.retain(|row| appliers.contains(&usize::from(row.applier)));
+
     Ok(rows.into_iter().map(|row| ownership.writer(row)).collect())
 }

@@ -40,10 +40,12 @@ impl Splitter {
         if !is_large(entry, options) {
             return None;
         }
+
         let probe =
             Probe::new(name, table_def).filter(|probe| probe.key().order != Order::Integer)?;
         let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
         let chunk_rows = estimate.chunk_rows(options.chunk_bytes_of(estimate));
+
         Some(Self {
             probe,
             filter: options.filter.clone(),
@@ -72,6 +74,7 @@ impl Splitter {
     ) -> mysql_async::Result<Option<Bound>> {
         let mut pacer = limiter.pacer();
         pacer.rest().await;
+
         // The query transfers no values.
         limiter.charge(self.chunk_rows, 0);
         find_bound(
@@ -104,9 +107,11 @@ pub(crate) async fn find_bound(
         }
         row => row?,
     };
+
     // This fails if the error above has ended the transaction.
     read_view::release(reader).await?;
     let bound = row.and_then(|row| probe.bound(&values(&row), chunk).ok());
+
     Ok(bound.filter(|bound| {
         chunk.upper.as_ref() != Some(bound) && bound.encode().len() <= MAX_KEY_BYTES
     }))

@@ -44,14 +44,17 @@ pub(crate) async fn add_columns(
             if !added.entry(target).or_default().insert(column.to_lowercase()) {
                 continue;
             }
+
             match run(to, &sql).await {
                 // Another source has added it first.
                 Err(error) if error.number() == Some(DUPLICATE_COLUMN) => {}
                 outcome => outcome?,
             }
+
             info!(%table, %target, column, "column of a shard added to the merged table");
         }
     }
+
     Ok(!added.is_empty())
 }
 
@@ -82,10 +85,12 @@ impl Shard<'_> {
         if !self.is_ahead() {
             return Ok(Vec::new());
         }
+
         let Wanted { table, create_sql, target } = self.wanted;
         let create_sql = ownership.rules.ignored_columns.create_sql(table, create_sql)?;
         let piece = translated(ownership, &create_sql, table)?;
         let Body::CreateTable(create) = &piece.statement().body else { return Ok(Vec::new()) };
+
         let mut additions = Vec::new();
         let mut position = "FIRST".to_owned();
         for element in &create.elements {
@@ -101,8 +106,10 @@ impl Shard<'_> {
             } else if self.target_def.column(name).is_none() {
                 continue;
             }
+
             position = format!("AFTER {quoted}");
         }
+
         Ok(additions)
     }
 }

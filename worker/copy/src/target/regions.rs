@@ -37,10 +37,12 @@ pub(crate) async fn split(target: &FenceTarget, table: &TableName, statements: V
 async fn try_each(target: &FenceTarget, statements: Vec<Vec<u8>>) -> Option<bool> {
     let mut conn = target.connector().for_purpose(Purpose::TargetWrite).connect().await.ok()?;
     conn.query_drop(SETUP).await.ok()?;
+
     let mut is_split = false;
     for sql in statements {
         is_split = is_split || conn.query_drop(sql).await.is_ok();
     }
+
     let _closed = conn.disconnect().await;
     Some(is_split)
 }

@@ -42,10 +42,12 @@ impl Agreement {
         if is_no_pad(own) && !is_no_pad(other) {
             return Some(Self::Identical);
         }
+
         let rules = [own, other].map(|it| it.replace("nopad_", ""));
         let is_related = charset == other_charset
             || (UNICODE.contains(&charset) && UNICODE.contains(&other_charset));
         let is_root = |it: &String| ROOT_RULES.contains(&it.as_str());
+
         if other.ends_with("bin") || (is_related && rules[0] == rules[1]) {
             None
         } else if rules.iter().all(is_root) {
@@ -65,6 +67,7 @@ impl Agreement {
             let (at, _) = table.column(column).filter(|(_, it)| it.data_type.takes_prefix())?;
             let charset = standard_name(table.column_charset(at)?);
             let name = table.column_collation(at).unwrap_or_else(|| default_collation(&charset));
+
             // MariaDB's `uca1400_ai_ci` omits its charset.
             Some(if of_collation(name).is_some() {
                 standard_name(name)
@@ -72,6 +75,7 @@ impl Agreement {
                 format!("{charset}_{name}")
             })
         };
+
         Self::of(&collation(source)?, &collation(target)?)
     }
 
@@ -87,6 +91,7 @@ impl Agreement {
             Self::Latin => "|C[3-5]..",
         };
         let pattern = format!(") REGEXP '^([2-6].|7[^F]{letters})*$')");
+
         [&b" AND ("[..], &identical, b" OR CONCAT(", &both.join(&b','), pattern.as_bytes()].concat()
     }
 }

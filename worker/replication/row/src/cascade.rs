@@ -53,12 +53,14 @@ pub struct Undecidable(pub TableName);
 impl Cascades {
     pub fn new(links: impl IntoIterator<Item = Link>) -> Self {
         let mut links: Vec<Link> = links.into_iter().collect();
+
         // Sort as InnoDB does. The order matters if two foreign keys of one child share a column.
         links.sort_by(|a, b| (&a.child.schema, &a.key.name).cmp(&(&b.child.schema, &b.key.name)));
         let mut by_parent: BTreeMap<TableName, Vec<Arc<Link>>> = BTreeMap::new();
         for link in links {
             by_parent.entry(link.parent.clone()).or_default().push(Arc::new(link));
         }
+
         Self(by_parent)
     }
 
@@ -113,6 +115,7 @@ impl Cascades {
     ) -> Result<Reach, Undecidable> {
         let mut reach = Reach::default();
         let mut seen = BTreeSet::new();
+
         // The parent's key comes from the row event, so the target does not need its row.
         let mut next = vec![(parent.clone(), action.clone(), HeldRows::All)];
         while let Some((parent, action, of_parent)) = next.pop() {
@@ -124,6 +127,7 @@ impl Cascades {
                         CascadeAction::Set(values)
                             if values.iter().any(|(name, _)| is_chunk_key(link, name))
                     );
+
                 if of_child == HeldRows::None {
                     reach.skipped.insert(link.child.clone());
                 } else if of_parent == HeldRows::All && !moves_rows {
@@ -131,11 +135,13 @@ impl Cascades {
                 } else {
                     return Err(Undecidable(link.child.clone()));
                 }
+
                 if seen.insert((link.child.clone(), action.clone())) {
                     next.push((link.child.clone(), action, of_child));
                 }
             }
         }
+
         Ok(reach)
     }
 }

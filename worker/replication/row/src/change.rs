@@ -116,6 +116,7 @@ impl RowChange {
             Edit::Update { before, after, .. } => row(&before.literals) + row(after),
             Edit::Delete { before } => row(&before.literals),
         };
+
         let children = self.children().map_or(0, |children| children.walk.n_bytes());
         let conditions: usize =
             self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();

@@ -83,6 +83,7 @@ impl RowFilter {
         let compile =
             |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def)).transpose();
         let mut filters = Vec::new();
+
         for filter in of_table {
             match compile(&filter.old).and_then(|old| Ok([old, compile(&filter.new)?])) {
                 Ok(predicates) => filters.push(CompiledFilter {
@@ -94,8 +95,10 @@ impl RowFilter {
                 Err(source) => return Err(Error::Compile { name: filter.name.clone(), source }),
             }
         }
+
         let dialect = if source == Flavor::MariaDb { Dialect::MariaDb } else { Dialect::MySql };
         let folds = FOLDED_COLLATIONS.map(|name| fold_of_collation(name, None, dialect));
+
         Ok(Self { table_def: table_def.clone(), filters, zone: zone.clone(), folds })
     }
 
@@ -146,6 +149,7 @@ impl RowFilter {
         now: Option<UnixMillis>,
     ) -> Result<bool, Error> {
         let Some(predicate) = predicate else { return Ok(true) };
+
         let value = |idx: &usize| {
             let column = &self.table_def.columns[*idx];
             let invalid = || Error::Value { column: column.name.clone() };
@@ -154,9 +158,11 @@ impl RowFilter {
                 value => convert(&self.table_def, column, value).map(Some).ok_or_else(invalid),
             }
         };
+
         let values = predicate.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?;
         let fold = |collation: usize, text: &str| self.folds[collation].code_points(text);
         let verdict = predicate.holds(&values, &self.zone, now, &fold);
+
         verdict.map_err(|source| Error::Undecidable { name: name.to_owned(), source })
     }
 }
@@ -164,11 +170,13 @@ impl RowFilter {
 /// `None` for a value that the column cannot have.
 fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Option<SqlValue> {
     use dm_binlog::Value as Logged;
+
     let exact = |number: i128| SqlValue::Exact(number.into());
     let members = match &column.data_type {
         DataType::Enum { members } | DataType::Set { members } => members.as_slice(),
         _ => &[],
     };
+
     Some(match *value {
         Logged::Int { value, width } if column.unsigned || column.zerofill => {
             exact(i128::from(value) & ((1 << (8 * width)) - 1))
@@ -223,14 +231,18 @@ fn string(table: &Table, column: &Column, bytes: &[u8]) -> Option<SqlValue> {
     if column.data_type == DataType::Json {
         return SqlValue::parse_json(bytes);
     }
+
     let charset = Charset::of_column(table, column, Dialect::TiDb);
     if column.data_type.has_charset() && charset != Charset::Binary {
         return Some(SqlValue::String(charset.decode(bytes)?.into_owned().into_bytes()));
     }
+
     let mut bytes = bytes.to_vec();
+
     // The binlog omits the trailing zero bytes of a BINARY value.
     if let DataType::Binary { n_bytes } = column.data_type {
         bytes.resize(bytes.len().max(n_bytes as usize), 0);
     }
+
     Some(SqlValue::String(bytes))
 }

@@ -82,9 +82,11 @@ impl RowKeys {
                 keys.push(Key { seed: seed(spec.target, &[&index.name]), parts: Vec::new() });
                 continue;
             };
+
             let prefixes = index.parts.iter().map(|part| part.prefix.map(|n| n as usize));
             keys.push(key(spec, spec.target, &columns, &columns, prefixes));
         }
+
         // The target checks foreign keys, so a child row must also keep its order with its parent
         // row.
         if spec.parent_keys {
@@ -96,6 +98,7 @@ impl RowKeys {
                 keys.push(key(spec, &parent, &own, &theirs, std::iter::repeat_n(None, own.len())));
             }
         }
+
         Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: spec.parent_keys }
     }
 
@@ -115,6 +118,7 @@ impl RowKeys {
         if keyless {
             keys.push(self.table);
         }
+
         'keys: for key in &self.keys {
             let mut hasher = key.seed;
             for part in &key.parts {
@@ -129,10 +133,13 @@ impl RowKeys {
                     }
                     KeyOrigin::Constant(text) => part.normalise_text(text, scratch),
                 }
+
                 hasher.write(scratch);
             }
+
             keys.push(hasher.finish());
         }
+
         Ok(())
     }
 }
@@ -149,6 +156,7 @@ impl KeyComponent {
             Value::OwnedBytes(bytes) => Some(bytes.as_slice()),
             _ => None,
         };
+
         match (self.normal, bytes) {
             (Normal::Uncertain | Normal::Text(Fold::Uncertain), _) => {}
             // Invalid bytes are omitted: it is not certain how they are compared, and they equal no
@@ -176,6 +184,7 @@ impl KeyComponent {
                 trim_fraction(out);
             }
         }
+
         Ok(())
     }
 
@@ -197,6 +206,7 @@ fn trim_fraction(literal: &mut Vec<u8>) {
     if literal.last() == Some(&b'\'') {
         literal.pop();
     }
+
     if literal.contains(&b'.') && !literal.contains(&b'e') {
         while literal.last() == Some(&b'0') {
             literal.pop();
@@ -205,6 +215,7 @@ fn trim_fraction(literal: &mut Vec<u8>) {
             literal.pop();
         }
     }
+
     if matches!(literal.as_slice(), b"-0" | b"-0e0") {
         literal.remove(0);
     }
@@ -219,9 +230,11 @@ fn seed(table: &TableName, columns: &[&str]) -> Hasher {
     let mut hasher = Hasher::default();
     hasher.write(table.schema.to_lowercase().as_bytes());
     hasher.write(table.table.to_lowercase().as_bytes());
+
     for column in columns {
         hasher.write(column.to_lowercase().as_bytes());
     }
+
     hasher
 }
 
@@ -241,6 +254,7 @@ fn key(
         .map(|((named, column), prefix)| (*named, *column, prefix))
         .collect();
     order.sort_by_key(|(named, ..)| named.to_lowercase());
+
     let names: Vec<&str> = order.iter().map(|(named, ..)| *named).collect();
     let parts =
         order.iter().filter_map(|(_, column, prefix)| part(spec, column, *prefix)).collect();
@@ -255,12 +269,16 @@ fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyCompone
         let normal = Normal::Text(fold_of(spec.target_table_def, target, spec.dialect));
         return Some(KeyComponent { from: KeyOrigin::Constant(text.clone()), normal, prefix });
     }
+
     let (column, source) = spec.source_table_def.column(name)?;
+
     // Some row images omit generated columns, so only the other key parts are hashed.
     if source.generated.is_some() && !spec.logs_generated {
         return None;
     }
+
     let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
+
     // Text in a charset that cannot be decoded here is only comparable with itself, but other
     // shards may use another charset.
     let unreadable = matches!(plan.charset(), Some(Charset::Other { decode: None, .. }));
@@ -284,6 +302,7 @@ fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
         (DataType::Float | DataType::Double, _) => source.data_type == target.data_type,
         _ => true,
     };
+
     match to {
         KeyClass::Text => Normal::Text(fold_of(spec.target_table_def, target, spec.dialect)),
         _ if from != to || !exact => Normal::Uncertain,

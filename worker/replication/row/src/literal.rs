@@ -155,6 +155,7 @@ impl LiteralPlan {
             DataType::Inet6 => LiteralKind::Inet6,
             DataType::Other { .. } => LiteralKind::Opaque,
         };
+
         Self { kind }
     }
 
@@ -245,6 +246,7 @@ impl LiteralPlan {
                 if number > *n_members {
                     return Err(Error::Member { number: number as u64, n_members: *n_members });
                 }
+
                 match literals.get(number) {
                     Some(literal) => out.extend_from_slice(literal),
                     None => write_to(out, format_args!("{number}")),
@@ -297,6 +299,7 @@ impl LiteralPlan {
                 | Value::Vector(_),
             ) => return Err(Error::Type { found: value_name(value), data_type: kind.name() }),
         }
+
         Ok(())
     }
 
@@ -415,6 +418,7 @@ fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
         }
         _ => Vec::new(),
     };
+
     LiteralKind::Enum { literals, n_members: members.len() }
 }
 
@@ -453,6 +457,7 @@ fn push_members(members: &[String], bits: u64, out: &mut Vec<u8>) -> Result<(), 
             n_members: members.len(),
         });
     }
+
     let chosen: Vec<&str> = members
         .iter()
         .enumerate()
@@ -460,6 +465,7 @@ fn push_members(members: &[String], bits: u64, out: &mut Vec<u8>) -> Result<(), 
         .map(|(_, member)| member.as_str())
         .collect();
     push_quoted(out, &chosen.join(","));
+
     Ok(())
 }
 

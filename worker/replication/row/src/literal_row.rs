@@ -30,6 +30,7 @@ impl LiteralRow {
             self.text.truncate(start);
             return Err(error);
         }
+
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
         Ok(())
     }

@@ -143,10 +143,12 @@ impl Mapping {
         if spec.source_table_def.is_system_versioned() {
             return Err(Error::SystemVersioned { table: spec.source.clone() });
         }
+
         spec.ignored_columns.check_table(spec.source, spec.source_table_def)?;
         let masked = spec.ignored_columns.of(spec.source).masked(spec.source_table_def);
         let spec = &Spec { source_table_def: &masked, ..*spec };
         let mut columns = Vec::new();
+
         for (index, source) in spec.source_table_def.columns.iter().enumerate() {
             let Some((_, target)) = spec.target_table_def.column(&source.name) else {
                 if source.is_optional_in_target() {
@@ -158,9 +160,11 @@ impl Mapping {
                     target: spec.target.clone(),
                 });
             };
+
             if target.generated.is_some() {
                 continue;
             }
+
             let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
             let plan = plan.naming_members(source, target, |text, key| {
                 push_folded(fold_of(spec.target_table_def, target, spec.dialect), text, key);
@@ -177,6 +181,7 @@ impl Mapping {
                 ),
             });
         }
+
         for (name, text) in spec.extracted {
             let target = spec.target_table_def.column(name).map(|(_, column)| column);
             let Some(target) = target.filter(|column| column.generated.is_none()) else {
@@ -185,6 +190,7 @@ impl Mapping {
                     target: spec.target.clone(),
                 });
             };
+
             let mut literal = Vec::new();
             push_quoted(&mut literal, text);
             columns.push(MappedColumn {
@@ -194,17 +200,20 @@ impl Mapping {
                 agreement: None,
             });
         }
+
         if columns.is_empty() {
             return Err(Error::NothingToWrite {
                 source_table: spec.source.clone(),
                 target: spec.target.clone(),
             });
         }
+
         let unique_keys = plan::unique_keys(spec.target_table_def, &columns);
         let keys = RowKeys::new(spec);
         let merging_columns = plan::merging_columns(spec);
         let upsertable = merging_columns.is_empty()
             && plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
+
         Ok(Arc::new(Self {
             source: spec.source.clone(),
             target: spec.target.clone(),
@@ -356,9 +365,11 @@ impl Mapping {
         if !self.may_merge_keys() {
             return workaround.to_owned();
         }
+
         let pattern =
             |column: &String| format!("{}.{}.{column}", self.source.schema, self.source.table);
         let patterns: Vec<String> = self.merging_columns.iter().map(pattern).collect();
+
         format!(
             "If the two keys are equal only in the target's collation, \
              add `binary-columns: {patterns:?}` to the task file and run \
@@ -388,13 +399,16 @@ impl Mapping {
                     n_columns: self.source_columns.len(),
                 });
             }
+
             let keyless = self.identity(row) == Identity::AllColumns;
             self.keys
                 .hash(row, keyless, &mut scratch, &mut keys)
                 .map_err(|(column, error)| self.value_error(column, error))?;
         }
+
         keys.sort_unstable();
         keys.dedup();
+
         let edit = match (before, after) {
             (None, Some(after)) => Edit::Insert { after: self.render(after)? },
             (Some(before), None) => Edit::Delete { before: self.row_key(before)? },
@@ -409,6 +423,7 @@ impl Mapping {
             },
             (None, None) => return Err(Error::NoImage { table: self.source.clone() }),
         };
+
         Ok((edit, keys))
     }
 
@@ -430,6 +445,7 @@ impl Mapping {
             Some(ValueOrigin::Constant { .. }) => true,
             None => false,
         };
+
         let found = self.unique_keys.iter().position(|key| key.columns.iter().all(has_value));
         match found.map(u16::try_from) {
             Some(Ok(index)) => Identity::Key(index),
@@ -459,6 +475,7 @@ impl Mapping {
         let columns = columns.filter_map(|column| self.columns.get(column));
         let n_bytes = columns.clone().map(|column| column.from.estimate_bytes(row)).sum();
         let mut literals = LiteralRow::with_capacity(n_columns, n_bytes);
+
         for column in columns {
             match &column.from {
                 ValueOrigin::Row { column, plan } => {
@@ -470,7 +487,9 @@ impl Mapping {
                 ValueOrigin::Constant { literal, .. } => literals.push_literal(literal),
             }
         }
+
         literals.trim();
+
         Ok(literals)
     }
 

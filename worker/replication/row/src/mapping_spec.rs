@@ -42,5 +42,6 @@ pub fn index_columns(index: &Index) -> Option<Vec<&str>> {
             IndexOn::Expression(_) => return None,
         }
     }
+
     Some(names)
 }

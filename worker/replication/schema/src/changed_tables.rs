@@ -39,10 +39,12 @@ impl FreedNames {
         if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
             return Self::AllOfSchema(schema.to_owned());
         }
+
         let is_freed = |table: &TableName| {
             piece.kind() == StatementKind::DropTable
                 || piece.renamed_to().is_some_and(|to| to != *table)
         };
+
         piece.target().filter(is_freed).map_or(Self::None, Self::Table)
     }
 

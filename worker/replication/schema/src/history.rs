@@ -119,6 +119,7 @@ impl FinalName {
         let changes = |piece: &&Piece| {
             piece.kind() != StatementKind::TruncateTable && concerns(piece, &names)
         };
+
         Self {
             name: lineage.last_name,
             n_changes: foreign_keys::pieces(later).filter(changes).count(),
@@ -189,7 +190,9 @@ impl<'a> TableFacts<'a> {
         let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else {
             return Ok(None);
         };
+
         let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
+
         // For a column that later DDL redefined or dropped (not `kept`), only the table map can
         // reveal that the target has a substitute type, such as CHAR(36) for UUID. `type_behind`
         // returns the source's type then.
@@ -203,6 +206,7 @@ impl<'a> TableFacts<'a> {
                 column.data_type = own;
             }
         }
+
         // `leads_elsewhere`: replaying the later DDL yields other column names, or another order,
         // than the current ones.
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
@@ -245,6 +249,7 @@ impl Since {
         let mut related = BTreeSet::from([table.clone()]);
         let mut changes = Vec::new();
         let mut first = None;
+
         // Walk backwards, so that a RENAME reveals a related table before that table's earlier DDL
         // is reached.
         for statement in later.iter().rev() {
@@ -254,6 +259,7 @@ impl Since {
                 }
                 continue;
             };
+
             for piece in pieces.iter().rev() {
                 // A new default charset matters to the columns that are defined after it.
                 let matters =
@@ -261,12 +267,14 @@ impl Since {
                 if !concerns(piece, &related) || !(matters || changes_columns(piece)) {
                     continue;
                 }
+
                 let names = piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
                 related.extend(names.map(|(_, name)| name));
                 changes.push(piece.clone());
                 first = Some(&statement.sql);
             }
         }
+
         changes.reverse();
         match first {
             None => Self::Unchanged,
@@ -280,6 +288,7 @@ impl Since {
         // CHECK constraints.
         let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
+
         Ok(Table {
             checks: table.checks.max(known.lineage.checks()),
             indexes,
@@ -296,22 +305,29 @@ impl Since {
         if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
             return Ok(same.clone());
         }
+
         let now = known.now.filter(|it| known.fits(it));
+
         // Column names in the table map confirm a candidate, except for its charsets.
         let is_named =
             known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
+
         // DDL after a DROP of the table is about another table of the same name.
         let pieces = self.before_drop(known);
+
         // `check_columns` fails if a piece may have hidden a column's former position or its ENUM
         // or SET members.
         let is_determined = |now: &&Table| known.check_columns(now, pieces).is_ok();
         let of_now =
             now.filter(is_determined).map_or(Evidence::Unsure, |now| self.evaluate(now, known));
+
         // Without a table map, only the target can show what a column was before MODIFY or CHANGE.
         let is_same =
             of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
+
         // The target also shows the default charset before a CONVERT TO CHARACTER SET.
         let is_converted = pieces.iter().any(converts);
+
         // The target also shows a column's former name: replayed on the current definition, a
         // rename with IF EXISTS does nothing, although it took effect in the source.
         let may_rename =
@@ -323,11 +339,13 @@ impl Since {
         {
             return Ok(now.clone());
         }
+
         // Undoing is tried first: a merged target table may have received a column from another
         // shard already.
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
+
         // Next, try the target's definition. If a table created with LIKE has replaced this one, as
         // in an online schema change, `as_its_copy_shows` takes the unchanged column types from it.
         let target = known.target_in_source_terms().and_then(|target| match target {
@@ -338,12 +356,14 @@ impl Since {
         if let Ok(Some(target)) = target {
             return Ok(target);
         }
+
         // The current definition is still good enough if the rows are dropped later, or if the
         // replay left it unchanged.
         let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && known.drops_rows();
         if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
             return Ok(now.clone());
         }
+
         self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
     }
 
@@ -399,14 +419,17 @@ impl Since {
     /// that no table has the name.
     fn evaluate(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
         let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
+
         // A `Tracker` applies DDL to definitions in memory; `true` makes table names
         // case-sensitive.
         let mut tracker = Tracker::new(true);
         tracker.put(known.table.clone(), then.clone());
+
         let mut is_older = false;
         for piece in pieces {
             let subject = piece.target().unwrap_or_else(|| known.table.clone());
             tracker.apply(piece);
+
             match tracker.get(known.table) {
                 // As in `RENAME TABLE t TO old, other TO t`: an unknown table takes the name, and
                 // the source still has ours as `old` (`lineage.last`) to compare with.
@@ -424,6 +447,7 @@ impl Since {
                 Tracked::Known(after) => is_older = is_older || traits(after) != traits(then),
             }
         }
+
         let leads_to_now = match (tracker.table(known.table), known.now) {
             // The replay removes the table's name, and the source indeed has no such table now.
             (None, None) => return Evidence::Older,
@@ -447,6 +471,7 @@ impl Since {
                 DataType::Enum { members } | DataType::Set { members } => Some(members.as_slice()),
                 _ => None,
             };
+
             // MariaDB shows JSON as a LONGTEXT in this charset.
             let charset = if column.data_type == DataType::Json {
                 Some("utf8mb4")
@@ -456,6 +481,7 @@ impl Since {
             let charset = charset.filter(|_| !has_same_charsets).map(standard_name);
             (column.name.to_lowercase(), members, charset)
         };
+
         table.columns.iter().enumerate().map(column).collect()
     }
 }
@@ -464,14 +490,17 @@ impl Since {
 /// column, replays the pieces, and checks that the marker survives.
 fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     const MARK: &str = "dm's mark";
+
     let mut marked = then.clone();
     let Some(mark) = marked.columns.first().cloned() else { return false };
     marked.columns.push(Column { name: MARK.to_owned(), ..mark });
+
     let mut tracker = Tracker::new(true);
     tracker.put(name.clone(), marked);
     for piece in pieces {
         tracker.apply(piece);
     }
+
     tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
 }
 
@@ -517,6 +546,7 @@ fn traits(table: &Table) -> Vec<ColumnTraits> {
             .default
             .as_deref()
             .map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
+
         (
             column.name.to_lowercase(),
             column.data_type.clone(),
@@ -526,6 +556,7 @@ fn traits(table: &Table) -> Vec<ColumnTraits> {
             default.filter(|text| text != "null").map(|text| text.replace("()", "")),
         )
     };
+
     table.columns.iter().enumerate().map(column).collect()
 }
 

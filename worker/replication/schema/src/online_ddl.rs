@@ -105,6 +105,7 @@ impl Rewriter<'_> {
                 tables => self.on_real_tables(tables, piece)?,
             }
         }
+
         Ok(self.result)
     }
 
@@ -128,6 +129,7 @@ impl Rewriter<'_> {
             GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
         let is_ghost = self.patterns.kind(&table.table) == TableKind::Ghost
             && self.block_allow.allows_schema(&table.schema);
+
         match (piece.kind(), self.get(table)) {
             (StatementKind::DropTable, Some(known)) => {
                 // After `RENAME TABLE t TO _t_del`, the target still has `t`, which `keeps`
@@ -158,6 +160,7 @@ impl Rewriter<'_> {
             }
             (_, Some(ToolTable::Ghost(_) | ToolTable::Replaced) | None) => {}
         }
+
         Ok(())
     }
 
@@ -171,6 +174,7 @@ impl Rewriter<'_> {
                 .filter(|name| Some(name.schema.as_str()) == piece.database());
             self.result.tool_tables.extend(gone.map(|name| (name, None)));
         }
+
         for table in tables {
             self.drop_if_kept(table)?;
             let ghosts = self.ghosts_of(table);
@@ -183,9 +187,12 @@ impl Rewriter<'_> {
                 );
                 return Ok(());
             }
+
             self.outdate_ghosts_of(table);
         }
+
         self.result.pieces.push(piece.clone());
+
         Ok(())
     }
 
@@ -205,6 +212,7 @@ impl Rewriter<'_> {
             }
             return Ok(());
         }
+
         // The target table that `to` gets is that of `from`, or the one that was kept under the
         // name `to`.
         let is_incomplete = |(name, known): (TableName, ToolTable)| {
@@ -216,10 +224,12 @@ impl Rewriter<'_> {
         if !self.is_tools(to) && self.all().into_iter().any(is_incomplete) {
             self.result.incomplete.push(to.clone());
         }
+
         let known = self.get(from);
         if known.is_some() {
             self.result.tool_tables.insert(from.clone(), None);
         }
+
         match known {
             // From one tool name to another: only the state moves.
             Some(known) if self.is_tools(to) => self.put(to, known),
@@ -235,6 +245,7 @@ impl Rewriter<'_> {
             // `to` is not replicated.
             _ => drop(self.release(to)),
         }
+
         Ok(())
     }
 
@@ -246,6 +257,7 @@ impl Rewriter<'_> {
         known: Option<ToolTable>,
     ) -> Result<(), dm_ddl::Error> {
         let original = self.release(real);
+
         // The ghost's rows were not replicated, so the target must have kept the real table, to
         // alter it instead.
         let is_in_target =
@@ -262,6 +274,7 @@ impl Rewriter<'_> {
             // The incoming table is not a ghost, so an old table is being swapped back.
             Some(ToolTable::Original { .. } | ToolTable::Replaced) | None => self.undo(from, real),
         };
+
         self.outdate_ghosts_of(real);
         let problem = match pieces {
             Ok(pieces) => {
@@ -276,6 +289,7 @@ impl Rewriter<'_> {
                         table_def: before.clone(),
                     });
                 }
+
                 // A direct ALTER may yield other values than the tool's row copy, as with
                 // `DEFAULT NOW()`.
                 let problem = equivalence::check(&pieces).err();
@@ -290,8 +304,10 @@ impl Rewriter<'_> {
                 Some(problem)
             }
         };
+
         self.result.problem =
             self.result.problem.take().or(problem.map(|problem| (real.clone(), problem)));
+
         Ok(())
     }
 
@@ -328,6 +344,7 @@ impl Rewriter<'_> {
             ToolTable::Original { .. } | ToolTable::Replaced => ToolTable::Replaced,
         };
         self.put(&name, released);
+
         Some(name)
     }
 
@@ -349,6 +366,7 @@ impl Rewriter<'_> {
             ToolTable::Ghost(ghost) => is_named(&name).then_some((name, ghost)),
             ToolTable::Original { .. } | ToolTable::Replaced => None,
         });
+
         ghosts.collect()
     }
 

@@ -94,6 +94,7 @@ impl SchemaVersions {
                 table: table.clone(),
             })
         });
+
         let found: Vec<ObsoleteVersions> = found.take(Self::AT_ONCE).collect();
         for ObsoleteVersions { table, before } in &found {
             if let Some(rows) = self.rows.get_mut(table) {
@@ -104,6 +105,7 @@ impl SchemaVersions {
             }
             self.evaluate(table);
         }
+
         found
     }
 
@@ -133,6 +135,7 @@ impl SchemaVersions {
             Presence::Dropped if !self.listed.contains(&lower(table)) => newest.next(),
             Presence::Dropped | Presence::Exists => *newest,
         };
+
         rows.range(..before).next().map(|_| before)
     }
 }
@@ -195,6 +198,7 @@ mod tests {
         assert_eq!(take(&mut stored, 4), "");
         assert_eq!(take(&mut stored, 5), "t<6");
         assert!(stored.rows.is_empty());
+
         let mut again = SchemaVersions::new(&[here("t", 3), gone("t", 5), here("t", 7)]);
         assert_eq!(take(&mut again, 6), "t<6");
         assert_eq!(take(&mut again, 9), "", "it came again");
@@ -211,6 +215,7 @@ mod tests {
         ]);
         assert_eq!(take(&mut stored, 9), "t<5");
         assert_eq!(take(&mut stored, 9), "");
+
         stored.send(0, &[here("t", 12)]);
         stored.committed(0);
         assert_eq!(take(&mut stored, 12), "t<12");
@@ -221,9 +226,11 @@ mod tests {
         let mut stored = SchemaVersions::new(&[here("t", 3)]);
         stored.send(1, &[gone("t", 5)]);
         assert_eq!(take(&mut stored, 9), "");
+
         stored.committed(1);
         stored.send(2, &[here("t", 4)]);
         assert_eq!(take(&mut stored, 9), "", "an older definition may still come");
+
         stored.committed(2);
         assert_eq!(take(&mut stored, 9), "t<6");
     }

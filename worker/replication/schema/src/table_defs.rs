@@ -101,6 +101,7 @@ impl SourceTableDef {
         let Some(mut table_def) = self.columns_and_keys(table, target, settings)? else {
             return Ok(None);
         };
+
         let has_none = table_def.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
             (Some(keys), _) => table_def.foreign_keys = keys.to_vec(),
@@ -109,6 +110,7 @@ impl SourceTableDef {
             (None, KeysThen::Hidden) if has_none => {}
             (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
+
         Ok(Some(Arc::new(table_def)))
     }
 
@@ -136,12 +138,14 @@ impl SourceTableDef {
             rows: Some((map, settings.flavor)),
             ..self.facts(table, target, settings)
         };
+
         // If no definition matches the table map, its last column may be a hidden row id. Derive
         // without the map then.
         let with_row_id = |why| {
             let found = self.columns_and_keys(table, target, settings).ok().flatten();
             found.filter(|it| self.confirms_row_id(it, map, settings)).ok_or(why)
         };
+
         self.since.table_def(facts).or_else(with_row_id).map(Arc::new)
     }
 
@@ -302,6 +306,7 @@ impl TableDefs {
             version: 0,
             touched: BTreeSet::new(),
         };
+
         stored.sort_by_key(|entry| entry.from_sequence_number);
         for entry in stored {
             if entry.from_sequence_number <= low_watermark {
@@ -310,6 +315,7 @@ impl TableDefs {
                 table_defs.later.entry(entry.from_sequence_number).or_default().push(entry);
             }
         }
+
         table_defs
     }
 
@@ -333,6 +339,7 @@ impl TableDefs {
                 self.set(entry);
             }
         }
+
         tables
     }
 
@@ -351,12 +358,14 @@ impl TableDefs {
         if self.taken_for == Some(transaction) {
             return Vec::new();
         }
+
         self.version += 1;
         let defaults = |tracker: &Tracker| {
             tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table)
         };
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
+
         // An `ALTER TABLE … RENAME TO` may silently lose foreign keys, so those looked up in the
         // source take precedence.
         for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
@@ -364,25 +373,31 @@ impl TableDefs {
             self.touched.insert(table.clone());
             self.tracker.put(table, Table { foreign_keys, ..table_def });
         }
+
         for table in changed.iter().filter(|table| self.found.doubts.contains_key(table)) {
             self.tracker.remove(table);
         }
+
         let new_defaults = defaults(&self.tracker);
         let of_schema = piece.database().filter(|_| new_defaults != old_defaults);
         let of_schema = of_schema.map(|it| {
             StoredTableDef::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new))
         });
+
         if runs == Runs::Overridden {
             self.leave_out(&piece.added_columns(), &changed);
         }
+
         // Tables without a known definition also need an entry when they are dropped or renamed.
         let named =
             freed.among(&self.without_table_def).chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
+
         // RENAME TABLE also renames views, so record the new name only if the old one is known to
         // be a table.
         unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
         changed.extend(unknown.difference(&changed.iter().cloned().collect()).cloned());
+
         let stored = |table: TableName| {
             self.answers.remove(&table);
             let table_def = self.tracker.table(&table).cloned().map(Arc::new);
@@ -391,8 +406,10 @@ impl TableDefs {
             let entry =
                 StoredTableDef { existence, ..StoredTableDef::new(table, transaction, table_def) };
             self.note_existence(&entry);
+
             entry
         };
+
         changed.into_iter().map(stored).chain(of_schema).collect()
     }
 
@@ -409,6 +426,7 @@ impl TableDefs {
         } else {
             self.with_rows_left.remove(&entry.table);
         }
+
         if entry.table_def.is_none() && entry.tool_table.is_none() && !entry.existence.is_over() {
             self.without_table_def.insert(entry.table.clone(), entry.existence);
         } else {
@@ -547,6 +565,7 @@ impl TableDefs {
         if self.tracker.table(table).is_some() {
             self.without_table_def.insert(table.clone(), Existence::Exists);
         }
+
         self.tracker.remove(table);
         self.answers.remove(table);
     }
@@ -622,6 +641,7 @@ impl TableDefs {
             false if self.with_rows_left.contains(table) => Existence::RowsLeft,
             false => self.without_table_def.get(table).copied().unwrap_or(Existence::Gone),
         };
+
         StoredTableDef {
             existence,
             tool_table,
@@ -634,10 +654,12 @@ impl TableDefs {
         self.note_existence(&entry);
         let StoredTableDef { table, table_def, tool_table, .. } = entry;
         self.version += 1;
+
         match tool_table {
             Some(known) => self.tool_tables.insert(table.clone(), known),
             None => self.tool_tables.remove(&table),
         };
+
         match table_def.as_deref() {
             // An empty table name stands for the database's defaults.
             _ if table.table.is_empty() => {
@@ -679,6 +701,7 @@ mod tests {
             SequenceNumber(10),
             true,
         );
+
         assert_eq!(comment(&table_defs).as_deref(), Some("held"));
         assert!(table_defs.begin(SequenceNumber(19)).is_empty());
         assert_eq!(
@@ -696,6 +719,7 @@ mod tests {
         table_defs.answer(name.clone(), Some(table("late")), &[]);
         assert!(matches!(table_defs.knowledge(&name), Knowledge::Unknown));
         assert!(table_defs.ask(&name) && !table_defs.ask(&name));
+
         table_defs.answer(name.clone(), None, &[]);
         assert!(matches!(
             table_defs.knowledge(&name),

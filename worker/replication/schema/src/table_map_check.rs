@@ -61,6 +61,7 @@ fn mismatch_with_hidden(
     if let Some(column) = table_def.columns.iter().find(|column| column.charset_guessed) {
         return Some(format!("the charset of column `{}` is a guess", column.name));
     }
+
     if table_def.columns.len() + n_hidden != map.columns.len() {
         return Some(format!(
             "{} columns, {} in the binlog",
@@ -68,11 +69,13 @@ fn mismatch_with_hidden(
             map.columns.len()
         ));
     }
+
     let (idx, column) = table_def
         .columns
         .iter()
         .enumerate()
         .find(|(idx, column)| !column_fits(*idx, column, map.columns[*idx], &map.metadata))?;
+
     Some(format!(
         "column {} `{}` is {:?}, in the binlog {:?}",
         idx + 1,
@@ -110,6 +113,7 @@ fn column_fits(
 ) -> bool {
     let sign = metadata.unsigned.as_ref().and_then(|signs| signs.get(idx).copied().flatten());
     let name = metadata.names.as_ref().and_then(|names| names.get(idx));
+
     type_fits(column, logged)
         && sign.is_none_or(|unsigned| unsigned == (column.unsigned || column.zerofill))
         && name.is_none_or(|name| name.eq_ignore_ascii_case(&column.name) || !name.is_ascii())
@@ -219,16 +223,19 @@ mod tests {
         let mut decoder = Decoder::new(flavor);
         let mut tables = Tables::new();
         let mut maps = Vec::new();
+
         while let Some(len) = frame::event_len(rest).unwrap() {
             if rest.len() < len {
                 break;
             }
+
             let (raw, tail) = rest.split_at(len);
             rest = tail;
             if let Body::TableMap(map) = decoder.decode(raw).unwrap().body {
                 maps.push(tables.learn(&map).unwrap());
             }
         }
+
         maps
     }
 
@@ -237,6 +244,7 @@ mod tests {
     fn hashed(metadata: &[u8]) -> std::sync::Arc<dm_binlog::MappedTable> {
         const MAP: &[u8] =
             b"\x1d\0\0\0\0\0\x01\0\x01s\0\x01h\0\x05\x03\xfc\x0f\x08\x08\x03\x02\xe0\x2e\x0a";
+
         let event_size = (Header::BYTES + MAP.len() + metadata.len()) as u32;
         let header = Header {
             timestamp: 1,
@@ -246,10 +254,12 @@ mod tests {
             log_pos: 99,
             flags: 0,
         };
+
         let raw = [&header.to_bytes()[..], MAP, metadata].concat();
         let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else {
             panic!()
         };
+
         Tables::new().learn(&map).unwrap()
     }
 
@@ -258,13 +268,16 @@ mod tests {
         const SIGNS: &[u8] = b"\x01\x01\x60\x02\x01\x2d";
         const NAMES: &[u8] =
             b"\x04\x25\x02id\x03url\x01w\x0dDB_ROW_HASH_1\x0dDB_ROW_HASH_2\x08\x01\x00";
+
         let full = [SIGNS, NAMES].concat();
         let parse = |columns: &str| {
             parse_create(&format!("CREATE TABLE h ({columns})"), SqlMode::default()).unwrap().2
         };
+
         let own = "id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL UNIQUE";
         let one_key = "id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL";
         let spelled_out = format!("{own}, x BIGINT UNSIGNED, y BIGINT UNSIGNED");
+
         for metadata in [&[][..], SIGNS, &full] {
             let map = hashed(metadata);
             assert_eq!(mismatch(&parse(own), &map, Flavor::MariaDb), None);
@@ -278,6 +291,7 @@ mod tests {
                 metadata.len() < full.len()
             );
         }
+
         // the same columns, but signed, or with other names
         assert!(!fits(&parse(own), &hashed(b"\x01\x01\x00"), Flavor::MariaDb));
         let mut named = full.clone();
@@ -311,8 +325,10 @@ mod tests {
             let maps = table_maps(flavor, file);
             let of_t: Vec<_> = maps.iter().filter(|map| map.name == "t").collect();
             assert!(!of_t.is_empty(), "{flavor}: no table map of `t`");
+
             for map in of_t {
                 assert_eq!(table_def.columns.len(), map.columns.len(), "{flavor}");
+
                 let misfits: Vec<_> = table_def
                     .columns
                     .iter()

@@ -26,6 +26,7 @@ impl Views {
             let names = if is_view { &mut views } else { &mut others };
             names.insert(name);
         }
+
         Self { views: Arc::new(views), others: Arc::new(others) }
     }
 
@@ -80,6 +81,7 @@ impl Trace {
             {
                 return Self::RemovedAsView;
             }
+
             for piece in statement.pieces.as_deref().unwrap_or_default() {
                 name = piece
                     .renamed_to()
@@ -87,6 +89,7 @@ impl Trace {
                     .unwrap_or(name);
             }
         }
+
         Self::LastName(name)
     }
 }
@@ -112,11 +115,13 @@ mod tests {
         let at_start = |objects: &[(&str, bool)]| {
             Views::new(objects.iter().map(|(table, is)| (name(table), *is)))
         };
+
         let is_view = |views: &Views| views.has_renamed(&name("v"), &name("w"));
         assert!(is_view(&at_start(&[("v", true)])));
         assert!(is_view(&at_start(&[("w", true)])));
         assert!(!is_view(&at_start(&[("v", false)])));
         assert!(!is_view(&at_start(&[])));
+
         // RENAME TABLE v TO w; CREATE VIEW v AS SELECT … FROM w
         assert!(!is_view(&at_start(&[("v", true), ("w", false)])));
         let mut views = at_start(&[]);

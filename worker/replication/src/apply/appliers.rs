@@ -97,6 +97,7 @@ impl Appliers {
                 None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
             }
         }
+
         // A new subtask's start location is in no row yet. `sent` then stays `None`, so that it is
         // written at once.
         let is_stored = rows.iter().any(|row| {
@@ -104,6 +105,7 @@ impl Appliers {
                 && row.low_watermark_location == reached.location
         });
         let sent = is_stored.then(|| reached.clone());
+
         Self {
             appliers: Vec::new(),
             n_max,
@@ -196,6 +198,7 @@ impl Appliers {
             promised: None,
             gtids: Vec::new(),
         });
+
         Some(applier)
     }
 
@@ -240,6 +243,7 @@ impl Appliers {
             }
             above
         });
+
         let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
         if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
             let reached =
@@ -247,6 +251,7 @@ impl Appliers {
             *state = ApplierState { work, promised: Some(reached.clone()), gtids };
             self.sent = Some(reached);
         }
+
         let former = self.former_server.as_ref().filter(|(_, last)| *last > low_watermark);
         Progress {
             transactions: numbers,
@@ -264,6 +269,7 @@ impl Appliers {
     pub fn finish(&mut self, applier: u16) {
         let Some(state) = self.appliers.get_mut(usize::from(applier)) else { return };
         state.work = ApplierWork::Free;
+
         // Acknowledgements arrive in any order, and an older watermark must not replace a newer
         // one.
         if let Some(reached) = state
@@ -319,6 +325,7 @@ impl Appliers {
                 }
             }
         }
+
         Ok(())
     }
 

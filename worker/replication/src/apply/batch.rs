@@ -75,6 +75,7 @@ impl Run {
         let stand_together =
             |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
         let mut statements = Vec::new();
+
         for changes in self.changes.chunk_by(stand_together) {
             let children = changes.first().and_then(RowChange::children);
             // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is
@@ -85,6 +86,7 @@ impl Run {
             statements
                 .extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
         }
+
         statements
     }
 }
@@ -126,6 +128,7 @@ impl Batch {
                     .iter()
                     .any(|it| it.sql == sql)
             };
+
             run.changes.iter().find(is_it)
         })
     }

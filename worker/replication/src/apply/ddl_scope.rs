@@ -121,6 +121,7 @@ impl DdlScope {
     ) {
         self.add_table(parent, Access::Shared);
         let Some(name) = name else { return };
+
         // `<table>_ibfk_<n>` can collide with a name that the server generates for a foreign key of
         // that table.
         if let Some((table, _)) = name.rsplit_once("_ibfk_") {
@@ -148,6 +149,7 @@ impl DdlScope {
         let schema = schema.to_lowercase();
         let sets_charset = database.charset.is_some() || database.collation.is_some();
         self.add(DdlSubject::Schema(schema.clone()), Access::Shared);
+
         if statement.kind == StatementKind::CreateDatabase && !database.or_replace {
             // No need to wait for earlier table DDLs: they imply that the schema exists, so this
             // statement is a no-op.
@@ -181,6 +183,7 @@ impl DdlScope {
             );
             self.adds_foreign_key |= named.role == TableRole::ForeignKeyParent;
         }
+
         let changes: Vec<&Change> = match &statement.body {
             Body::AlterTable(alter) => alter.clauses.iter().map(|clause| &clause.change).collect(),
             _ => Vec::new(),
@@ -191,6 +194,7 @@ impl DdlScope {
         let renames_table = statement.tables.iter().any(|named| named.role == TableRole::RenameTo);
         let renames_column =
             has(|it| matches!(it, Change::RenameColumn { .. } | Change::ChangeColumn { .. }));
+
         // Renaming a parent table or its column also rewrites the REFERENCES clauses of its
         // children. A worker that resumes after a crash decides whether an interrupted DDL ran by
         // checking whether the table's definition has changed, and would mistake the rename for a
@@ -199,6 +203,7 @@ impl DdlScope {
         if (renames_table || renames_column) && self.dialect != Dialect::TiDb {
             self.add(DdlSubject::UnknownForeignKeys, Access::Shared);
         }
+
         // These may inherit the database's default charset, so their order with ALTER DATABASE
         // matters.
         let takes_defaults = statement.kind == StatementKind::CreateTable
@@ -210,6 +215,7 @@ impl DdlScope {
                         | Change::NotModelled
                 )
             });
+
         // A DDL that may take a CHECK name must wait for those that may free one; the latter can
         // run concurrently.
         let moves_table =
@@ -227,6 +233,7 @@ impl DdlScope {
                         | Change::NotModelled
                 )
             });
+
         for schema in tables.iter().map(|table| table.schema.to_lowercase()) {
             if takes_defaults {
                 self.add(DdlSubject::SchemaDefaults(schema.clone()), Access::Shared);
@@ -265,6 +272,7 @@ fn only_adds_indexes(body: &Body) -> bool {
         // An ALGORITHM or LOCK clause.
         other => *other == Change::Hint,
     };
+
     match body {
         Body::AlterTable(alter) => {
             !alter.clauses.is_empty() && alter.clauses.iter().all(|it| adds_index(&it.change))

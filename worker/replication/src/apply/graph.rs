@@ -107,9 +107,11 @@ impl Graph {
         if self.nodes.contains_key(&transaction) {
             return;
         }
+
         #[cfg(test)]
         let (keys, uses) = crate::mutants::conflicts(keys, uses);
         let mut before: Vec<SequenceNumber> = Vec::new();
+
         for key in &keys {
             if relaxed.inserted_keys.contains(key) {
                 before.extend(self.last_writer.get(*key));
@@ -119,9 +121,11 @@ impl Graph {
                 before.extend(self.take_inserters(*key, transaction));
             }
         }
+
         for (resource, access) in &uses {
             let holders = self.holders.entry(*resource).or_default();
             before.extend(holders.exclusive);
+
             match access {
                 Access::Shared => {
                     holders.shared.insert(transaction);
@@ -134,13 +138,16 @@ impl Graph {
                 Access::After => {}
             }
         }
+
         before.sort_unstable();
         before.dedup();
+
         let n_waiting = self.put_behind(transaction, before);
         self.nodes.insert(
             transaction,
             GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses },
         );
+
         if n_waiting == 0 {
             self.make_ready(transaction, load);
         }
@@ -156,9 +163,11 @@ impl Graph {
         if self.nodes.get(&transaction).is_none_or(|node| node.load != TransactionLoad::Postponed) {
             return;
         }
+
         #[cfg(test)]
         let (keys, _) = crate::mutants::conflicts(keys, Vec::new());
         let mut before: Vec<SequenceNumber> = Vec::new();
+
         for key in &keys {
             match self.last_writer.get(*key) {
                 // The transaction itself, or a later one by hash collision. Waiting for either
@@ -171,13 +180,16 @@ impl Graph {
                 }
             }
         }
+
         before.sort_unstable();
         before.dedup();
         let n_more = self.put_behind(transaction, before);
         let Some(node) = self.nodes.get_mut(&transaction) else { return };
+
         node.load = load;
         node.n_waiting += n_more;
         node.keys.extend(keys);
+
         if node.n_waiting == 0 {
             self.make_ready(transaction, load);
         }
@@ -189,11 +201,13 @@ impl Graph {
         if self.inserters.is_empty() {
             return Vec::new();
         }
+
         let earlier = self.inserters.range((key, SequenceNumber(0))..(key, writer));
         let earlier: Vec<SequenceNumber> = earlier.map(|(_, inserter)| *inserter).collect();
         for inserter in &earlier {
             self.inserters.remove(&(key, *inserter));
         }
+
         earlier
     }
 
@@ -206,6 +220,7 @@ impl Graph {
                 n_waiting += 1;
             }
         }
+
         n_waiting
     }
 
@@ -241,12 +256,14 @@ impl Graph {
         let Some(node) = self.nodes.remove(&transaction) else { return };
         self.ready.remove(&transaction);
         self.ready_solo.remove(&transaction);
+
         for key in &node.keys {
             self.inserters.remove(&(*key, transaction));
             if self.last_writer.get(*key) == Some(transaction) {
                 self.last_writer.remove(*key);
             }
         }
+
         for (resource, _) in &node.uses {
             if let Some(holders) = self.holders.get_mut(resource) {
                 holders.shared.remove(&transaction);
@@ -256,6 +273,7 @@ impl Graph {
                 }
             }
         }
+
         for successor in node.successors {
             if let Some(next) = self.nodes.get_mut(&successor) {
                 next.n_waiting = next.n_waiting.saturating_sub(1);
@@ -310,6 +328,7 @@ impl Graph {
                 *n_before.entry(*successor).or_default() += 1;
             }
         }
+
         for (transaction, node) in &self.nodes {
             if n_before.get(transaction).copied().unwrap_or(0) != node.n_waiting {
                 return Err(format!(
@@ -317,6 +336,7 @@ impl Graph {
                     node.n_waiting
                 ));
             }
+
             let is_ready =
                 self.ready.contains(transaction) || self.ready_solo.contains(transaction);
             if is_ready
@@ -327,6 +347,7 @@ impl Graph {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -362,9 +383,11 @@ mod tests {
         graph.add(transaction(2), ONE_ROW, vec![8], vec![]);
         graph.add(transaction(3), ONE_ROW, vec![7, 8], vec![]);
         assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2)]));
+
         graph.commit(transaction(1));
         graph.validate().unwrap();
         assert_eq!(graph.ready, BTreeSet::from([transaction(2)]));
+
         graph.commit(transaction(2));
         assert_eq!(graph.ready, BTreeSet::from([transaction(3)]));
     }
@@ -374,15 +397,18 @@ mod tests {
         let mut graph = Graph::default();
         let a = Resource(0);
         let b = Resource(1);
+
         graph.add(transaction(1), ONE_ROW, vec![1], vec![(a, Access::Shared)]);
         graph.add(transaction(2), ONE_ROW, vec![2], vec![(b, Access::Shared)]);
         graph.add(transaction(3), TransactionLoad::Solo, vec![], vec![(a, Access::Exclusive)]);
         graph.add(transaction(4), ONE_ROW, vec![4], vec![(a, Access::Shared)]);
         graph.add(transaction(5), ONE_ROW, vec![5], vec![(b, Access::Shared)]);
         assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2), transaction(5)]));
+
         graph.commit(transaction(1));
         assert_eq!(graph.take_solo(), Some(transaction(3)));
         assert!(!graph.ready.contains(&transaction(4)));
+
         graph.commit(transaction(3));
         graph.validate().unwrap();
         assert!(graph.ready.contains(&transaction(4)));
@@ -399,12 +425,15 @@ mod tests {
                 vec![(Resource(0), access)],
             );
         }
+
         assert_eq!(
             [(); 3].map(|()| graph.take_solo()),
             [Some(transaction(1)), Some(transaction(2)), None]
         );
+
         graph.commit(transaction(1));
         assert_eq!(graph.take_solo(), None);
+
         graph.commit(transaction(2));
         assert_eq!(graph.take_solo(), Some(transaction(3)));
     }

@@ -75,6 +75,7 @@ impl TransactionEnd {
             let _is_same_flavor = set.follow(&gtid);
             set
         });
+
         Some(Self { number, position, gtids, src_ts })
     }
 
@@ -120,6 +121,7 @@ impl Watermark {
     ) -> Self {
         let pending = BTreeMap::new();
         let committed = BTreeMap::new();
+
         Self {
             low_watermark,
             location,
@@ -185,9 +187,11 @@ impl Watermark {
         for gtids in self.committed.values().filter_map(|run| run.end.as_ref()?.gtids.as_ref()) {
             above.follow_all(gtids);
         }
+
         if let GtidSet::MariaDb(above) = &mut above {
             above.union(&self.new_domains);
         }
+
         Some(above.minus(low))
     }
 
@@ -206,10 +210,12 @@ impl Watermark {
         {
             self.new_domains.add_later(gtid);
         }
+
         self.pending.insert(self.last, Pending { boundary, src_ts });
         if outcome == TransactionOutcome::Committed {
             self.commit(self.last);
         }
+
         self.last
     }
 
@@ -220,11 +226,13 @@ impl Watermark {
         let mut run =
             CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
         let mut first = transaction;
+
         // Merge with the adjacent runs: committing 5 joins 3-4 and 6-7 into 3-7.
         if let Some((next, behind)) = self.committed.remove_entry(&transaction.next()) {
             debug_assert!(next > transaction);
             run = join(run, behind);
         }
+
         if let Some((&before, earlier)) = self.committed.range_mut(..transaction).next_back()
             && earlier.last.next() == transaction
         {
@@ -232,6 +240,7 @@ impl Watermark {
             let earlier = std::mem::replace(earlier, CommittedRun { last: transaction, end: None });
             run = join(earlier, run);
         }
+
         self.committed.insert(first, run);
         self.advance();
     }
@@ -260,18 +269,22 @@ impl Watermark {
     fn advance(&mut self) {
         #[cfg(test)]
         self.break_rules();
+
         let first = self.low_watermark.next();
         let Some(run) = self.committed.get_mut(&first) else { return };
         let Some(end) = run.end.take() else { return };
         let last = run.last;
         self.committed.remove(&first);
+
         // Committed slices of an unfinished source transaction stay above the watermark.
         if last > end.number {
             self.committed.insert(end.number.next(), CommittedRun { last, end: None });
         }
+
         self.low_watermark = end.number;
         self.src_ts = end.src_ts.or(self.src_ts);
         self.location.position = end.position;
+
         if let (Some(set), Some(gtids)) = (&mut self.location.gtid, &end.gtids) {
             set.follow_all(gtids);
         }
@@ -282,14 +295,17 @@ impl Watermark {
     #[cfg(test)]
     fn break_rules(&mut self) {
         use crate::mutants::{Mutant, is};
+
         let position = self.location.position.clone();
         let src_ts = None;
+
         if is(Mutant::LowPassesPending)
             && let Some((_, run)) = self.committed.pop_last()
         {
             self.committed.clear();
             self.committed.insert(self.low_watermark.next(), run);
         }
+
         if is(Mutant::LowInsideTransaction)
             && let Some(run) = self.committed.get_mut(&self.low_watermark.next())
             && run.end.as_ref().is_none_or(|end| end.number < run.last)
@@ -337,12 +353,14 @@ mod tests {
         let mut mark = start();
         let a = mark.register(TransactionOutcome::Pending, at(100), Some(UnixMillis(1)));
         let b = mark.register(TransactionOutcome::Pending, at(200), Some(UnixMillis(2)));
+
         mark.register(TransactionOutcome::Committed, at(300), Some(UnixMillis(3)));
         mark.commit(b);
         assert_eq!(
             (mark.low_watermark(), mark.oldest_pending()),
             (SequenceNumber(10), Some(UnixMillis(1)))
         );
+
         mark.commit(a);
         assert_eq!(
             (mark.low_watermark(), mark.location().position.offset),
@@ -361,6 +379,7 @@ mod tests {
             (mark.low_watermark(), mark.location().position.offset),
             (SequenceNumber(10), 4)
         );
+
         let last = mark.register(TransactionOutcome::Pending, at(500), None);
         mark.commit(last);
         assert_eq!(
@@ -374,6 +393,7 @@ mod tests {
         let mut mark = start();
         mark.pass(BinlogPosition::new("b.000002", 4));
         assert_eq!(mark.location().position.file, "b.000002");
+
         let transaction = mark.register(TransactionOutcome::Pending, at(100), None);
         mark.pass(BinlogPosition::new("b.000003", 4));
         mark.commit(transaction);
@@ -388,6 +408,7 @@ mod tests {
             Location::new(BinlogPosition::new("b.000001", 4), Some(empty)),
             None,
         );
+
         let gtid = |seq| {
             let GtidSet::MariaDb(set) =
                 GtidSet::parse(Flavor::MariaDb, &format!("0-1-{seq}")).unwrap()
@@ -396,16 +417,19 @@ mod tests {
             };
             Gtid::MariaDb(*set.iter().next().unwrap())
         };
+
         let boundary = |seq, offset| {
             Some(Boundary {
                 position: BinlogPosition::new("b.000001", offset),
                 gtid: Some(gtid(seq)),
             })
         };
+
         let first = mark.register(TransactionOutcome::Pending, boundary(1, 100), None);
         let second = mark.register(TransactionOutcome::Pending, boundary(2, 200), None);
         mark.commit(second);
         assert!(mark.location().gtid.as_ref().unwrap().is_empty());
+
         mark.commit(first);
         assert_eq!(mark.location().gtid.as_ref().unwrap().to_string(), "0-1-2");
 

@@ -53,16 +53,19 @@ impl CatchUpPlanner<'_> {
             .rows()
             .filter(|row| self.is_ready(row, now) && !held.contains_key(&row.table))
             .collect();
+
         let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
         let start = oldest.progress.start.clone();
         let has_several_orders =
             ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
+
         // After a failover the binlog order may differ, so the lowest sequence number may lie after
         // a transaction that another table still needs.
         let is_passed = |row: &&TableStream| {
             has_several_orders
                 && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
         };
+
         // Such tables and their partners wait for another stream. If that includes the oldest, no
         // start suits them all.
         let postponed =
@@ -77,7 +80,9 @@ impl CatchUpPlanner<'_> {
                 combines: false,
             });
         }
+
         ready.retain(|row| !postponed.contains(&row.table));
+
         let applied = |row: &&TableStream| {
             let progress = TableProgress { has_several_orders, ..row.progress.clone() };
             TableStream::new(
@@ -87,6 +92,7 @@ impl CatchUpPlanner<'_> {
                 row.reason.since,
             )
         };
+
         Some(CatchUp {
             start,
             rows: ready.iter().map(applied).collect(),
@@ -102,19 +108,23 @@ impl CatchUpPlanner<'_> {
         let is_ready = |table: &TableName| {
             self.coordinator.rows.get(table).is_some_and(|row| self.is_ready(row, now))
         };
+
         let bonds = self.bonds();
         let mut unready: Vec<&TableName> =
             bonds.tables().filter(|table| !is_ready(table)).collect();
         unready.sort_by_key(|table| {
             self.coordinator.rows.get(table).is_none_or(TableStream::goes_on_by_itself)
         });
+
         let mut held = BTreeMap::new();
+
         // A table that is not ready holds back every table that is connected to it.
         for partner in unready {
             if !held.contains_key(partner) {
                 held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
             }
         }
+
         // A table waits for its schema, but not the reverse. Schemas may wait for each other, so
         // propagate the waits until no further table is held back.
         let followers: Vec<_> = self
@@ -133,6 +143,7 @@ impl CatchUpPlanner<'_> {
                 }
             }
         }
+
         held.retain(|table, _| is_ready(table));
         held
     }
@@ -148,6 +159,7 @@ impl CatchUpPlanner<'_> {
                 .schema_before_copy(std::slice::from_ref(&row.table))
                 .is_some()
         };
+
         // Tables whose copy cannot start before a pending DDL of their schema, which might drop the
         // copy.
         let late_copies: BTreeSet<&TableName> = self
@@ -180,6 +192,7 @@ impl CatchUpPlanner<'_> {
             // A partner in the main stream blocks the table only at a DDL that names that partner.
             _ => self.coordinator.stream_of(partner) != Some(StreamId::MAIN),
         };
+
         FkGroups::new(
             self.coordinator
                 .partners()
@@ -196,6 +209,7 @@ impl CatchUpPlanner<'_> {
             .rows
             .get(partner)
             .is_some_and(|it| matches!(it.reason.state, TableState::AtShardDdl(_)));
+
         is_at_lock
             && match is_schema(&row.table) {
                 true => row.table.schema != partner.schema,
@@ -233,12 +247,14 @@ impl CatchUpPlanner<'_> {
         let is_passed = |row: &&TableStream| {
             row.reason.state == TableState::AtMultiTableDdl && row.progress.since <= main_watermark
         };
+
         let require_copy = |row: &TableStream| {
             let partner = row
                 .reason
                 .partners
                 .iter()
                 .find(|it| self.coordinator.stream_of(it) == Some(StreamId::MAIN))?;
+
             let why = format!(
                 "its next DDL needs {partner} as it was then, but that table was copied later"
             );
@@ -246,8 +262,10 @@ impl CatchUpPlanner<'_> {
             if self.coordinator.copy_planner().allows_auto_copy(&row.table) {
                 row.mark_for(Some(AutoCopy::default()));
             }
+
             Some(row)
         };
+
         self.coordinator.rows().filter(is_passed).filter_map(require_copy).collect()
     }
 }

@@ -152,6 +152,7 @@ impl Coordinator {
             let target = self.target_of(&table);
             let version = self.version_of(&table)?;
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
+
             // If the table cannot be repaired, an operator decides; `table resume` accepts the
             // target's values.
             let state = self.rows.get(&table).map(|row| &row.reason.state);
@@ -161,20 +162,24 @@ impl Coordinator {
             );
             let check = self.checks.get_mut(&table)?;
             check.since.get_or_insert(now);
+
             let Some(target) = target.filter(|_| !is_refused) else {
                 return Some(CheckStep::End(table, check.ddl));
             };
+
             // Start over if the table is detached, or a DDL has changed it since the comparison.
             if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version)
             {
                 *check = Check { since: check.since, ..Check::new(check.ddl) };
             }
+
             if !is_in_main
                 || running.is_some_and(|it| it.table == table)
                 || !check.is_due(&has_main_passed, source, now)
             {
                 continue;
             }
+
             match check.last.as_ref().map(|(_, result)| result) {
                 Some(CheckResult::Equal | CheckResult::Reported | CheckResult::NotInSource) => {
                     return Some(CheckStep::End(table, check.ddl));
@@ -196,6 +201,7 @@ impl Coordinator {
                              other tables",
                         ),
                     };
+
                     return Some(CheckStep::Suspend(table, state));
                 }
                 Some(CheckResult::Failed(error)) if error.retry == Retry::Never => {
@@ -212,6 +218,7 @@ impl Coordinator {
                 _ => {}
             }
         }
+
         None
     }
 
@@ -224,6 +231,7 @@ impl Coordinator {
         } else {
             Duration::ZERO
         };
+
         let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
         check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
         check.last = Some((comparison.version, result));

@@ -162,11 +162,13 @@ impl Coordinator {
             let is_refusal = error.code == Error::ROWS;
             attempts.n_failures = attempts.n_failures.saturating_add(1);
             attempts.n_refusals += u32::from(is_refusal);
+
             let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES {
                 Retry::Never
             } else {
                 error.retry
             };
+
             attempts.error = Some(Report { retry, ..error.clone() });
             attempts.pause(now);
             if attempts.needs_operator() || attempts.n_failures >= MAX_TRIES {
@@ -189,6 +191,7 @@ impl Coordinator {
             attempts.error = None;
             attempts.pause(now);
         }
+
         for (table, table_def) in shards {
             let membership = &mut self.copies.entry(table).or_default().membership;
             if !matches!(
@@ -211,15 +214,18 @@ impl Coordinator {
             let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else {
                 continue;
             };
+
             let (own, number) = match &attempts.membership {
                 JoinState::Out | JoinState::Rejected { .. } => continue,
                 JoinState::Joining { table_def, number, .. } => (table_def, Some(*number)),
                 JoinState::Joined(table_def) => (table_def, None),
             };
+
             let own = self.config.ignored_columns.of(table).table(own);
             let after = own.hash();
             let since = row.reason.since;
             report.table_defs.insert(after.clone(), own.into_owned());
+
             let (table_def, state) = match number {
                 Some(number) => (
                     None,
@@ -234,6 +240,7 @@ impl Coordinator {
                 ),
                 None => (Some(after), MemberState::Active),
             };
+
             let member = Member { table: table.clone(), target, table_def, state };
             match report.members.binary_search_by(|it| it.table.cmp(table)) {
                 Ok(at) => report.members[at] = member,
@@ -251,6 +258,7 @@ impl Coordinator {
         rows: &mut Vec<TableStream>,
     ) -> bool {
         let Some(row) = self.rows.get(table) else { return false };
+
         // The lock has rejected a new shard (no `before`), for example one created with an outdated
         // definition. It is copied automatically once its definition fits, unless other tables
         // would have to be copied with it.
@@ -262,17 +270,21 @@ impl Coordinator {
             let membership =
                 JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
             self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
+
             let mut row = row.clone();
             give_up_binlog(
                 &mut row,
                 TableState::Copy { can_resume: false, is_added: true, is_repair: false },
             );
             rows.push(row);
+
             return true;
         }
+
         if !matches!(row.reason.state, TableState::Copy { can_resume: false, .. }) {
             return false;
         }
+
         let attempts = self.copies.entry(table.clone()).or_default();
         attempts.membership = match (&mut attempts.membership, verdict) {
             (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
@@ -292,6 +304,7 @@ impl Coordinator {
             }
             _ => return true,
         };
+
         self.revision += 1;
         true
     }

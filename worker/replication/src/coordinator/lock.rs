@@ -53,6 +53,7 @@ impl Coordinator {
             merged_tables: self.merged.values().cloned().collect(),
             ..ShardReport::default()
         };
+
         // Shards have few definitions, and it is cheaper to compare than to hash them.
         let mut recent: Vec<(&Table, Projection, TableDefId)> = Vec::new();
         for (table, stored) in self.table_defs.iter().filter(|(_, it)| !it.existence.is_over()) {
@@ -61,6 +62,7 @@ impl Coordinator {
             let projection = self.config.ignored_columns.of(table);
             let mut id =
                 |table_def| identify(table_def, &projection, &mut recent, &mut report.table_defs);
+
             // A shard at a DDL reports its old definition and announces the new one. A shard that
             // cannot resume from the binlog reports that it needs a copy.
             let (table_def, state) = match self
@@ -92,8 +94,10 @@ impl Coordinator {
                 }
                 Some(_) | None => (table_def.map(id), MemberState::Active),
             };
+
             report.members.push(Member { table: table.clone(), target, table_def, state });
         }
+
         self.report_copies(&mut report);
         report
     }
@@ -125,12 +129,14 @@ impl Coordinator {
                 changes.changed.push(target);
             }
         }
+
         for (table, verdict) in answer.verdicts {
             // A shard that is to be copied also asks the lock, to have its current definition
             // accepted.
             if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
                 continue;
             }
+
             let row = self.rows.get(&table);
             match (verdict, row.map(|row| &row.reason.state)) {
                 (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl)))
@@ -147,6 +153,7 @@ impl Coordinator {
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }
         }
+
         // Clear a stored execution that has failed or is superseded, once the leader no longer
         // requests one for its table.
         let is_unwanted = |merged: &&MergedTable| {
@@ -157,6 +164,7 @@ impl Coordinator {
             merged.executing.as_ref().is_some_and(is_over)
                 && answer.executions.iter().all(|it| it.target != merged.target)
         };
+
         let unwanted = self.merged.values().filter(is_unwanted);
         changes.merged.extend(unwanted.map(|it| MergedTable {
             executing: None,
@@ -164,6 +172,7 @@ impl Coordinator {
             ..it.clone()
         }));
         answer.executions.into_iter().for_each(|execution| self.accept(execution, &mut changes));
+
         changes
     }
 
@@ -172,6 +181,7 @@ impl Coordinator {
         let known = self.merged.get(&execution.target);
         let record = known.and_then(|known| known.record.clone());
         let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
+
         let is_done =
             record.as_ref().is_some_and(|record| record.version >= execution.record.version);
         if is_done {
@@ -181,6 +191,7 @@ impl Coordinator {
             changes.refused.push(execution.target);
             return;
         }
+
         // Store a new execution before it runs, or clear the error of one that is retried.
         if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
             let target = execution.target.clone();
@@ -191,6 +202,7 @@ impl Coordinator {
                 refusal: None,
             });
         }
+
         changes.to_execute.push(execution);
     }
 
@@ -205,6 +217,7 @@ impl Coordinator {
                 refusal,
             };
         }
+
         let record = self.merged.get(&target).and_then(|known| known.record.clone());
         MergedTable { target, record, executing: Some(execution), refusal }
     }
@@ -217,6 +230,7 @@ impl Coordinator {
         } else {
             self.refused_targets.remove(&merged.target);
         }
+
         self.merged.insert(merged.target.clone(), merged);
     }
 
@@ -264,6 +278,7 @@ fn identify<'a>(
     all: &mut BTreeMap<TableDefId, Table>,
 ) -> TableDefId {
     const N_RECENT: usize = 4;
+
     if let Some((.., id)) = recent
         .iter()
         .rev()
@@ -272,12 +287,15 @@ fn identify<'a>(
     {
         return id.clone();
     }
+
     // Clear DM's own annotations, so that equal definitions have equal hashes.
     let mut plain = projection.table(table_def).into_owned();
     plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
     plain.forget_implicit_keys();
+
     let id = plain.hash();
     all.entry(id.clone()).or_insert(plain);
     recent.push((table_def, projection.clone(), id.clone()));
+
     id
 }

@@ -54,11 +54,13 @@ impl Coordinator {
             (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
                 && ddl.tables.iter().any(|table| self.stream_of(table) == Some(stream))
         };
+
         let wait = |ddl: &LongDdl| DdlWait {
             number: ddl.number,
             statement: ddl.statement.clone(),
             tables: self.tied(&ddl.tables),
         };
+
         ddls.iter().filter(must_leave).map(wait).collect()
     }
 

@@ -33,11 +33,13 @@ impl Coordinator {
             here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
         let has_nothing_later =
             main.resumed.last().max(catch_up.resumed.last()) <= Some(here.number);
+
         let fits = |TableStream { progress, .. }: &TableStream| {
             progress.last() <= here.number
                 && (!progress.may_disagree_with(&here.source_uuid)
                     || includes(here.location.gtid.as_ref(), progress.gtids.as_ref()))
         };
+
         let back = |row: &TableStream| {
             let state = TableState::Applied(StreamId::MAIN);
             TableStream::new(
@@ -47,6 +49,7 @@ impl Coordinator {
                 row.reason.since,
             )
         };
+
         (is_same_position && has_nothing_later && self.tables_of(stream).all(fits))
             .then(|| self.tables_of(stream).map(back).collect())
     }

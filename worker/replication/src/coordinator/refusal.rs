@@ -106,6 +106,7 @@ impl Coordinator {
             tables,
             state: TableState::Refused(Box::new(report.clone())),
         };
+
         let Some((tables, kind)) = refused else {
             if stream == StreamId::MAIN {
                 return Reaction::Fail;
@@ -114,9 +115,11 @@ impl Coordinator {
             // without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
+
         if report.code == INCOMPLETE_CASCADE {
             return Reaction::RestartCopy(tables);
         }
+
         if RESOLVED_BY_COPY.contains(&report.code) {
             // The tables of an online schema change tool have no target.
             let copied: Vec<TableName> =
@@ -127,6 +130,7 @@ impl Coordinator {
                 return Reaction::Copy(copied);
             }
         }
+
         // The source may have freed the constraint name by a DDL on a lagging table, which the
         // target has not seen yet.
         let partners = if kind == RefusalKind::NameInUse {
@@ -137,20 +141,25 @@ impl Coordinator {
         if !partners.is_empty() {
             return Reaction::Follow { tables, partners };
         }
+
         let next = tables.first().and_then(|table| self.row(table)?.next_transaction());
         let may_be_freed =
             tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
+
         match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
             (RefusalKind::DuplicateKey, Some(retries)) => {
                 if may_be_freed || next.is_none() || retries.stuck.0 != next {
                     retries.stuck = (next, now);
                 }
+
                 if !suspends_at_row && now.0 - retries.stuck.1.0 >= DUPLICATE_KEY_PATIENCE_MS {
                     return Reaction::Fail;
                 }
+
                 let pause_ms =
                     i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
                 retries.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
+
                 Reaction::Suspend {
                     tables,
                     state: TableState::DuplicateKey(Box::new(report.clone())),
@@ -188,6 +197,7 @@ impl Coordinator {
         let behind = self
             .rows()
             .filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
+
         behind
             .map(|row| row.table.clone())
             .filter(|it| schema(it).is_some_and(|it| schemas.contains(&it)))

@@ -34,6 +34,7 @@ impl Coordinator {
         let merged = self.merged.get(target)?;
         let (execution, cause) = merged.executing.as_ref().zip(merged.refusal.as_ref())?;
         let sql = execution.statements.join("; ");
+
         let message = format!("cannot execute the shard DDL on {target}");
         let report =
             |message: String| Report::new(REFUSED, Retry::Never, message).with_cause(cause);
@@ -48,6 +49,7 @@ impl Coordinator {
                 report(format!("{message}: {sql}")).with_workaround(WITHOUT_EVENT),
             ),
         };
+
         Some(error.about(execution.member.clone()))
     }
 

@@ -50,9 +50,11 @@ fn coordinator(rows: Vec<TableStream>) -> Coordinator {
         target_table: "m".into(),
         ..route::Rule::default()
     };
+
     let mut config = Config { cascades: true, ..config(Shape::MariaDb) };
     config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
     config.merges.is_sharded = true;
+
     let stored = |(table, key)| {
         StoredTableDef::new(
             name(table),
@@ -60,6 +62,7 @@ fn coordinator(rows: Vec<TableStream>) -> Coordinator {
             Some(table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
         )
     };
+
     let key = ", FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE";
     let table_defs = [("m1", ""), ("m2", ""), ("parent", ""), ("child", key)].map(stored).into();
     Coordinator::new(Arc::new(config), Metadata { table_defs, suspended: rows }, Vec::new())
@@ -81,6 +84,7 @@ fn the_task_says_whether_a_refusal_suspends_its_table() {
     let mut core = coordinator(Vec::new());
     let report = report();
     let suspended = Reaction::Suspend { tables: vec![name("a")], state: refused() };
+
     for kind in [RefusalKind::Row, RefusalKind::DuplicateKey, RefusalKind::Ddl] {
         for (suspends_at_row, suspends_at_ddl) in [(true, false), (false, true)] {
             let failure =
@@ -101,6 +105,7 @@ fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
     let rows =
         vec![row("a", TableState::Applied(one), &[]), row("b", TableState::Applied(other), &[])];
     let mut core = coordinator(rows);
+
     let report = report();
     let of =
         |stream| StreamFailure { stream, refused: None, ..failure(&report, "a", RefusalKind::Row) };
@@ -118,14 +123,17 @@ fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
     let react = |stream, kind, rows| {
         coordinator(rows).on_failure(StreamFailure { stream, ..failure(&report, "a", kind) }, NOW)
     };
+
     let follow = Reaction::Follow { tables: vec![name("a")], partners: vec![name("b")] };
     let b = |state| vec![row("b", state, &[])];
     assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, b(TableState::Ready)), follow);
     assert_eq!(react(one, RefusalKind::NameInUse, b(TableState::Applied(other))), follow);
     assert_eq!(react(StreamId::MAIN, RefusalKind::Ddl, b(TableState::Ready)), Reaction::Fail);
+
     for state in [TableState::Applied(one), TableState::Applied(StreamId::MAIN), refused()] {
         assert_eq!(react(one, RefusalKind::NameInUse, b(state)), Reaction::Fail);
     }
+
     let elsewhere =
         TableStream { table: TableName::new("d", "b"), ..row("b", TableState::Ready, &[]) };
     assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, vec![elsewhere]), Reaction::Fail);
@@ -136,12 +144,15 @@ fn a_row_of_a_shard_is_tried_again() {
     let mut core = coordinator(Vec::new());
     let report = report();
     assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Ddl), NOW), Reaction::Fail);
+
     for wanted in [Reaction::Restart, Reaction::Restart, Reaction::Restart, Reaction::Fail] {
         assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Row), NOW), wanted);
     }
+
     let state = TableState::DuplicateKey(Box::new(report.clone()));
     let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
     assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
+
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("m1", state, &[])] });
     let goes_on = [NOW, UnixMillis(60_000)]
         .map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
@@ -180,6 +191,7 @@ fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
         core.copy_planner().copy_step(None, NOW),
         Some(CopyStep::Mark(vec![name("parent")]))
     );
+
     core.committed(Metadata {
         table_defs: Vec::new(),
         suspended: vec![row("parent", TO_COPY, &[])],
@@ -223,12 +235,15 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
     ] {
         let mut copied = row("m1", state, &[]);
         copied.reason.rows = rows;
+
         let mut schema = row("", TableState::Ready, &["m1"]);
         schema.progress =
             TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
+
         let core = coordinator(vec![copied, schema]);
         let step = core.copy_planner().copy_step(Some(std::slice::from_ref(&table)), NOW);
         assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
+
         let next = core.copy_planner().without_copy(&table, &main);
         let position =
             next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
@@ -242,11 +257,13 @@ fn no_table_is_copied_into_a_schema_that_is_detached() {
     let new = row("new", TO_COPY, &[""]);
     let other = TableName::new("other", "t");
     assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
+
     let beside = TableStream { table: other.clone(), ..row("t", TO_COPY, &[]) };
     assert_eq!(
         step(vec![row("", refused(), &[]), new.clone(), beside]),
         Some(CopyStep::Start(vec![other]))
     );
+
     // An operator gives up the DDLs of the schema.
     let schema = row("", TO_COPY, &[]);
     let old = row("old", refused(), &[]);
@@ -267,6 +284,7 @@ fn tables_wait_for_their_schema_and_it_waits_only_for_those_that_it_drops() {
         "<a like<a new<a"
     );
     assert_eq!(held_back(vec![schema(&[]), new, row("like", refused(), &[])]), "new<like");
+
     let old = row("a", TableState::Ready, &[]);
     assert_eq!(held_back(vec![schema(&["a"]), old, row("copied", TO_COPY, &["a"])]), "");
 }
@@ -296,9 +314,11 @@ fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
             last,
         ]
     };
+
     let mut paused = row("d", TableState::Ready, &[]);
     assert_eq!(held_back(chain(paused.clone())), "b<a c<a d<a");
     paused.reason.is_paused = true;
+
     for last in
         [paused, row("d", refused(), &[]), row("d", TableState::NeedsCopy(String::new()), &[])]
     {
@@ -334,6 +354,7 @@ fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
         end,
         transaction_start,
     };
+
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
     let waiting = |table| row(table, TableState::Ready, &["m2"]);
     let schema = |name| TableStream { table: TableName::new(name, ""), ..waiting("") };
@@ -369,15 +390,18 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     assert_eq!(wait.tables, [name("child"), name("parent")]);
     core.wait_for_ddl(wait);
     core.wait_for_ddl(core.shards_behind(SequenceNumber(8), String::new(), &name("m")));
+
     let suspended = ["child", "m1", "m2", "other", "parent"]
         .map(|table| row(table, TableState::Ready, &[]))
         .into();
     core.committed(Metadata { table_defs: Vec::new(), suspended });
+
     let next = |core: &Coordinator| {
         let rows = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
         Vec::from_iter(rows.iter().map(|row| row.table.table.as_str())).join(" ")
     };
     assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
+
     core.ddl_ended(SequenceNumber(7));
     assert_eq!(next(&core), "child other parent");
 }
@@ -392,9 +416,11 @@ fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
         ]);
         Arc::make_mut(&mut core.config).dialect = dialect;
         assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
+
         let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
         assert_eq!(wait.tables.contains(&name("")), waits);
         core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
+
         core.committed(Metadata {
             table_defs: Vec::new(),
             suspended: vec![row("a", TableState::Ready, &[])],
@@ -425,6 +451,7 @@ fn a_shard_without_a_known_definition_is_reported() {
         listed("m3", dm_fence::Existence::Exists),
         listed("m4", dm_fence::Existence::RowsLeft),
     ];
+
     core.committed(Metadata { table_defs, suspended: Vec::new() });
     let undefined = core.report().members.into_iter().filter(|it| it.table_def.is_none());
     assert_eq!(

@@ -99,6 +99,7 @@ impl Committer {
             src_ts: resume.src_ts,
         };
         let limits = concurrency::range(config.limits.n_appliers, config.dialect);
+
         Self {
             graph: Graph::default(),
             watermark: Watermark::new(resume.low_watermark, resume.location.clone(), resume.src_ts),
@@ -144,6 +145,7 @@ impl Committer {
     fn register(&mut self, numbered: Numbered) {
         let Numbered { number, boundary, src_ts, work } = numbered;
         self.echoes.register(number, !matches!(work, Work::Nothing));
+
         let outcome = match &work {
             Work::Nothing => TransactionOutcome::Committed,
             Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => {
@@ -152,6 +154,7 @@ impl Committer {
         };
         let registered = self.watermark.register(outcome, boundary, src_ts);
         debug_assert_eq!(registered, number, "numbers follow each other");
+
         match work {
             Work::Nothing => {}
             Work::Rows { transaction, uses } => {
@@ -163,6 +166,7 @@ impl Committer {
                 if dialect == Dialect::TiDb && !(transaction.safe || mode.safe || parent_keys) {
                     relaxed.inserted_keys = transaction.inserted_keys();
                 }
+
                 self.graph.add_relaxed(
                     number,
                     load(&transaction),
@@ -205,6 +209,7 @@ impl Committer {
         if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {
             return Some(Blocked::TooFarAhead);
         }
+
         // If nothing is in flight, waiting would free no space, so the transaction is read to its
         // end.
         let is_full = self.n_bytes > 0 && self.n_bytes + n_bytes >= self.config.limits.memory_bytes;
@@ -303,6 +308,7 @@ impl Committer {
     pub(super) fn validate(&self) -> Result<(), String> {
         self.graph.validate()?;
         self.appliers.validate()?;
+
         let watermark = &self.watermark;
         let reached = self.appliers.reached();
         if reached.low_watermark > watermark.low_watermark() {
@@ -312,9 +318,11 @@ impl Committer {
                 watermark.low_watermark()
             ));
         }
+
         if watermark.is_settled() != self.graph.is_empty() {
             return Err("the graph and the watermark disagree on what is in flight".to_owned());
         }
+
         Ok(())
     }
 }

@@ -78,14 +78,17 @@ impl DdlPipeline<'_> {
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
+
         // Fail if a source failover has changed the order of transactions.
         if self.cursor.stream.is_open() {
             self.detached.check_begun_ddls(self.cursor)?;
         } else {
             self.sequencer.check_order(self.cursor, self.detached)?;
         }
+
         let work = self.run_stages(event, src_ts)?;
         self.sequencer.end_ddl(self.cursor, self.detached, work, src_ts);
+
         Ok(())
     }
 
@@ -98,14 +101,17 @@ impl DdlPipeline<'_> {
         if self.cursor.numbering.is_handed_over(self.cursor.number()) {
             return Ok(Work::Nothing);
         }
+
         // After a restart, activate the definitions that an earlier run stored for the transactions
         // up to this one.
         self.schemas.take_stored_table_defs(self.cursor);
+
         // Before a table is copied again, a stream may replay its key changes up to the copy's
         // snapshot. Such a stream only tracks definitions, and executes no DDL.
         if self.detached.before_copy().is_some() {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }
+
         let named = named_tables(self.config, &event);
         match self.assigner().by_tables(&named, src_ts)? {
             Assignment::ThisStream => {

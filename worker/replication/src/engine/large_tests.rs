@@ -72,6 +72,7 @@ impl Slow {
             self.now.0 += 1;
             self.engine.handle(self.now, input)?;
             self.most_bytes = self.most_bytes.max(self.engine.status().n_bytes_in_flight);
+
             while let Some(command) = self.engine.poll() {
                 match command {
                     Command::OpenApplier { applier } => {
@@ -124,6 +125,7 @@ impl Slow {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -138,6 +140,7 @@ impl Slow {
                 slicing,
             )
         };
+
         let row = self.rows.entry(applier).or_insert_with(first);
         let update = row.advance(progress).unwrap();
         row.apply(&update, Some(1));
@@ -146,6 +149,7 @@ impl Slow {
     /// Commits the newest transaction, so that committed-above sets have holes.
     fn commit_newest(&mut self) -> Result<bool, RunError> {
         let Some((applier, batch)) = self.waiting.pop_back() else { return Ok(false) };
+
         for change in batch.changes() {
             let dm_row::change::Edit::Insert { after } = change.edit() else {
                 panic!("only inserts here")
@@ -153,9 +157,11 @@ impl Slow {
             *self.written.entry(String::from_utf8_lossy(after.get(0)).into_owned()).or_default() +=
                 1;
         }
+
         let id = batch.id;
         self.commit(applier, batch.progress);
         self.input(Input::Ack { applier, batch: id })?;
+
         Ok(true)
     }
 
@@ -171,6 +177,7 @@ impl Slow {
             }
             self.input(Input::RawEvent(raw))?;
         }
+
         while self.commit_newest()? || !self.engine.wants_events() {}
         Ok(())
     }
@@ -224,6 +231,7 @@ fn a_transaction_larger_than_memory_goes_out_in_slices_with_memory_flat() {
     slow.assert_each_once(8000);
     assert!(slow.most_bytes < 60_000, "{} bytes were in flight", slow.most_bytes);
     slow.input(Input::Drain).unwrap();
+
     // an image takes 9 bytes, so a slice 23 rows
     assert_eq!(slow.engine.watermark().low_watermark, SequenceNumber(8000_u64.div_ceil(23)));
 }
@@ -233,26 +241,32 @@ fn a_large_transaction_that_is_read_again_is_cut_in_the_same_way() {
     let mut slow = Slow::new(small_memory());
     let binlog = one_large(100, 20);
     let mut n_crashes = 0;
+
     loop {
         slow.connect("a").unwrap();
         let events = slow.stream(&binlog);
+
         // in each round a little more is committed, then the owner dies and everything else is lost
         let n = (n_crashes + 1) * 23;
         let is_last = n >= events.len();
+
         for raw in events.into_iter().take(n) {
             while !slow.engine.wants_events() {
                 slow.commit_newest().unwrap();
             }
             slow.input(Input::RawEvent(raw)).unwrap();
         }
+
         if is_last {
             while slow.commit_newest().unwrap() {}
             break;
         }
+
         slow.commit_newest().unwrap();
         slow.crash();
         n_crashes += 1;
     }
+
     assert!(n_crashes > 5);
     slow.assert_each_once(2000);
 }
@@ -262,10 +276,12 @@ fn a_large_transaction_half_in_the_target_is_not_taken_from_another_server() {
     let mut slow = Slow::new(small_memory());
     let binlog = one_large(100, 20);
     slow.connect("a").unwrap();
+
     let events = slow.stream(&binlog);
     for raw in events.iter().take(60) {
         slow.input(Input::RawEvent(raw.clone())).unwrap();
     }
+
     while slow.commit_newest().unwrap() {}
     slow.crash();
     slow.connect("b").unwrap();
@@ -283,21 +299,25 @@ fn another_server_is_read_only_after_everything_before_is_written_down() {
         binlog.insert(1, &[vec![Some(event), None]]);
         binlog.commit();
     }
+
     slow.connect("a").unwrap();
     let events = slow.stream(&binlog);
     let (first, rest) = events.split_at(9);
     for raw in first {
         slow.input(Input::RawEvent(raw.clone())).unwrap();
     }
+
     let reached = slow.engine.watermark().low_watermark;
     slow.connect("b").unwrap();
     assert!(!slow.engine.wants_events(), "a transaction is still on its way");
+
     while slow.commit_newest().unwrap() {}
     assert!(slow.engine.wants_events());
     assert_eq!(
         (reached, slow.engine.watermark().low_watermark),
         (SequenceNumber(0), SequenceNumber(2))
     );
+
     slow.feed(rest.to_vec()).unwrap();
     slow.assert_each_once(4);
 }
@@ -308,13 +328,16 @@ fn a_compressed_transaction_is_unpacked_as_there_is_room() {
     inner.query("", "BEGIN");
     rows(&mut inner, 500, 20);
     inner.commit();
+
     let bytes: Vec<u8> = inner.events.iter().flat_map(|event| event.raw.clone()).collect();
     let packed = zstd::encode_all(bytes.as_slice(), 1).unwrap();
+
     // Fields: compression (zstd), size of what follows; then the end mark and the events.
     let mut payload = vec![2, 1, 0, 1, 3, 252];
     payload.extend(u16::try_from(packed.len()).unwrap().to_le_bytes());
     payload.push(0);
     payload.extend(&packed);
+
     let mut binlog = Binlog::new(Shape::MySqlGtid);
     binlog.n_transactions += 1;
     binlog.gtid(0);
@@ -322,12 +345,15 @@ fn a_compressed_transaction_is_unpacked_as_there_is_room() {
 
     let mut config = Config { flavor: dm_model::Flavor::MySql, ..small_memory() };
     config.limits.memory_bytes = 20_000;
+
     let mut slow = Slow::new(config.clone());
     slow.engine = Engine::new(config.clone(), start(Shape::MySqlGtid, &config));
     slow.connect("a").unwrap();
+
     for raw in slow.stream(&binlog) {
         slow.input(Input::RawEvent(raw)).unwrap();
     }
+
     assert_eq!(slow.engine.status().blocked_on, Some(Blocked::Memory));
     slow.feed([]).unwrap();
     slow.assert_each_once(10_000);
@@ -342,16 +368,20 @@ fn an_idle_hour_writes_nothing_and_a_rotation_is_written_down() {
     slow.feed(slow.stream(&binlog)).unwrap();
     slow.now.0 += 6_000;
     slow.input(Input::Tick).unwrap();
+
     let n_idle = slow.n_idle;
     let n_events = binlog.events.len();
     binlog.event(EventType::HEARTBEAT, b"mysql-bin.000001");
+
     let heartbeat = binlog.events.remove(n_events).raw;
     for _ in 0..720 {
         slow.now.0 += 5_000;
         slow.input(Input::RawEvent(heartbeat.clone())).unwrap();
         slow.input(Input::Tick).unwrap();
     }
+
     assert_eq!(slow.n_idle, n_idle, "nothing new, nothing to write");
+
     let mut rotate = 4_u64.to_le_bytes().to_vec();
     rotate.extend(b"mysql-bin.000002");
     binlog.event(EventType::ROTATE, &rotate);
@@ -367,19 +397,23 @@ fn traffic_that_is_all_filtered_is_written_down_every_few_seconds_for_an_hour() 
     let mut config = config(Shape::MariaDb);
     let rule = Rule { do_dbs: vec!["other".to_owned()], ..Rule::default() };
     config.block_allow = BlockAllowList::compile(&rule, CaseSensitivity::Sensitive).unwrap();
+
     let mut slow = Slow::new(config);
     let mut binlog = Binlog::new(Shape::MariaDb);
     for _ in 0..720 {
         large(&mut binlog, 1, 1);
     }
+
     slow.connect("a").unwrap();
     for raw in slow.stream(&binlog) {
         slow.now.0 += 5_000 / 4;
         slow.input(Input::RawEvent(raw)).unwrap();
         slow.input(Input::Tick).unwrap();
     }
+
     let behind = slow.engine.status().read_transaction.0 - slow.engine.watermark().low_watermark.0;
     assert!(behind <= 2 && slow.written.is_empty(), "{behind} transactions behind");
+
     slow.crash();
     assert!(
         slow.engine.stream_location().position.offset > binlog.end - 300,

@@ -38,11 +38,13 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
         Ok(_) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
+
     // Spell out the TIMESTAMP attributes that the session's `explicit_defaults_for_timestamp`
     // implies.
     let rule = text.session.timestamps;
     let pieces =
         pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
+
     Some(LaterStatement {
         end,
         sql: text.sql.as_str().into(),
@@ -153,7 +155,9 @@ impl LookAhead {
                 _ => {}
             }
         }
+
         self.advance(&header);
+
         Ok(())
     }
 
@@ -241,6 +245,7 @@ impl RollbackSearch {
                 false
             }
         };
+
         Ok(is_over.then(|| std::mem::take(&mut self.found)))
     }
 
@@ -254,6 +259,7 @@ impl RollbackSearch {
             Some(StatementKind::Rollback) => self.found.push(self.savepoints.whole()),
             _ => {}
         }
+
         matches!(
             kind,
             Some(StatementKind::Rollback | StatementKind::Commit | StatementKind::XaPrepare)
@@ -287,8 +293,10 @@ mod tests {
             let mut binlog = Binlog::new(Shape::MariaDb);
             binlog.end = from;
             binlog.statement("d", "ALTER TABLE t MODIFY a INT AFTER b");
+
             let from = BinlogPosition::new(FILE, from);
             let end = BinlogPosition::new(FILE, binlog.end);
+
             // By position, and by GTID.
             for opened_at in [from.clone(), BinlogPosition::new(FILE, 4)] {
                 let mut ahead =

@@ -102,11 +102,13 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn new(config: Arc<Config>, start: Start) -> Self {
         let Start { resume, rows: _, table_defs, unfinished, children, prepared, role } = start;
+
         // Which tables existed at which transaction.
         let history = History::of(&table_defs);
         let table_defs = TableDefs::new(table_defs, resume.low_watermark, config.case_sensitive);
         let cursor = Cursor::new(&config, resume);
         let has_foreign_keys = children.iter().any(|table| config.block_allow.allows_table(table));
+
         Self {
             operators: Operators::new(config.operators.clone()),
             backlog: Backlog::new(config.flavor),
@@ -145,6 +147,7 @@ impl Reader {
                 let error = Error::OtherServer { expected: known.to_owned(), found: server_uuid };
                 return Err(RunError::nowhere(error::Report::of(&error, error::Retry::Never)));
             }
+
             // `replay` is the binlog range that the original DM may have applied before this task
             // took over. If it cannot be located on this server, restart: the new run determines
             // whether the range was already passed.
@@ -154,19 +157,23 @@ impl Reader {
                     error::Retry::Backoff,
                 )));
             }
+
             self.cursor
                 .numbering
                 .change_server(location, low_watermark)
                 .map_err(|error| self.cursor.error(&error))?;
         }
+
         self.backlog = Backlog::new(self.config.flavor);
         self.blocked_on = None;
+
         // A DDL that was being handled is read again, so its lookups no longer count as complete.
         self.schemas.table_defs.found.complete_for = None;
         self.table_maps.clear();
         self.sequencer.rewind(&mut self.cursor);
         self.detached.set_server(&server_uuid);
         self.cursor.stream.restart(server_uuid);
+
         Ok(if is_other { Server::Other } else { Server::Same })
     }
 
@@ -183,11 +190,13 @@ impl Reader {
         if self.blocked_on.as_ref().is_some_and(|blocked| !self.is_over(blocked)) {
             return Ok(Turn::Idle);
         }
+
         self.blocked_on = None;
         let next = self.backlog.next().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
         self.schemas.move_questions_to(&mut self.questions);
+
         // Save newly derived table definitions for the next run, but only for tables that this
         // reader applies.
         let mut learned = self.schemas.table_defs.take_unsaved();
@@ -195,6 +204,7 @@ impl Reader {
         if !learned.is_empty() {
             self.sequencer.store_table_defs(learned);
         }
+
         outcome
     }
 

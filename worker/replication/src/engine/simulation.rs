@@ -129,19 +129,24 @@ impl<'a> World<'a> {
         config.limits.memory_bytes = plan.memory_bytes;
         config.slicing.slice_rows = plan.slice_rows;
         config.mode = plan.mode;
+
         if plan.is_tidb {
             config.dialect = dm_row::literal::Dialect::TiDb;
         }
+
         let rules: Vec<route::Rule> =
             plan.tables.iter().filter(|source| source.name != source.target).map(rule).collect();
         config.router = route::Router::compile(&rules, CaseSensitivity::Sensitive).expect("routes");
+
         let merged = (0..plan.tables.len()).filter(|table| plan.is_merged(*table));
         let targets = merged.map(|table| plan.tables[table].target.clone()).collect();
         config.merges = Merges { targets, ..Merges::default() };
+
         let mut source_now = Tracker::new(true);
         for (source, added) in plan.tables.iter().zip(&history.added) {
             let name = &source.name.table;
             source_now.put(source.name.clone(), table_def(&source.table.create(name, usize::MAX)));
+
             for column in added {
                 apply_ddl(
                     &mut source_now,
@@ -149,9 +154,11 @@ impl<'a> World<'a> {
                 );
             }
         }
+
         let target = Target::new(plan);
         let mut rng = Rng::with_seed(schedule ^ 0x5bd1_e995);
         let copied = plan.copied.then(|| SimulatedCopy::of(plan, &history, &mut rng, broken));
+
         Self {
             plan,
             broken,
@@ -183,12 +190,14 @@ impl<'a> World<'a> {
         if self.is(Broken::SliceSizeChanges) {
             config.slicing.slice_rows = 1 + (self.n_ownerships % 2) * 2;
         }
+
         let rows = self.target.rows();
         let mut fresh = start(self.plan.shape, &config);
         if let Some(copied) = &self.copied {
             fresh.unfinished = copied.unfinished(self.plan, &self.target);
             fresh.role.stop_at = copied.view(&self.history);
         }
+
         let mut resume = resume(&rows, StreamId::MAIN)
             .filter(|resume| !resume.location.is_empty())
             .unwrap_or(fresh.resume);
@@ -196,11 +205,13 @@ impl<'a> World<'a> {
             resume.committed_above = dm_fence::CommittedAbove::new();
             self.target.forget_committed_above();
         }
+
         let table_defs = self.target.table_defs.clone();
         let mut engine = Engine::new(config, Start { resume, rows, table_defs, ..fresh });
         let mut events = self.connect(&mut engine)?;
         let mut todo: Vec<Todo> = Vec::new();
         let mut is_draining = false;
+
         // Slow targets keep several appliers busy.
         let laziness = 2 + self.rng.usize(..12);
         for _ in 0..200_000 {
@@ -225,6 +236,7 @@ impl<'a> World<'a> {
                                 .decide(answers.collect())
                                 .ok_or("the answers do not fit the batch")?;
                         }
+
                         let work = note(command);
                         if self.is(Broken::ReadyWhenSent)
                             && let Some(Todo::Run { applier, batch, .. }) = &work
@@ -232,10 +244,12 @@ impl<'a> World<'a> {
                             let ack = Input::Ack { applier: *applier, batch: *batch };
                             engine.handle(self.now, ack).map_err(|stop| stop.to_string())?;
                         }
+
                         todo.extend(work);
                     }
                 }
             }
+
             if let Some((copied, (view, pause))) = self.copied.as_mut().zip(engine.take_stopped()) {
                 let stored = dm_fence::resume(&self.target.rows(), StreamId::MAIN)
                     .ok_or("no progress row at a view")?;
@@ -247,11 +261,14 @@ impl<'a> World<'a> {
                         view.location, stored.location
                     ));
                 }
+
                 return copied
                     .round(self.plan, &self.history, &mut self.target)
                     .map(|()| End::AtView);
             }
+
             self.now.0 += self.rng.i64(0..50);
+
             let input = if may_crash && self.rng.usize(..120) == 0 {
                 self.crash(todo)?;
                 return Ok(End::Crashed);
@@ -283,10 +300,12 @@ impl<'a> World<'a> {
             } else {
                 None
             };
+
             if let Some(input) = input {
                 engine.handle(self.now, input).map_err(|stop| stop.to_string())?;
             }
         }
+
         Err(format!("no end: {:?}", engine.status()))
     }
 
@@ -312,6 +331,7 @@ impl<'a> World<'a> {
         } else {
             low_watermark
         };
+
         let stored =
             self.target.rows().iter().map(|row| row.low_watermark).max().unwrap_or_default();
         if low_watermark > stored {
@@ -319,13 +339,16 @@ impl<'a> World<'a> {
                 "S6: transaction {low_watermark} is reported, the progress rows say {stored}"
             ));
         }
+
         if low_watermark < self.reported {
             return Err(format!(
                 "S7: transaction {low_watermark} is reported after {}",
                 self.reported
             ));
         }
+
         self.reported = low_watermark;
+
         Ok(())
     }
 
@@ -337,6 +360,7 @@ impl<'a> World<'a> {
             // What the filter of the second target ownership drops is not counted.
             events = self.history.binlog.without_others(&location.position);
         }
+
         let started = Input::StreamStarted { location, server_uuid: "source".into() };
         engine.handle(self.now, started).map_err(|stop| stop.to_string())?;
         Ok(events.into_iter())
@@ -355,6 +379,7 @@ impl<'a> World<'a> {
                 } else {
                     self.target.write(statements)?;
                 }
+
                 self.target.commit(&self.config, *applier, progress, table_defs)?;
                 self.target.check(&self.history)?;
                 Input::Ack { applier: *applier, batch: *batch }
@@ -364,6 +389,7 @@ impl<'a> World<'a> {
                     self.target.commit(&self.config, *applier, done, table_defs)?;
                     self.target.check(&self.history)?;
                 }
+
                 if let Some(sql) = sql {
                     self.target.execute_ddl(*transaction, *piece, sql, &self.history)?;
                 }
@@ -371,6 +397,7 @@ impl<'a> World<'a> {
                     self.target.commit(&self.config, *applier, done, table_defs)?;
                 }
                 self.target.check(&self.history)?;
+
                 Input::DdlDone {
                     transaction: *transaction,
                     piece: *piece,
@@ -400,6 +427,7 @@ impl<'a> World<'a> {
         for event in self.history.binlog.stream(from) {
             ahead.read(&event).expect("an event of our own");
         }
+
         assert!(ahead.is_over());
         ahead.into_found()
     }
@@ -407,6 +435,7 @@ impl<'a> World<'a> {
     fn check_end(&self) -> Result<(), String> {
         let all: BTreeSet<SequenceNumber> = self.history.transactions.keys().copied().collect();
         self.target.check_against(&self.history, &all)?;
+
         let end = resume(&self.target.rows(), StreamId::MAIN)
             .ok_or("a drained subtask has a progress row")?;
         if end.location.position.offset != self.history.binlog.end {
@@ -415,6 +444,7 @@ impl<'a> World<'a> {
                 self.history.binlog.end, end.location
             ));
         }
+
         Ok(())
     }
 }

@@ -106,6 +106,7 @@ impl Engine {
     pub fn probe(&self) -> Probe {
         let appliers = self.committer.appliers();
         let (oldest, n_ready, n_dependent) = self.committer.queues();
+
         Probe {
             reader: match self.blocked_on() {
                 None => ReaderState::Starved,
@@ -135,6 +136,7 @@ impl Engine {
     pub fn status(&self) -> Status {
         let watermark = self.committer.watermark();
         let appliers = self.committer.appliers();
+
         Status {
             counters: self.counters(),
             read: self.stream_location().clone(),

@@ -53,8 +53,10 @@ impl Engine {
         {
             return None;
         }
+
         self.is_stop_reported = true;
         let mut pause = self.pause(false);
+
         // After a failover, the position is the former server's until the new one has sent a
         // transaction.
         pause.point.source_uuid = self.reader.stream().server_of_read().to_owned();

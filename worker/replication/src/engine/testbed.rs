@@ -102,6 +102,7 @@ impl Binlog {
         self.seconds += 1;
         let mut body = self.n_transactions.to_le_bytes().to_vec();
         body.extend([0, 0, 0, 0, 0x29, phase]);
+
         // The position of its beginning; the server also fills up with zeros.
         body.extend([0; 8]);
         self.event(EventType::MARIADB_GTID, &body);
@@ -131,15 +132,18 @@ impl Binlog {
     pub(super) fn xa(&mut self, xid: u8, row: i32, is_one_phase: bool) {
         self.n_transactions += 1;
         self.gtid(0);
+
         let named = format!("X'{xid:02x}',X'',1");
         self.query("s", &format!("XA START {named}"));
         self.table_map(1, &TableName::new("s", "t"), 2);
         self.insert(1, &[vec![Some(row), None]]);
         self.query("s", &format!("XA END {named}"));
+
         let mut prepare = vec![u8::from(is_one_phase)];
         for word in [1_u32, 1, 0] {
             prepare.extend(word.to_le_bytes());
         }
+
         prepare.push(xid);
         self.event(EventType::XA_PREPARE, &prepare);
     }
@@ -162,6 +166,7 @@ impl Binlog {
             body.extend(name.as_bytes());
             body.push(0);
         }
+
         body.push(n_columns as u8);
         body.extend(vec![3; n_columns]);
         body.push(0);
@@ -198,6 +203,7 @@ impl Binlog {
         for _ in 0..n_images {
             body.extend(vec![0xff; n_bitmap]);
         }
+
         for image in images {
             let mut nulls = vec![0_u8; n_bitmap];
             for (idx, cell) in image.iter().enumerate() {
@@ -205,11 +211,13 @@ impl Binlog {
                     nulls[idx / 8] |= 1 << (idx % 8);
                 }
             }
+
             body.extend(nulls);
             for cell in image.iter().copied().flatten() {
                 body.extend(cell.to_le_bytes());
             }
         }
+
         self.event(event_type, &body);
     }
 
@@ -224,6 +232,7 @@ impl Binlog {
                 events.remove(at - 1);
             }
         }
+
         events
     }
 
@@ -235,11 +244,14 @@ impl Binlog {
             body.extend(name.as_bytes());
             body.push(0);
         }
+
         let n_columns = kinds.len() + n_extra;
         body.push(n_columns as u8);
+
         let is_text = |kind: &Kind| *kind != Kind::Int;
         body.extend(kinds.iter().map(|kind| if is_text(kind) { 15 } else { 3 }));
         body.extend(vec![3; n_extra]);
+
         // VARCHAR(8) of four bytes a character.
         let metadata: Vec<u8> =
             kinds.iter().filter(|kind| is_text(kind)).flat_map(|_| 32_u16.to_le_bytes()).collect();
@@ -266,12 +278,14 @@ impl Binlog {
         let n_bitmap = n_columns.div_ceil(8);
         let mut body = vec![id, 0, 0, 0, 0, 0, 1, 0, 2, 0, n_columns as u8];
         body.extend(vec![0xff; n_bitmap * n_images]);
+
         for image in images {
             let mut nulls = vec![0_u8; n_bitmap];
             for (idx, _) in image.iter().enumerate().filter(|(_, value)| **value == Datum::Null) {
                 nulls[idx / 8] |= 1 << (idx % 8);
             }
             body.extend(nulls);
+
             for value in *image {
                 match value {
                     Datum::Null => {}
@@ -283,6 +297,7 @@ impl Binlog {
                 }
             }
         }
+
         self.event(event_type, &body);
     }
 
@@ -298,6 +313,7 @@ impl Binlog {
             (Shape::MariaDb, n) => format!("0-1-{n}"),
             (Shape::MySqlGtid, n) => format!("11111111-1111-1111-1111-111111111111:1-{n}"),
         };
+
         Some(GtidSet::parse(self.shape.flavor(), &text).expect("a set"))
     }
 
@@ -305,6 +321,7 @@ impl Binlog {
     pub(super) fn stream(&self, position: &BinlogPosition) -> Vec<Vec<u8>> {
         let mut rotate = position.offset.to_le_bytes().to_vec();
         rotate.extend(FILE.as_bytes());
+
         let mut events = vec![raw(0, EventType::ROTATE, &rotate, 0, 0x20)];
         events.extend(
             self.events
@@ -334,13 +351,16 @@ pub(crate) fn table_def(create: &str) -> Table {
 /// For a MySQL that has every feature.
 fn translator(shape: Shape) -> dm_translate::Translator {
     use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
+
     let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb {
         Product::MariaDb
     } else {
         Product::MySql
     });
+
     let features = Feature::PROBES.map(|(feature, _)| feature).into();
     let target = Capabilities { features, ..Capabilities::new(Product::MySql) };
+
     Translator {
         servers: Servers { source, target },
         policy: CollationPolicy::Loose,
@@ -387,6 +407,7 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
         Shape::MariaDb | Shape::MySqlGtid => Some(GtidSet::empty(shape.flavor())),
         Shape::MySqlPlain => None,
     };
+
     Start {
         role: super::StreamRole::default(),
         resume: Resume {

@@ -70,6 +70,7 @@ impl Script {
         for raw in events {
             self.input(Input::RawEvent(raw))?;
         }
+
         self.input(Input::Drain)
     }
 
@@ -78,6 +79,7 @@ impl Script {
         while let Some(input) = inputs.pop_front() {
             self.now.0 += 1;
             self.engine.handle(self.now, input)?;
+
             while let Some(command) = self.engine.poll() {
                 self.write(&command);
                 let is_ddl = matches!(command, Command::Ddl(_));
@@ -88,6 +90,7 @@ impl Script {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -132,6 +135,7 @@ impl Script {
 
     fn write(&mut self, command: &Command) {
         use std::fmt::Write as _;
+
         let line = match command {
             Command::OpenApplier { applier } => format!("open applier {applier}"),
             Command::Run { applier, batch } => {
@@ -141,6 +145,7 @@ impl Script {
                         .iter()
                         .map(|it| String::from_utf8_lossy(&it.sql).into_owned()),
                 );
+
                 let transactions: Vec<String> =
                     batch.progress.transactions.iter().map(ToString::to_string).collect();
                 let stored = batch.xa.iter().map(|stored| match stored {
@@ -149,6 +154,7 @@ impl Script {
                 });
                 let changes: Vec<String> =
                     stored.chain(batch.changes().map(|change| short(change.edit()))).collect();
+
                 format!(
                     "applier {applier} run transactions {} above {} at {}: {}",
                     transactions.join(" "),
@@ -168,6 +174,7 @@ impl Script {
                     ddl.done.transactions.iter().map(ToString::to_string).collect();
                 let changed: Vec<String> =
                     ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
+
                 format!(
                     "applier {} ddl {}.{} `{}` done [{}] definitions [{}]",
                     ddl.applier,
@@ -239,6 +246,7 @@ fn a_transaction_becomes_a_transaction_and_the_end_is_written_down() {
     binlog.commit();
     binlog.begin();
     binlog.commit();
+
     check(
         config(Shape::MySqlPlain),
         &binlog,
@@ -260,10 +268,12 @@ fn a_transaction_becomes_a_transaction_and_the_end_is_written_down() {
 fn statements_keep_the_sources_order_if_the_target_checks_foreign_keys() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.begin();
+
     for (id, table) in [(1, "t"), (2, "u"), (3, "t")] {
         binlog.table_map(id, &TableName::new("s", table), 2);
         binlog.insert(id, &[vec![Some(id.into()), None]]);
     }
+
     binlog.commit();
     for mode in [dm_row::sqlgen::WriteMode::NORMAL, dm_row::sqlgen::WriteMode::SAFE] {
         let config = Config { mode, parent_keys: true, ..config(Shape::MariaDb) };
@@ -279,6 +289,7 @@ fn statements_keep_the_sources_order_if_the_target_checks_foreign_keys() {
 fn mariadb_transactions_have_no_begin_and_their_gtids_are_counted() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     one_insert(&mut binlog, &t(), 1);
+
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.run(&binlog).unwrap();
@@ -294,6 +305,7 @@ fn a_statement_that_changes_rows_stops_after_what_came_before() {
     one_insert(&mut binlog, &t(), 1);
     binlog.query("s", "BEGIN");
     binlog.query("s", "UPDATE t SET v = 1");
+
     check(
         config(Shape::MySqlPlain),
         &binlog,
@@ -317,6 +329,7 @@ fn a_huge_transaction_is_cut_into_slices_and_low_waits_for_its_end() {
     binlog.table_map(1, &t(), 2);
     binlog.insert(1, &(1..=5).map(|id| vec![Some(id), None]).collect::<Vec<_>>());
     binlog.commit();
+
     let mut config = config(Shape::MariaDb);
     config.slicing.slice_rows = 2;
     check(
@@ -344,6 +357,7 @@ fn rows_that_fit_no_definition_stop_with_36027() {
     binlog.table_map(1, &t(), 3);
     binlog.insert(1, &[vec![Some(1), None, None]]);
     binlog.commit();
+
     check(
         config(Shape::MariaDb),
         &binlog,
@@ -381,6 +395,7 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
     for _ in 0..3 {
         binlog.statement("mysql", "FLUSH LOGS");
     }
+
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
@@ -388,9 +403,11 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
         .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
         .unwrap();
     script.log.clear();
+
     for raw in binlog.stream(&location.position) {
         script.input(Input::RawEvent(raw)).unwrap();
     }
+
     assert_eq!(script.log, "");
     script.now.0 += 5_000;
     script.input(Input::Tick).unwrap();
@@ -399,6 +416,7 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
         report 3
     "#]]
     .assert_eq(&script.log);
+
     script.log.clear();
     script.now.0 += 50_000;
     script.input(Input::Tick).unwrap();
@@ -415,15 +433,18 @@ fn the_progress_of_other_subtasks_alone_is_not_written_down() {
             binlog.insert(1, &[vec![Some(1)]]);
             binlog.commit();
         }
+
         let config = config(Shape::MariaDb);
         let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
         let location = script.engine.stream_location().clone();
         script
             .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
             .unwrap();
+
         for raw in binlog.stream(&location.position) {
             script.input(Input::RawEvent(raw)).unwrap();
         }
+
         [5_000, 3_600_000].map(|later_ms| {
             script.log.clear();
             script.now.0 += later_ms;
@@ -431,6 +452,7 @@ fn the_progress_of_other_subtasks_alone_is_not_written_down() {
             script.log.contains("idle low_watermark 2")
         })
     };
+
     let echo = ("dm_meta", "dm_applier_progress");
     let filtered = ("mysql", "user");
     assert_eq!(writes_progress(&[echo, echo]), [false, true]);
@@ -472,6 +494,7 @@ fn without_gtids_another_server_is_refused() {
     script
         .input(Input::StreamStarted { location: location.clone(), server_uuid: "a".into() })
         .unwrap();
+
     let stop =
         script.input(Input::StreamStarted { location, server_uuid: "b".into() }).unwrap_err();
     assert_eq!(stop.report.code, 60026);
@@ -481,10 +504,12 @@ fn without_gtids_another_server_is_refused() {
 fn events_inside_a_payload_are_events_like_others() {
     let mut inner = Binlog::new(Shape::MySqlPlain);
     one_insert(&mut inner, &t(), 1);
+
     let bytes: Vec<u8> = inner.events.iter().flat_map(|event| event.raw.clone()).collect();
     let mut binlog = Binlog::new(Shape::MySqlGtid);
     binlog.n_transactions += 1;
     binlog.gtid(0);
+
     // Fields: compression (none), size of what follows; then the end mark and the events.
     let size = (bytes.len() as u16).to_le_bytes();
     let mut payload = vec![2, 3, 252, 255, 0, 1, 3, 252];
@@ -493,6 +518,7 @@ fn events_inside_a_payload_are_events_like_others() {
     payload.extend(&bytes);
     binlog.event(dm_binlog::EventType::TRANSACTION_PAYLOAD, &payload);
     one_insert(&mut binlog, &t(), 2);
+
     check(
         config(Shape::MySqlGtid),
         &binlog,
@@ -518,6 +544,7 @@ fn statements_on_tables_that_are_not_replicated_are_passed() {
     binlog.query("mysql", "INSERT INTO mysql.rds_heartbeat2 (id, value) VALUES (1, 2)");
     binlog.query("", "COMMIT");
     binlog.statement("mysql", "ALTER TABLE user COMMENT 'x'");
+
     check(
         config(Shape::MySqlGtid),
         &binlog,
@@ -537,9 +564,11 @@ fn on_replica(change: impl Fn(&mut Config, &mut Start)) -> Result<(), u32> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     let mut config = config(Shape::MariaDb);
     (1..=3).for_each(|id| one_insert(&mut binlog, &t(), id));
+
     let mut start = start(Shape::MariaDb, &config);
     start.resume.source_uuid = "primary".to_owned();
     change(&mut config, &mut start);
+
     Script::new(config, start, CREATE).run(&binlog).map(drop).map_err(|stop| stop.report.code)
 }
 
@@ -573,12 +602,14 @@ fn positions_that_dm_has_left_are_not_used_on_a_replica() {
 fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     one_insert(&mut binlog, &t(), 1);
+
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
     let mut inputs =
         vec![Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }];
     inputs.extend(binlog.stream(&location.position).into_iter().map(Input::RawEvent));
+
     let mut batch = None;
     for input in inputs {
         let mut waiting = std::collections::VecDeque::from([input]);
@@ -592,6 +623,7 @@ fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
             }
         }
     }
+
     let (applier, batch) = batch.unwrap();
     let code = Code::new(10006, Class::Database, Scope::Downstream, Level::High, "");
     let report = Report::new(code, Retry::Never, "duplicate entry");
@@ -599,6 +631,7 @@ fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
         .engine
         .handle(UnixMillis(2), Input::ApplierFailed { applier, batch: Some(batch), report })
         .unwrap_err();
+
     expect![
         "startLocation: [position: (mysql-bin.000001, 4), gtid-set: ], endLocation: \
          [position: (mysql-bin.000001, 143), gtid-set: ]: duplicate entry (transactions 0-1-1)"
@@ -612,8 +645,10 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
     for id in 0..20 {
         one_insert(&mut binlog, &t(), id);
     }
+
     let mut config = config(Shape::MariaDb);
     config.limits.memory_bytes = 1;
+
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
     script
@@ -623,13 +658,16 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
         .engine
         .handle(UnixMillis(1), Input::TargetTable { table: t(), table_def: None })
         .unwrap();
+
     let mut n_read = 0;
     for raw in binlog.stream(&location.position) {
         if !script.engine.wants_events() {
             break;
         }
+
         n_read += 1;
         script.engine.handle(UnixMillis(1), Input::RawEvent(raw)).unwrap();
+
         while let Some(command) = script.engine.poll() {
             if matches!(command, Command::ReadTarget { .. } | Command::ReadSource { .. }) {
                 let answer = script.answer(command).unwrap();
@@ -637,6 +675,7 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
             }
         }
     }
+
     assert_eq!(n_read, 5, "the rotation and the first transaction");
     assert_eq!(script.engine.status().blocked_on, Some(Blocked::Memory));
 }
@@ -645,14 +684,17 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
 fn a_transaction_may_have_any_number_of_slices() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.begin();
+
     for first in 0..200 {
         binlog.table_map(1, &t(), 2);
         binlog.insert(1, &(0..100).map(|n| vec![Some(first * 100 + n), None]).collect::<Vec<_>>());
     }
+
     binlog.commit();
     let mut config = config(Shape::MariaDb);
     config.slicing.slice_rows = 1;
     config.limits.batch_rows = 2000;
+
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.run(&binlog).unwrap();
     assert_eq!(script.engine.watermark().low_watermark.0, 20_000);
@@ -663,14 +705,17 @@ fn a_clock_that_is_set_back_does_not_stop_writing_down() {
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.now.0 = 4_000_000;
+
     let location = script.engine.stream_location().clone();
     script
         .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
         .unwrap();
+
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("mysql", "FLUSH LOGS");
     script.now.0 -= 3_600_000;
     script.log.clear();
+
     for raw in binlog.stream(&location.position) {
         script.input(Input::RawEvent(raw)).unwrap();
     }

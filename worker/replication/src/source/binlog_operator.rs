@@ -66,6 +66,7 @@ impl Operators {
                 }
             }
         }
+
         all
     }
 

@@ -24,6 +24,7 @@ pub fn decode(
     context: &ParseContext,
 ) -> (String, Option<&'static str>) {
     let name = collation.and_then(charset::of_collation_number).unwrap_or("utf8mb4");
+
     // The dialect only matters for writing literals.
     let charset = if sql.is_ascii() { Charset::Utf8 } else { Charset::parse(name, Dialect::TiDb) };
     let (text, is_certain) =
@@ -39,6 +40,7 @@ pub fn decode(
                 Some(text) => (text.into_owned(), true),
             }
         };
+
     // swe7 has Swedish letters at these ASCII codes.
     let has_other_letters = name == "swe7" && sql.iter().any(|byte| br"@[\]^{|}~".contains(byte));
     (text, (!is_certain || has_other_letters).then_some(name))
@@ -47,10 +49,12 @@ pub fn decode(
 /// The beginning of a statement for a message, with `?` for each literal and without comments.
 pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
     const MAX_TOKENS: usize = 100;
+
     let tokens =
         lex(sql, &ParseContext { tidb_comments: false, ..*context }).unwrap_or_default().tokens;
     let mut out = String::new();
     let mut end = None;
+
     for Token { kind, span, .. } in tokens.iter().take(MAX_TOKENS) {
         out.extend(end.replace(span.end).filter(|end| *end < span.start).map(|_| ' '));
         out.push_str(if matches!(kind, TokenKind::Text | TokenKind::Number) {
@@ -59,6 +63,7 @@ pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
             &sql[span.start..span.end]
         });
     }
+
     out.extend((tokens.len() > MAX_TOKENS).then_some('…'));
     out
 }
@@ -69,6 +74,7 @@ fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode)
     let mut text = String::with_capacity(sql.len());
     let mut is_valid = true;
     let mut is_escaped = false;
+
     // A backslash escapes one byte, even the first one of a character.
     while let Some((bytes, rest)) =
         sql.split_at_checked(if is_escaped { 1 } else { character_len(name, sql) })
@@ -80,6 +86,7 @@ fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode)
             !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
         sql = rest;
     }
+
     (text, is_valid)
 }
 
@@ -88,21 +95,25 @@ fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode)
 /// whether `--` before one begins a comment.
 fn with_ascii_spaces(text: &str, context: &ParseContext) -> (String, bool) {
     const NO_BREAK_SPACE: char = '\u{a0}';
+
     // Two spaces keep the byte positions.
     let spaced = text.replace(NO_BREAK_SPACE, "  ");
     let Ok(lexed) = lex(&spaced, &ParseContext { tidb_comments: false, ..*context }) else {
         return (text.to_owned(), false);
     };
+
     let mut tokens = lexed.tokens.iter().peekable();
     let converted = text.char_indices().map(|(at, character)| {
         tokens.next_if(|token| token.span.end <= at);
         let is_in_token = tokens.peek().is_some_and(|token| token.span.start <= at);
         if character == NO_BREAK_SPACE && !is_in_token { ' ' } else { character }
     });
+
     let may_begin_comment = |token: &Token| {
         token.kind == TokenKind::Symbol('-')
             && matches!(text.as_bytes().get(token.span.end..), Some([b'-', 0x80..=0xff, ..]))
     };
+
     (converted.collect(), !lexed.tokens.iter().any(may_begin_comment))
 }
 
@@ -131,6 +142,7 @@ mod tests {
             (b"ENUM('\xc1')", Some(7), "ENUM('а')"),
             (b"ENUM('a')", Some(4), "ENUM('a')"),
         ];
+
         for (bytes, collation, want) in texts {
             assert_eq!(
                 decode(bytes, collation, &ParseContext::default()),

@@ -66,8 +66,10 @@ impl Reconnects {
             self.n_broken = 0;
             self.pauses.reset();
         }
+
         self.broken_at.clone_from(at);
         self.n_broken += 1;
+
         let max = match cause {
             DisconnectCause::Connection => Self::MAX_BROKEN,
             DisconnectCause::Contents => Self::MAX_BROKEN_BY_CONTENTS,
@@ -75,6 +77,7 @@ impl Reconnects {
         if retry == Retry::Never || self.n_broken > max {
             return ReconnectStep::GiveUp;
         }
+
         ReconnectStep::OpenAfter(self.pauses.after_failure())
     }
 }
@@ -125,11 +128,13 @@ mod tests {
             4,
             "it is further on"
         );
+
         reconnects.opened(1_000);
         assert_eq!(
             reconnects.broke(61_000, &at(5), DisconnectCause::Contents, Retry::Backoff),
             ReconnectStep::GiveUp
         );
+
         let next = reconnects.broke(61_001, &at(5), DisconnectCause::Contents, Retry::Backoff);
         assert_eq!(
             next,

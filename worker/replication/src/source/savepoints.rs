@@ -29,6 +29,7 @@ impl<T: Copy> Savepoints<T> {
     pub(crate) fn read(&mut self, sql: &str, here: T) -> Option<Rollback> {
         let (verb, name) = words(sql)?;
         self.n_statements += 1;
+
         match verb.as_str() {
             "SAVEPOINT" => {
                 self.named.retain(|(known, ..)| *known != name);
@@ -90,6 +91,7 @@ fn words(sql: &str) -> Option<(String, String)> {
         Some(quote) => sql.split_once(quote)?.1.strip_suffix(quote)?,
         None => sql.split_whitespace().next_back()?,
     };
+
     Some((verb, name.to_lowercase()))
 }
 

@@ -34,6 +34,7 @@ impl Xid {
     /// where the text has another form.
     pub(crate) fn of_statement(sql: &str) -> Option<Self> {
         let named = sql.trim().trim_end_matches(';');
+
         // The XID starts one character before the first quote, at the `X` of `X'6162'`.
         let at = named.find(['\'', '0'])?;
         let mut parts = named.get(at.saturating_sub(1)..)?.split(',');
@@ -67,6 +68,7 @@ fn bytes(literal: &str) -> Option<Vec<u8>> {
     if !digits.is_ascii() || !digits.len().is_multiple_of(2) {
         return None;
     }
+
     (0..digits.len())
         .step_by(2)
         .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok())
@@ -133,6 +135,7 @@ pub(crate) fn note_left_out(events: &mut Vec<u8>, table: &TableName) {
         log_pos: 0,
         flags: 0,
     };
+
     events.extend(header.to_bytes());
     events.extend(name.as_bytes());
 }
@@ -151,6 +154,7 @@ pub(crate) fn left_out(mut events: &[u8]) -> Vec<TableName> {
         }
         events = rest;
     }
+
     tables
 }
 
@@ -238,10 +242,12 @@ mod tests {
         {
             assert_eq!(Xid::of_statement(sql).as_ref(), Some(&xid), "{sql}");
         }
+
         assert_eq!(
             Xid::of_statement("XA COMMIT X'00FF',X'30',4294967295"),
             Some(Xid::new(&[0, 255], b"0", 0xffff_ffff))
         );
+
         for sql in
             ["XA COMMIT", "XA COMMIT X'616',X'',1", "XA COMMIT X'61',X'',1,2", "XA COMMIT 'ab'"]
         {
@@ -255,6 +261,7 @@ mod tests {
         let store =
             |name: &[u8]| StoredEvents::Store { xid: xid(name), events: Arc::from([1_u8, 2]) };
         let delete = |name: &[u8]| StoredEvents::Delete { xid: xid(name) };
+
         let mut all = Vec::new();
         for next in [store(b"a"), delete(b"b"), store(b"b"), delete(b"a")] {
             follow(&mut all, next);
@@ -270,6 +277,7 @@ mod tests {
             PreparedTransactions::new(vec![(a.clone(), vec![0; 10]), (b.clone(), vec![0; 5])]);
         prepared.insert(a.clone(), Arc::from([0_u8; 3]));
         assert_eq!((prepared.len(), prepared.n_bytes()), (2, 8));
+
         prepared.remove(&a);
         prepared.remove(&a);
         assert_eq!((prepared.get(&a), prepared.n_bytes()), (None, 5));

@@ -35,6 +35,7 @@ impl TidbAttributes {
             return Self::SetByUser;
         }
         let Some(mode) = chosen else { return Self::Kept };
+
         let has_other_cache = AutoIncrement::parse(create_sql).is_some()
             && create_sql.contains(UNCACHED) == (mode == IdMode::Cached);
         let has_other_layout = create_sql.contains(SCATTERED) != (mode == IdMode::Scattered);

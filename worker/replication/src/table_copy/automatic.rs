@@ -81,6 +81,7 @@ impl AutoCopy {
             let lacks_only_a_rule =
                 TidbAttributes::of(&used.create_sql, Some(IdMode::Scattered)) != attributes;
             let TableName { schema, table } = &due.row.table;
+
             Some(if lacks_only_a_rule {
                 format!(
                     "it is scattered, but the task's `table-ids` lacks the entry \
@@ -92,6 +93,7 @@ impl AutoCopy {
         } else {
             found.target.and_then(|there| self.own_part(config, due, found.source, there))
         };
+
         let table = due.row.table.clone();
         let target = due.target.table.clone();
         obstacle.map_or(Ok(()), |why| Err(Error::NoAutoCopy { table, target, why }))
@@ -114,10 +116,12 @@ impl AutoCopy {
                 config.translator.servers.target.collation_of(table, name),
             ))
         };
+
         let stale = due
             .children
             .iter()
             .filter(|(_, columns)| columns.iter().any(|it| shape(there, it) != shape(&now, it)));
+
         stale.map(|(child, _)| child.clone()).collect()
     }
 
@@ -143,16 +147,19 @@ impl AutoCopy {
                 column.name
             ));
         }
+
         let has_index = |name: &str| {
             name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some())
         };
         if let Some(index) = there.indexes.iter().find(|it| !has_index(&it.name)) {
             return Some(format!("its index `{}` is missing in the source", index.name));
         }
+
         let mut skipped = due.stored.iter().flat_map(|it| &it.columns).filter(|it| it.left_out);
         if let Some(column) = skipped.find(|it| there.column(&it.name).is_none()) {
             return Some(format!("an operator has skipped its column `{}`", column.name));
         }
+
         let is_partitioned = |table: &Table| !table.partitioning().is_empty();
         (is_partitioned(there) && !versions.iter().any(is_partitioned))
             .then(|| "only the target has partitions".to_owned())

@@ -43,10 +43,12 @@ impl EmptyTarget {
                 || (!row.reason.is_paused
                     && (row.is_on_its_way() || row.reason.rows == TargetRows::Partial))
         };
+
         let suspended = detached
             .iter()
             .filter(|(_, row)| !writes(row))
             .map(|(source, row)| Suspension::of(source, row));
+
         Self { suspended: suspended.collect() }
     }
 

@@ -47,9 +47,11 @@ impl Error {
     pub fn of_round(error: Report) -> Report {
         const ROWS_REFUSED: u32 = 60050;
         const COLLISION: u32 = 60823;
+
         if matches!(error.code, ROWS_REFUSED | COLLISION) {
             return Report { code: Self::ROWS, workaround: REMOVE_CAUSE.to_owned(), ..error };
         }
+
         Report {
             workaround: error.workaround.replace("`resume-task`", "`table copy` again"),
             ..error
@@ -86,6 +88,7 @@ impl Coded for Error {
                  If you accept the rows that the target has, run `table resume`.",
             ),
         };
+
         Code::new(number, Class::SyncUnit, Scope::Downstream, Level::High, workaround)
     }
 }

@@ -31,6 +31,7 @@ impl Fit {
                 Ok(routed) if is_replicated(config, &table) => routed.table,
                 Ok(_) | Err(_) => table,
             };
+
         let translate = |source: &Table| {
             let source = &*config.ignored_columns.of(&due.row.table).table(source);
             let source = &*ShardKeys::of_source(&config.router, &due.row.table).table(source);
@@ -38,21 +39,26 @@ impl Fit {
                 .translator
                 .table_def(&due.row.table, source)
                 .unwrap_or_else(|| source.clone());
+
             // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added
             // now.
             table
                 .columns
                 .retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
+
             for key in &mut table.foreign_keys {
                 key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
             }
+
             table
         };
+
         let texts =
             now.columns.iter().filter(|it| it.data_type.has_charset()).map(|it| it.name.clone());
         let binary = texts
             .filter(|it| config.translator.binary_columns.contains(&due.row.table, it))
             .collect();
+
         Self {
             binary,
             before: translate(due.stored.as_deref().unwrap_or(now)),
@@ -69,6 +75,7 @@ impl Fit {
             other.index(&one.name).is_some_and(|other| is_same(&alone(one), &alone(other)))
         };
         let has_key = |table: &Table, key: &ForeignKey| table.foreign_keys.contains(key);
+
         // First remove what the source has dropped or replaced.
         let mut kept = there.clone();
         kept.columns
@@ -93,8 +100,10 @@ impl Fit {
                 Some(_) => {}
                 None => wanted.columns.insert(position, column),
             }
+
             position = found.unwrap_or(position) + 1;
         }
+
         wanted.indexes.extend(
             now.indexes
                 .iter()
@@ -107,6 +116,7 @@ impl Fit {
                 .filter(|it| !has_key(before, it) && !has_key(&kept, it))
                 .cloned(),
         );
+
         if before.default_charset() != now.default_charset()
             || (before.collation.is_some() && before.collation != now.collation)
         {
@@ -115,7 +125,9 @@ impl Fit {
             wanted.columns = (0..wanted.columns.len()).map(|at| written_out(&wanted, at)).collect();
             (wanted.charset, wanted.collation) = (now.charset.clone(), now.collation.clone());
         }
+
         let wanted = self.with_binary_columns(wanted, now);
+
         // One step only removes columns and the other only adds some, so neither is ambiguous.
         [there.clauses_to(&kept), kept.clauses_to(&wanted)]
             .into_iter()
@@ -130,10 +142,12 @@ impl Fit {
         let before = self.before.partitioning();
         let now = self.now.partitioning();
         let there = there.partitioning();
+
         // A user may have removed the target's partitioning on purpose.
         if before == now || there == now || (there.is_empty() && !before.is_empty()) {
             return None;
         }
+
         Some(if now.is_empty() { "REMOVE PARTITIONING".to_owned() } else { now })
     }
 

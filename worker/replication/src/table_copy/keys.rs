@@ -23,6 +23,7 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else {
         return;
     };
+
     let context = ParseContext {
         sql_mode: SqlMode(ddl.session.sql_mode.unwrap_or_default()),
         ..ParseContext::default()
@@ -32,6 +33,7 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
         pieces
             .is_ok_and(|pieces| pieces.iter().all(|piece| are_kept_by(piece, ddl.before.as_ref())))
     };
+
     row.reason.rows = match ddl.before {
         None => TargetRows::None,
         Some(_) if ddl.statements.iter().all(keeps) => TargetRows::Replicated,
@@ -50,6 +52,7 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
                 .all(|old| new.is_some_and(|new| keeps_values(old, new)))
         })
     };
+
     let keeps = |change: &Change| match change {
         Change::DropColumn { name, .. } | Change::RenameColumn { from: name, .. } => {
             becomes(name, None)
@@ -65,6 +68,7 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
         | Change::NotModelled => false,
         _ => true,
     };
+
     match &piece.statement().body {
         // ALTER IGNORE deletes rows with duplicate keys.
         Body::AlterTable(alter) => !alter.ignore && piece.alter_changes().all(keeps),

@@ -17,14 +17,17 @@ fn a_ddl_that_changes_keys_without_row_events_is_found() {
         let pieces = dm_ddl::pieces(sql, &ParseContext::default(), "s").unwrap();
         pieces.iter().all(|piece| keys::are_kept_by(piece, Some(&before)))
     };
+
     for clause in ["ADD w INT", "DROP v", "CHANGE v w TEXT", "MODIFY id BIGINT", "ADD UNIQUE (v)"] {
         assert!(keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
     }
+
     for clause in
         ["DROP id", "CHANGE id k INT", "MODIFY id TINYINT", "DROP PARTITION p", "RENAME TO u"]
     {
         assert!(!keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
     }
+
     for sql in
         ["TRUNCATE t", "DROP TABLE t", "RENAME TABLE t TO u", "ALTER IGNORE TABLE t ADD UNIQUE (v)"]
     {
@@ -39,6 +42,7 @@ fn only_what_the_source_has_changed_is_changed_in_the_target() {
         before: table("id INT, a INT, b INT, KEY k (a)"),
         now: table("id INT, c INT, b BIGINT, KEY k (c)"),
     };
+
     let clauses =
         fit.clauses(&table("id BIGINT, a INT, b INT, own INT, KEY k (a), KEY mine (own)"));
     let heads: Vec<String> =
@@ -47,6 +51,7 @@ fn only_what_the_source_has_changed_is_changed_in_the_target() {
         heads,
         ["DROP INDEX `k`", "DROP COLUMN `a`", "ADD COLUMN `c`", "MODIFY COLUMN `b`", "ADD KEY `k`"]
     );
+
     assert!(
         fit.clauses(&table("id BIGINT, c INT, b BIGINT, own INT, KEY k (c), KEY mine (own)"))
             .is_empty()
@@ -66,6 +71,7 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
     };
     let mut paused = row(5, TableState::Ready, 1);
     paused.reason.is_paused = true;
+
     // A round may be copying a table that is ready.
     let detached = [
         ("a", paused),
@@ -73,6 +79,7 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
         ("c", row(5, TableState::Ready, 1)),
     ]
     .map(|(source, row)| (source.to_owned(), row));
+
     let empty = EmptyTarget::new(&detached);
     let covers =
         |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));

@@ -115,6 +115,7 @@ impl Catalog {
         if let Some(route) = self.routes.get(source) {
             return Ok(route.clone());
         }
+
         let route = if is_replicated(config, source) {
             let target =
                 config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
@@ -126,11 +127,13 @@ impl Catalog {
                 extracted: target.extracted,
                 uses,
             };
+
             self.shards.entry(routed.target.clone()).or_default().insert(source.clone());
             Route::To(Arc::new(routed))
         } else {
             Route::Ignored
         };
+
         self.routes.insert(source.clone(), route.clone());
         Ok(route)
     }
@@ -202,6 +205,7 @@ impl Catalog {
         let is_old = |other: &TableName| {
             *other == table || table_def.as_ref().is_some_and(|it| refers_to(&table, it, other))
         };
+
         if !changed.iter().any(is_old) {
             for key in table_def.iter().flat_map(|it| &it.foreign_keys) {
                 self.dependents
@@ -218,6 +222,7 @@ impl Catalog {
     pub fn target_changed(&mut self, table: &TableName) {
         self.targets.remove(table);
         let Dependents { children, sources } = self.dependents.remove(table).unwrap_or_default();
+
         // A rename of the table or its columns also changes the foreign keys of its children.
         for child in &children {
             if self
@@ -229,9 +234,11 @@ impl Catalog {
                 self.targets.remove(child);
             }
         }
+
         for changed in self.asked.values_mut() {
             changed.insert(table.clone());
         }
+
         for source in &sources {
             self.mappings.remove(source);
         }
@@ -244,9 +251,11 @@ impl Catalog {
         for table in &cached {
             self.targets.remove(table);
         }
+
         for (table, changed) in self.asked.iter_mut().filter(|(table, _)| table.schema == schema) {
             changed.insert(table.clone());
         }
+
         for source in in_schema(&self.dependents, schema).flat_map(|(_, it)| &it.sources) {
             self.mappings.remove(source);
         }
@@ -332,12 +341,14 @@ impl Catalog {
         let mapping =
             mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
         let compiled = Compiled { mapping: Arc::clone(&mapping), map };
+
         self.dependents
             .entry(routed.target.clone())
             .or_default()
             .sources
             .insert(routed.source.clone());
         self.mappings.insert(routed.source.clone(), compiled);
+
         Ok(mapping)
     }
 
@@ -409,6 +420,7 @@ pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> 
             .map(|routed| routed.table.schema),
     };
     let both = target.zip(config.router.route_schema(schema).ok());
+
     name.schema == schema
         || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
@@ -460,11 +472,13 @@ mod tests {
         let children = ["a", "b"].map(|name| TableName::new("s", name));
         let child = table_def("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
         assert!(children.iter().all(|table| catalog.ask(table)));
+
         catalog.target_changed(&TableName::new("s", "parent"));
         for table in &children {
             catalog.answer(table.clone(), Some(child.clone()));
             assert!(catalog.ask(table) && matches!(catalog.target(table), TargetKnowledge::Asked));
         }
+
         for table in &children {
             catalog.answer(table.clone(), Some(child.clone()));
             assert!(matches!(catalog.target(table), TargetKnowledge::Known(Some(_))));

@@ -69,6 +69,7 @@ impl FkGroups {
                 left.extend(self.neighbours(table));
             }
         }
+
         fk_group
     }
 }

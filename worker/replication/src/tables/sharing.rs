@@ -112,6 +112,7 @@ impl<'a> OtherTargets<'a> {
     ) -> Self {
         let mut used = BTreeSet::new();
         let mut not_started = Vec::new();
+
         // Route each table of each started source with that source's rules, and collect the targets
         // that are in use.
         for rules in others.rules() {
@@ -119,6 +120,7 @@ impl<'a> OtherTargets<'a> {
                 not_started.push(rules);
                 continue;
             };
+
             let mut all: BTreeMap<&TableName, Existence> =
                 tables.unseen.iter().map(|table| (table, Existence::Exists)).collect();
             for (table, existence) in &tables.stored {
@@ -128,10 +130,12 @@ impl<'a> OtherTargets<'a> {
                     all.insert(table, *existence);
                 }
             }
+
             for (table, existence) in all {
                 let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else {
                     continue;
                 };
+
                 let is_used = match existence {
                     Existence::Exists | Existence::MayExist => true,
                     // The merged table keeps the rows of a dropped shard.
@@ -144,6 +148,7 @@ impl<'a> OtherTargets<'a> {
                 }
             }
         }
+
         Self { used, not_started, is_copied }
     }
 
@@ -156,6 +161,7 @@ impl<'a> OtherTargets<'a> {
         if self.used.contains(&lower(object)) {
             return Ok(true);
         }
+
         let may_share = |SourceRules { allowed, router, .. }: &SourceRules| {
             let way = match object {
                 TargetObject::Schema(schema) => router.way_to_schema(schema, allowed),
@@ -168,6 +174,7 @@ impl<'a> OtherTargets<'a> {
                 Reachability::Route => true,
             }
         };
+
         self.not_started
             .iter()
             .find(|rules| may_share(rules))
@@ -207,6 +214,7 @@ mod tests {
             target_schema: "app".into(),
             ..route::Rule::default()
         }];
+
         let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();
         let table = |schema, table| TargetObject::Table(TableName::new(schema, table));
         let stored = [
@@ -219,6 +227,7 @@ mod tests {
             ("c", "gone", Existence::Gone),
             ("d", "had", Existence::RowsLeft),
         ];
+
         let stored = stored
             .map(|(schema, table, existence)| (TableName::new(schema, table), existence))
             .into();
@@ -228,6 +237,7 @@ mod tests {
             &[("two".to_owned(), SourceTables { stored, unseen })].into(),
             false,
         );
+
         for (object, is_shared) in [
             (table("app", "has"), true),
             (table("app", "had"), true),
@@ -245,6 +255,7 @@ mod tests {
         ] {
             assert_eq!(begun.share(&object), Ok(is_shared), "{object:?}");
         }
+
         for is_copied in [false, true] {
             let not_started = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
             assert_eq!(not_started.share(&table("app", "t")), Err(&two));

@@ -60,6 +60,7 @@ impl Stored<'_> {
                 && row.from_sequence_number <= self.low_watermark
                 && !is_detached()
         });
+
         rows.into_keys().collect()
     }
 }
@@ -90,6 +91,7 @@ impl FirstEvents {
             | Body::DropIndex { .. }
             | Body::Head => false,
         };
+
         let unless_guarded = |shown| if is_guarded { Existence::MayExist } else { shown };
         for piece in pieces {
             let shown = match piece.kind() {
@@ -100,8 +102,10 @@ impl FirstEvents {
             if let Some((schema, shown)) = piece.database().zip(shown) {
                 self.schemas.entry(schema.to_owned()).or_insert(shown);
             }
+
             let own = piece.target();
             let new_name = piece.renamed_to();
+
             // RENAME TABLE also renames views, which are not listed.
             if own
                 .as_ref()
@@ -110,6 +114,7 @@ impl FirstEvents {
             {
                 continue;
             }
+
             for table in changed_tables(piece) {
                 // A name that a CREATE or RENAME introduces did not exist before (`Gone`).
                 let is_new = match own.as_ref() == Some(&table) {
@@ -146,6 +151,7 @@ impl FirstEvents {
         let spelling = Spelling::new(config);
         let any_case = Spelling::with_case(false);
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
+
         let known = newest(spelling, stored.table_defs);
         let gone = stored.seem_gone(spelling);
         let in_target: BTreeSet<TableName> =
@@ -157,15 +163,18 @@ impl FirstEvents {
                 .is_some_and(|target| in_target.contains(&any_case.of_table(&target))),
             Existence::Gone | Existence::RowsLeft => false,
         };
+
         let row = |(table, existence)| {
             // A correction must supersede the entry that says gone. Other entries apply from the
             // start.
             let from = if gone.contains(&table) { stored.low_watermark } else { SequenceNumber(0) };
             StoredTableDef::without_table_def(table, from, existence)
         };
+
         let is_open = |table: &TableName| !known.contains_key(table) || gone.contains(table);
         let unknown =
             self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
+
         unknown.filter(is_needed).map(row).collect()
     }
 }
@@ -224,6 +233,7 @@ pub fn without_table_def(config: &Config, now: &[TableName], stored: Stored<'_>)
         // A table that a complete list does not name is created later.
         None => !config.merges.is_listed,
     };
+
     now.iter()
         .map(|table| spelling.of_table(table))
         .filter(|it| is_replicated(config, it) && is_there(it))

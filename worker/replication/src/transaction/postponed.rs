@@ -73,6 +73,7 @@ impl PostponedTransaction {
         let mut changes: Vec<RowChange> = Vec::with_capacity(known.len() + rows.len());
         let mut known = known.into_iter();
         let mut n_known = 0;
+
         // Restore the binlog order: `row.at` is the number of already computed changes that precede
         // the row.
         for row in rows {
@@ -81,9 +82,11 @@ impl PostponedTransaction {
             let made = mapping(&row).map_err(Error::Map).and_then(|mapping| row.change(&mapping));
             changes.push(made.map_err(|error| Box::new((Arc::clone(&row.routed), error)))?);
         }
+
         changes.extend(known);
         transaction.n_bytes = changes.iter().map(RowChange::n_bytes).sum();
         transaction.changes = changes;
+
         Ok(transaction)
     }
 }
@@ -126,12 +129,14 @@ impl PostponedTransactions {
             if tables.iter().any(|routed| self.first_of(&routed.target) != Some(number)) {
                 continue;
             }
+
             match tables.into_iter().find_map(|routed| obstacle(number, routed)) {
                 Some(Obstacle::Ddl(ddl)) => self.behind_ddl.entry(ddl).or_default().push(number),
                 Some(Obstacle::TableDef | Obstacle::Failure) => {}
                 None => ready.extend(self.take(number).map(|transaction| (number, transaction))),
             }
         }
+
         ready
     }
 
@@ -150,6 +155,7 @@ impl PostponedTransactions {
                 self.queues.remove(target);
             }
         }
+
         Some(transaction)
     }
 }

@@ -50,6 +50,7 @@ impl PostponedRow {
     pub(crate) fn change(&self, mapping: &Arc<Mapping>) -> Result<RowChange, Error> {
         let mut before = Vec::new();
         let mut after = Vec::new();
+
         // The row images may omit columns. Only now is it known whether the target needs one of
         // them.
         if let Some(column) =
@@ -57,12 +58,15 @@ impl PostponedRow {
         {
             return Err(Error::Decode(dm_binlog::Error::PartialImage { column }));
         }
+
         self.row.reader(&self.map.plan).next(&mut before, &mut after).map_err(Error::Decode)?;
+
         // MariaDB's hashes of long keys come after the columns.
         before.truncate(mapping.n_source_columns());
         after.truncate(mapping.n_source_columns());
         let change =
             mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after));
+
         Ok(change
             .map_err(Error::Map)?
             .with_children(self.children.clone())

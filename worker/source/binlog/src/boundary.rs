@@ -46,6 +46,7 @@ impl TransactionBoundary {
         if event.moves_position() {
             self.offset = event.header.end_offset(self.offset);
         }
+
         match &event.body {
             Body::Rotate(rotate) if !rotate.artificial => {
                 if let Ok(file) = rotate.file_name() {
@@ -84,6 +85,7 @@ impl TransactionBoundary {
             // both have the same flavor, because both come from this stream
             let _ = set.follow(&gtid);
         }
+
         self.end.position.offset = self.offset;
         self.standalone = false;
         self.in_rows = false;

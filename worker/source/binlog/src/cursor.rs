@@ -71,6 +71,7 @@ impl<'a> Cursor<'a> {
             254 => ahead.get_uint_le(8)?,
             251 | 255 => return None,
         };
+
         *self = ahead;
         Some(value)
     }
@@ -127,6 +128,7 @@ impl<'a> Cursor<'a> {
             self.u8(what)?;
             return self.u64(what);
         }
+
         let n = more as usize + 1;
         Ok(self.uint_le(n, what)? >> n)
     }
@@ -185,6 +187,7 @@ mod tests {
         ] {
             assert_eq!(Cursor::new(bytes).varlen("n").unwrap(), value, "{bytes:?}");
         }
+
         assert_eq!(Cursor::new(&[0b100]).varlen_signed("n").unwrap(), 1);
         assert_eq!(Cursor::new(&[0b110]).varlen_signed("n").unwrap(), -2);
     }

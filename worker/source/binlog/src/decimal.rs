@@ -22,6 +22,7 @@ pub(crate) fn read_decimal(
     let whole = precision.checked_sub(scale).ok_or("its scale is larger than its precision")?;
     let first_digits = whole % DIGITS_PER_WORD;
     let whole_words = whole / DIGITS_PER_WORD;
+
     let scale_words = scale / DIGITS_PER_WORD;
     let last_digits = scale % DIGITS_PER_WORD;
     let n_bytes = BYTES_OF_DIGITS[first_digits]
@@ -40,6 +41,7 @@ pub(crate) fn read_decimal(
             sign_bit = 0;
             value = value << 8 | u32::from(byte);
         }
+
         if value < 10_u32.pow(digits as u32) {
             Ok(value)
         } else {
@@ -54,6 +56,7 @@ pub(crate) fn read_decimal(
         text[0] = b'-';
         len = 1;
     }
+
     let start = len;
     for (count, digits) in
         [(usize::from(first_digits > 0), first_digits), (whole_words, DIGITS_PER_WORD)]
@@ -70,19 +73,23 @@ pub(crate) fn read_decimal(
             }
         }
     }
+
     if len == start {
         push_digits(&mut text, &mut len, 0, 1)?;
     }
+
     if scale > 0 {
         *text.get_mut(len).ok_or(TOO_LONG)? = b'.';
         len += 1;
         for _ in 0..scale_words {
             push_digits(&mut text, &mut len, word(DIGITS_PER_WORD)?, DIGITS_PER_WORD)?;
         }
+
         if last_digits > 0 {
             push_digits(&mut text, &mut len, word(last_digits)?, last_digits)?;
         }
     }
+
     let mut decimal = DecimalText::new();
     match decimal.push(text.get(..len).unwrap_or_default()) {
         true => Ok(decimal),
@@ -103,6 +110,7 @@ fn push_digits(
         *digit = b'0' + (value % 10) as u8;
         value /= 10;
     }
+
     *len += digits;
     Ok(())
 }

@@ -61,6 +61,7 @@ impl Decoder {
             let limit = self.limits.event_bytes;
             return Err(Error::TooLarge { what: "a binlog event", size, limit });
         }
+
         if header.event_size as usize != raw.len() {
             return Err(if raw.len() < header.event_size as usize {
                 Error::Truncated { what: "its declared size" }
@@ -68,6 +69,7 @@ impl Decoder {
                 Error::Corrupt { what: "more bytes follow than the event size says" }
             });
         }
+
         if header.event_type == EventType::FORMAT_DESCRIPTION {
             let description = FormatDescription::read(&header, raw)?;
             self.format = Some(EventFormat {
@@ -77,6 +79,7 @@ impl Decoder {
             });
             return Ok(Event { header, body: Body::FormatDescription(description) });
         }
+
         let covered = match self.checksum() {
             Some(ChecksumAlgorithm::Crc32) => frame::verify(&header, raw)?,
             Some(ChecksumAlgorithm::None) => raw,
@@ -85,6 +88,7 @@ impl Decoder {
             }
             None => raw,
         };
+
         self.body(header, covered)
     }
 
@@ -116,6 +120,7 @@ impl Decoder {
         header.event_size = covered.len() as u32;
         events.extend_from_slice(&header.to_bytes());
         events.extend_from_slice(body);
+
         Ok(())
     }
 
@@ -128,6 +133,7 @@ impl Decoder {
                 what: "the size of an event inside a transaction payload",
             });
         }
+
         header.log_pos = payload.log_pos;
         if matches!(
             header.event_type,
@@ -137,12 +143,14 @@ impl Decoder {
                 what: "an event inside a transaction payload that cannot be there",
             });
         }
+
         self.body(header, raw)
     }
 
     fn body<'a>(&self, header: Header, covered: &'a [u8]) -> Result<Event<'a>, Error> {
         let mut cursor = Cursor::new(covered);
         cursor.take(Header::BYTES, "the event header")?;
+
         let context = DecodeContext {
             flavor: self.flavor,
             limits: self.limits,
@@ -152,6 +160,7 @@ impl Decoder {
                 .is_some_and(|format| format.table_map_short_ids),
             rows_v1_short_ids: self.format.as_ref().is_some_and(|format| format.rows_v1_short_ids),
         };
+
         Ok(Event { header, body: Body::read(&header, cursor, &context)? })
     }
 }

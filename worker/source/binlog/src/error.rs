@@ -13,6 +13,7 @@ const GET_EVENT: Code = Code::new(
     Level::High,
     "Please check the binlog file with `mysqlbinlog` at the position given in the message.",
 );
+
 const CHECKSUM: Code = Code::new(
     60300,
     Class::SyncUnit,
@@ -21,6 +22,7 @@ const CHECKSUM: Code = Code::new(
     "Resume the task to fetch the event again; if it fails again, check the source's binlog file \
      with `mysqlbinlog --verify-binlog-checksum`.",
 );
+
 const COLUMN_NOT_LOGGED: Code = Code::new(
     11126,
     Class::BinlogOp,
@@ -29,6 +31,7 @@ const COLUMN_NOT_LOGGED: Code = Code::new(
     "Please check whether all columns are logged in the binlog: set `binlog_row_image=FULL` on the \
      source, for running sessions too.",
 );
+
 const UNSUPPORTED_COLUMN: Code = Code::new(
     60301,
     Class::SyncUnit,
@@ -36,6 +39,7 @@ const UNSUPPORTED_COLUMN: Code = Code::new(
     Level::High,
     "Filter the table, or change the column's type on the source.",
 );
+
 const TOO_LARGE: Code = Code::new(
     60302,
     Class::SyncUnit,

@@ -101,11 +101,13 @@ impl<'a> Body<'a> {
         context: &DecodeContext,
     ) -> Result<Self, Error> {
         const FIRST_OF_MARIADB: u8 = 160;
+
         let event_type = header.event_type;
         let unknown = Self::Unknown { event_type, ignorable: header.is_ignorable() };
         if event_type.0 >= FIRST_OF_MARIADB && context.flavor != Flavor::MariaDb {
             return Ok(unknown);
         }
+
         Ok(match event_type {
             EventType::ROTATE => Self::Rotate(Rotate::read(header, cursor)?),
             EventType::STOP => Self::Stop,

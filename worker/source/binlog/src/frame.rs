@@ -150,6 +150,7 @@ impl Header {
         if (header.event_size as usize) < Self::BYTES {
             return Err(Error::Corrupt { what: "the event size is smaller than a header" });
         }
+
         Ok(header)
     }
 
@@ -179,7 +180,9 @@ impl Header {
         if self.log_pos == 0 || self.is_artificial() {
             return previous_end;
         }
+
         let candidate = (previous_end & !u64::from(u32::MAX)) | u64::from(self.log_pos);
+
         // An event is smaller than 4 GiB, so the value has wrapped around once at most. A position
         // slightly before the previous one means that the event is read again, not a wrap.
         let wraps = candidate < previous_end && previous_end - candidate > u64::from(u32::MAX / 2);
@@ -202,6 +205,7 @@ pub fn assemble(
     raw.reserve(Header::BYTES + data.len() + 1 + CHECKSUM_BYTES);
     raw.extend_from_slice(&header.to_bytes());
     raw.extend_from_slice(data);
+
     if header.event_type == EventType::FORMAT_DESCRIPTION {
         raw.extend(algorithm);
     }
@@ -222,6 +226,7 @@ pub fn event_len(buffer: &[u8]) -> Result<Option<usize>, Error> {
 /// as not set, as servers compute it.
 pub(crate) fn crc32(event_type: EventType, covered: &[u8]) -> u32 {
     const FLAGS_AT: usize = 17;
+
     let mut hasher = crc32fast::Hasher::new();
     match covered.split_at_checked(FLAGS_AT) {
         Some((before, [flags, after @ ..])) if event_type == EventType::FORMAT_DESCRIPTION => {
@@ -231,6 +236,7 @@ pub(crate) fn crc32(event_type: EventType, covered: &[u8]) -> u32 {
         }
         _ => hasher.update(covered),
     }
+
     hasher.finalize()
 }
 
@@ -249,6 +255,7 @@ pub(crate) fn verify<'a>(header: &Header, raw: &'a [u8]) -> Result<&'a [u8], Err
             computed,
         });
     }
+
     Ok(covered)
 }
 

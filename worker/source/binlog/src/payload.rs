@@ -34,15 +34,18 @@ impl<'a> TransactionPayload<'a> {
         const UNCOMPRESSED_BYTES: u64 = 3;
         const ZSTD: u64 = 0;
         const NO_COMPRESSION: u64 = 255;
+
         let what = "a transaction payload event";
         let mut size = None;
         let mut method = None;
         let mut uncompressed_bytes = None;
+
         loop {
             let field = cursor.packed(what)?;
             if field == END {
                 break;
             }
+
             let mut value = Cursor::new(cursor.packed_bytes(what)?);
             match field {
                 PAYLOAD_BYTES => size = Some(value.packed_len(what)?),
@@ -51,6 +54,7 @@ impl<'a> TransactionPayload<'a> {
                 _ => {}
             }
         }
+
         let compression = match method {
             Some(ZSTD) => Compression::Zstd,
             Some(NO_COMPRESSION) => Compression::None,
@@ -61,10 +65,12 @@ impl<'a> TransactionPayload<'a> {
                 });
             }
         };
+
         let data = match size {
             Some(size) => cursor.take(size, what)?,
             None => cursor.take_rest(),
         };
+
         Ok(Self { compression, uncompressed_bytes, data })
     }
 
@@ -186,6 +192,7 @@ impl<'a> InnerEvents<'a> {
         if got == 0 {
             return Ok(None);
         }
+
         let header = Header::read(&self.raw)?;
         let size = u64::from(header.event_size);
         if size > self.limit {
@@ -195,10 +202,12 @@ impl<'a> InnerEvents<'a> {
                 limit: self.limit,
             });
         }
+
         let body = size - Header::BYTES as u64;
         if self.fill(body)? < body {
             return Err(Error::Truncated { what: "a transaction payload" });
         }
+
         Ok(Some(&self.raw))
     }
 
@@ -222,15 +231,18 @@ pub(crate) fn unpack_mariadb(
 ) -> Result<Vec<u8>, Error> {
     const MARK: u8 = 0x80;
     const ZLIB: u8 = 0;
+
     let mut cursor = Cursor::new(packed);
     let head = cursor.u8(what)?;
     if head & MARK == 0 {
         return Err(Error::Corrupt { what });
     }
+
     let method = (head & 0x70) >> 4;
     if method != ZLIB {
         return Err(Error::Compression { what, method: u64::from(method) });
     }
+
     let n = usize::from(head & 0x07);
     let size = cursor.get_uint_be(n).ok_or(Error::Truncated { what })?;
     unpack(flate2::read::ZlibDecoder::new(cursor.rest()), size, what, limit)
@@ -246,13 +258,16 @@ pub(crate) fn unpack(
     if size > limit {
         return Err(Error::TooLarge { what, size, limit });
     }
+
     let mut unpacked = Vec::new();
     reader
         .take(size + 1)
         .read_to_end(&mut unpacked)
         .map_err(|source| Error::Decompress { what, source })?;
+
     if unpacked.len() as u64 != size {
         return Err(Error::Corrupt { what });
     }
+
     Ok(unpacked)
 }

@@ -82,6 +82,7 @@ impl<'a> Rows<'a> {
         context: &DecodeContext,
     ) -> Result<Option<Self>, Error> {
         use RowsKind::{Delete, Insert, Update};
+
         let what = "a rows event";
         let (kind, version, compressed) = match event_type {
             EventType::WRITE_ROWS_V1 => (Insert, 1, false),
@@ -98,9 +99,11 @@ impl<'a> Rows<'a> {
             EventType::DELETE_ROWS_COMPRESSED => (Delete, 2, true),
             _ => return Ok(None),
         };
+
         let short_id = version == 1 && context.rows_v1_short_ids;
         let table_id = cursor.uint_le(if short_id { 4 } else { 6 }, what)?;
         let flags = cursor.u16(what)?;
+
         if version == 2 {
             // NDB's and partitioning's extra data, with a length that counts itself.
             let len = usize::from(cursor.u16(what)?).checked_sub(2);
@@ -109,6 +112,7 @@ impl<'a> Rows<'a> {
                 what,
             )?;
         }
+
         let n_columns = cursor.packed_len(what)?;
         let present = |cursor: &mut Cursor<'a>| -> Result<Present<'a>, Error> {
             Ok(Present { bitmap: cursor.take(n_columns.div_ceil(8), what)?, n_columns })
@@ -118,6 +122,7 @@ impl<'a> Rows<'a> {
             Update => (Some(present(&mut cursor)?), Some(present(&mut cursor)?)),
             Delete => (Some(present(&mut cursor)?), None),
         };
+
         let data = cursor.take_rest();
         let unpacked_bytes = context.limits.unpacked_bytes;
         let data = if compressed && !data.is_empty() {
@@ -126,6 +131,7 @@ impl<'a> Rows<'a> {
             Cow::Borrowed(data)
         };
         let partial_json = event_type == EventType::PARTIAL_UPDATE_ROWS;
+
         Ok(Some(Self {
             kind,
             table_id,
@@ -175,12 +181,14 @@ impl<'a> Rows<'a> {
         if self.n_columns != plan.n_columns() {
             return Err(Error::Width { expected: plan.n_columns(), found: self.n_columns });
         }
+
         let images = [self.before, self.after];
         if let Some(column) =
             images.iter().flatten().flat_map(Present::missing).find(|column| !is_spare(*column))
         {
             return Err(Error::PartialImage { column });
         }
+
         let images = images.map(|image| image.filter(|image| !image.is_full()));
         Ok(RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes)
             .with_partial(images))

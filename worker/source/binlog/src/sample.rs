@@ -16,11 +16,13 @@ pub(crate) fn raw(event_type: EventType, flags: u16, body: &[u8], checksum: bool
         log_pos: 1000,
         flags,
     };
+
     let mut raw = header.to_bytes().to_vec();
     raw.extend(body);
     if checksum {
         raw.extend(crc32fast::hash(&raw).to_le_bytes());
     }
+
     raw
 }
 
@@ -33,6 +35,7 @@ pub(crate) fn format_description(server_version: &str, algorithm: u8) -> Vec<u8>
     body.push(19);
     body.extend([8; 42]);
     body.push(algorithm);
+
     raw(EventType::FORMAT_DESCRIPTION, 0, &body, true)
 }
 

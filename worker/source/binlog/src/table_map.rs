@@ -44,16 +44,19 @@ impl<'a> TableMap<'a> {
         let table_id = cursor.uint_le(if short_id { 4 } else { 6 }, what)?;
         let flags = cursor.u16(what)?;
         let content = cursor.rest();
+
         let schema = name(&mut cursor)?;
         let table = name(&mut cursor)?;
         let n_columns = cursor.packed_len(what)?;
         if n_columns > Self::MAX_COLUMNS {
             return Err(Error::Corrupt { what: "the number of columns of a table map" });
         }
+
         let types = cursor.take(n_columns, what)?;
         let type_metadata = cursor.packed_bytes(what)?;
         let nullable = cursor.take(n_columns.div_ceil(8), what)?;
         let optional = cursor.take_rest();
+
         Ok(Self {
             table_id,
             flags,
@@ -94,6 +97,7 @@ impl<'a> TableMap<'a> {
                 }
             }
         }
+
         Ok(columns)
     }
 

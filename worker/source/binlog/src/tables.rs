@@ -47,6 +47,7 @@ impl Tables {
         {
             return Ok(Arc::clone(table));
         }
+
         let columns = map.columns()?;
         let table = Arc::new(MappedTable {
             schema: map.schema.to_owned(),
@@ -58,6 +59,7 @@ impl Tables {
             content: map.content.to_vec(),
         });
         self.by_id.insert(map.table_id, Arc::clone(&table));
+
         Ok(table)
     }
 

@@ -25,6 +25,7 @@ fn frames(file: &[u8]) -> Vec<&[u8]> {
         frames.push(frame);
         rest = after;
     }
+
     frames
 }
 
@@ -34,6 +35,7 @@ fn decode_all(flavor: Flavor, file: &[u8], mut each: impl FnMut(&Event<'_>)) {
     for frame in frames(file) {
         let event = decoder.decode(frame).unwrap();
         each(&event);
+
         if let Body::TransactionPayload(payload) = &event.body {
             let mut inner = payload.events(DecodeLimits::default()).unwrap();
             let mut bytes = 0;
@@ -113,12 +115,14 @@ fn replay(flavor: Flavor, file: &[u8], table_name: &str) -> (Shown, Vec<String>)
                 assert!(rows.image_is_full());
                 apply(rows, &table, &mut rows_by_id);
             }
+
             if rows.is_statement_end() {
                 tables.statement_end();
             }
         }
         _ => {}
     });
+
     (rows_by_id, names)
 }
 
@@ -130,10 +134,12 @@ fn apply(rows: &dm_binlog::Rows<'_>, table: &MappedTable, rows_by_id: &mut Shown
     let show = |values: &[Value<'_>]| -> Vec<String> {
         values.iter().enumerate().map(|(column, value)| shown(value, unsigned(column))).collect()
     };
+
     let id = |values: &[Value<'_>]| match values.first() {
         Some(Value::Int { value, .. }) => *value,
         other => panic!("the first column is no id but {other:?}"),
     };
+
     let mut before = Vec::new();
     let mut after = Vec::new();
     let mut reader = rows.reader(&table.plan).unwrap();
@@ -160,6 +166,7 @@ fn compare(flavor: Flavor, name: &str) {
     let expected = String::from_utf8(testdata(&format!("{name}.rows"))).unwrap();
     let mut wrong = String::new();
     assert_eq!(rows.len(), expected.lines().count());
+
     for (line, row) in expected.lines().zip(rows.values()) {
         let fields: Vec<&str> = line.split('\t').collect();
         assert_eq!(fields.len(), row.len(), "row {}", row[0]);
@@ -169,6 +176,7 @@ fn compare(flavor: Flavor, name: &str) {
             }
         }
     }
+
     assert!(wrong.is_empty(), "{wrong}");
 }
 
@@ -209,9 +217,11 @@ fn list(flavor: Flavor, name: &str) -> String {
                 let zone = status.time_zone.map(text);
                 let checks = status.foreign_key_checks();
                 assert_eq!(status.unread_from, None);
+
                 let begin = if query.is_begin() { " begin" } else { "" };
                 let commit = if query.is_commit() { " commit" } else { "" };
                 let charset = status.charset.map(|charset| charset.client);
+
                 format!(
                     "[{}] zone {zone:?} fk {checks:?} charset {charset:?}{begin}{commit} {}",
                     query.schema,
@@ -225,6 +235,7 @@ fn list(flavor: Flavor, name: &str) -> String {
                     gtid.original_commit_micros
                         .is_some_and(|micros| micros > 1_700_000_000_000_000)
                 );
+
                 let clock = (gtid.last_committed, gtid.sequence_number);
                 format!("uuid:{}:{} clock {clock:?} bytes {length:?}", id.sid.tag, id.number)
             }
@@ -263,8 +274,10 @@ fn list(flavor: Flavor, name: &str) -> String {
             Body::StatementInput | Body::Xid(_) | Body::Stop => String::new(),
             other => format!("{other:?}"),
         };
+
         writeln!(lines, "{} {}{mark} {detail}", end, event.header.event_type).unwrap();
     });
+
     lines.lines().map(str::trim_end).collect::<Vec<_>>().join("\n") + "\n"
 }
 

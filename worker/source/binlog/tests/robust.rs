@@ -24,10 +24,12 @@ fn recorded(name: &str) -> Vec<Vec<u8>> {
     let file = std::fs::read(path).expect("recorded");
     let mut rest = &file[4..];
     let mut events = Vec::new();
+
     while !rest.is_empty() {
         let mut header = Header::read(rest).expect("recorded");
         let (event, after) = rest.split_at(header.event_size as usize);
         rest = after;
+
         if header.event_type == EventType::FORMAT_DESCRIPTION {
             let mut event = event.to_vec();
             let algorithm_at = event.len() - 5;
@@ -35,12 +37,15 @@ fn recorded(name: &str) -> Vec<Vec<u8>> {
             events.push(event);
             continue;
         }
+
         let body = &event[Header::BYTES..event.len() - 4];
         header.event_size -= 4;
+
         let mut event = Vec::new();
         dm_binlog::frame::assemble(&mut event, &header, body, None, None);
         events.push(event);
     }
+
     events
 }
 
@@ -72,6 +77,7 @@ fn every_event_cut_off_anywhere_is_an_error_or_smaller_and_never_a_panic() {
                     exhaust(&mut decoder.clone(), &mut tables.clone(), &cut);
                 }
             }
+
             exhaust(&mut decoder, &mut tables, &event);
         }
     }
@@ -104,6 +110,7 @@ proptest! {
             log_pos: 9,
             flags,
         };
+
         let mut raw = header.to_bytes().to_vec();
         raw.extend(body);
         exhaust(&mut Decoder::with_limits(flavor, LIMITS), &mut Tables::new(), &raw);

@@ -10,6 +10,7 @@ use mysql_async::{Conn, prelude::Queryable};
 const FULL_NAMES: &str = "SELECT id, full_collation_name \
                           FROM information_schema.collation_character_set_applicability \
                           WHERE id IS NOT NULL AND full_collation_name IS NOT NULL";
+
 const NAMES: &str =
     "SELECT id, collation_name FROM information_schema.collations WHERE id IS NOT NULL";
 const OF_UTF8MB4: &str = "SELECT default_collate_name FROM information_schema.character_sets \
@@ -30,6 +31,7 @@ pub async fn read(conn: &mut Conn) -> dm_mysql::Result<SourceCharsets> {
         }
         Err(error) => return Err(failed(FULL_NAMES)(error)),
     };
+
     let utf8mb4: Option<String> = conn.query_first(OF_UTF8MB4).await.map_err(failed(OF_UTF8MB4))?;
     let schemas: Vec<(String, String, String)> =
         conn.query(SCHEMAS).await.map_err(failed(SCHEMAS))?;
@@ -38,6 +40,7 @@ pub async fn read(conn: &mut Conn) -> dm_mysql::Result<SourceCharsets> {
     });
     let collations =
         names.into_iter().filter_map(|(id, name)| Some((u16::try_from(id).ok()?, name)));
+
     Ok(SourceCharsets {
         collations: Arc::new(collations.collect()),
         utf8mb4,

@@ -111,26 +111,31 @@ impl DdlWatch {
     pub async fn catch_up(&self) -> Result<LoggedDdl<'_>, Report> {
         let end = Box::pin(self.end_of_log()).await?;
         let mut scanned = self.scanned.clone();
+
         // The wait fails if the reader has ended, which the check below reports.
         drop(scanned.wait_for(|scanned| scanned.until.has_reached(&end)).await);
         let Scanned { until, error, .. } = &*self.scanned.borrow();
         if until.has_reached(&end) {
             return Ok(LoggedDdl(&self.scanned));
         }
+
         Err(error.clone().unwrap_or_else(stream_ended))
     }
 
     async fn end_of_log(&self) -> Result<BinlogPosition, Report> {
         let called_at = Instant::now();
         let mut end = self.end.lock().await;
+
         // Callers that have queued for the connection share the next answer.
         if let Some((_, position)) =
             end.answer.as_ref().filter(|(asked_at, _)| *asked_at > called_at)
         {
             return Ok(position.clone());
         }
+
         let asked_at = Instant::now();
         let mut answered = None;
+
         // The server may have closed the connection during a long scan.
         if let Some((mut conn, facts)) = end.idle.take() {
             answered = schema::binlog_end_position(&mut conn, &facts)
@@ -138,6 +143,7 @@ impl DdlWatch {
                 .ok()
                 .map(|position| (position, conn, facts));
         }
+
         let (position, conn, facts) = match answered {
             Some(answered) => answered,
             None => {
@@ -149,10 +155,12 @@ impl DdlWatch {
                 )
             }
         };
+
         let position = position.ok_or_else(|| {
             Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position")
         })?;
         *end = EndOfLog { idle: Some((conn, facts)), answer: Some((asked_at, position.clone())) };
+
         Ok(position)
     }
 }
@@ -175,9 +183,11 @@ async fn follow(server: Server, scanned: watch::Sender<Scanned>) {
         let error = Box::pin(scan(&server, &scanned)).await.err().unwrap_or_else(stream_ended);
         debug!(%error, "the search for DDL after the read view is interrupted");
         n_failures = if since.elapsed() > STEADY { 1 } else { n_failures + 1 };
+
         if n_failures == MAX_FAILURES {
             return scanned.send_modify(|scanned| scanned.error = Some(error));
         }
+
         sleep(PAUSE_AFTER_FAILURE).await;
     }
 }
@@ -190,6 +200,7 @@ async fn scan(server: &Server, scanned: &watch::Sender<Scanned>) -> Result<(), R
     let opened = Dump::new(&server.connector, &facts, SILENCE)
         .open(&DumpStart::Position { file, offset })
         .await;
+
     let mut events =
         opened.map_err(|error| error.into_cause().map_or_else(other_server, of_ours))?;
     let mut decoder = Decoder::new(facts.flavor);
@@ -198,11 +209,13 @@ async fn scan(server: &Server, scanned: &watch::Sender<Scanned>) -> Result<(), R
         version: Some(facts.version_in_comments()),
         ..ParseContext::default()
     };
+
     while let Some(raw) = events.next().await.map_err(|error| of_library(&error))? {
         let mut read = Ok(());
         scanned.send_modify(|scanned| read = scanned.read(&raw, &mut decoder, context));
         read.map_err(|error| Report::of(&error, Retry::Never))?;
     }
+
     Ok(())
 }
 
@@ -223,6 +236,7 @@ impl Scanned {
                 | EventType::QUERY
                 | EventType::QUERY_COMPRESSED
         );
+
         if is_needed {
             match &decoder.decode(raw)?.body {
                 Body::Rotate(rotate) => {
@@ -240,7 +254,9 @@ impl Scanned {
                 _ => {}
             }
         }
+
         self.until.offset = self.until.offset.max(header.end_offset(self.until.offset));
+
         Ok(())
     }
 }

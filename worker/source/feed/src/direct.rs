@@ -68,12 +68,14 @@ impl<'a> Dump<'a> {
             self.heartbeat.as_nanos()
         );
         replica.execute(&sql).await.map_err(OpenError::Request)?;
+
         if self.flavor == Flavor::MariaDb {
             replica.prepare_mariadb(self.mariadb_gtids).await.map_err(OpenError::Request)?;
         } else if let Some(uuid) = self.replica_uuid {
             let sql = format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'");
             replica.execute(&sql).await.map_err(OpenError::Request)?;
         }
+
         replica.dump(self.server_id, start).await.map_err(OpenError::Request)
     }
 
@@ -110,20 +112,24 @@ pub async fn created_at(
     file: &str,
 ) -> dm_mysql::Result<Option<u64>> {
     const SILENCE: Duration = Duration::from_secs(10);
+
     let dump = Dump {
         server_id,
         heartbeat: Duration::from_millis(100),
         ..Dump::new(source, facts, SILENCE)
     };
+
     let start = DumpStart::Position { file: file.to_owned(), offset: BinlogPosition::FIRST_OFFSET };
     let mut events = match dump.open(&start).await {
         Ok(events) => events,
         Err(error) => return error.into_cause().map_or(Ok(None), Err),
     };
+
     let failed =
         |source| dm_mysql::Error::Query { doing: "read the first event of a binlog file", source };
     let _artificial_rotate = events.next().await.map_err(failed)?;
     let event = events.next().await.map_err(failed)?;
+
     Ok(event.and_then(|event| {
         event.first_chunk().map(|timestamp| u32::from_le_bytes(*timestamp).into())
     }))

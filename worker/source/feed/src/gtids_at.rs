@@ -27,9 +27,11 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
     if end.is_before(position) || !source.facts.has_gtid() {
         return Ok(None);
     }
+
     let mut events = open(source, &position.file);
     let mut decoder = Decoder::new(source.flavor);
     let mut boundary = TransactionBoundary::new(source.flavor, &position.file);
+
     loop {
         let here = BinlogPosition::new(boundary.end.position.file.clone(), boundary.offset);
         if !here.is_before(position) && boundary.current.is_some() {
@@ -39,6 +41,7 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
             break;
         }
         let NextEvent::Event(raw) = next(&mut events).await? else { return Ok(None) };
+
         let event = decoder.decode(&raw).map_err(undecodable)?;
         match &event.body {
             // everything was read
@@ -49,12 +52,14 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
             _ => boundary.pass(&event),
         }
     }
+
     // The source may have purged transactions after a position that the relay log has.
     let relayed = source
         .relay
         .as_ref()
         .and_then(|it| it.purged_before(&source.facts.server_uuid, &position.file));
     let purged = relayed.unwrap_or(purged);
+
     Ok(boundary.end.gtid.map(|mut set| {
         set.union(&purged);
         set

@@ -124,14 +124,17 @@ pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFutu
                 .await;
             forward(stream, &request.is_relayed, &events).await
         };
+
         let ended = tokio::select! {
             biased;
             () = events.closed() => return,
             ended = stream => ended,
         };
         let Err(report) = ended else { return };
+
         // What the source lacks may be in the relay log that could not be read.
         let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
+
         // the driver may have ended already
         let _ = events.send(FromSource::Ended(report)).await;
     })
@@ -147,6 +150,7 @@ async fn forward(
     loop {
         let raw = stream.next().await?;
         is_relayed.store(stream.is_relayed(), Ordering::Relaxed);
+
         let mut n_bytes = raw.len();
         let mut arrived = vec![raw];
         while n_bytes < MESSAGE_BYTES
@@ -155,7 +159,9 @@ async fn forward(
             n_bytes += raw.len();
             arrived.push(raw);
         }
+
         let share = u32::try_from(n_bytes).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES);
+
         // the semaphore is never closed
         let Ok(permit) = Arc::clone(&room).acquire_many_owned(share).await else { return Ok(()) };
         if events.send(FromSource::Events(arrived, permit)).await.is_err() {
@@ -183,6 +189,7 @@ async fn open(
         }
         opened => *relay_error = opened.err(),
     }
+
     if request.server.as_ref().is_some_and(|server| *server != found.server_uuid) {
         return Err(failed(
             "the source is another server than before",
@@ -190,6 +197,7 @@ async fn open(
             Retry::Backoff,
         ));
     }
+
     let events = timeout(OPEN_LIMIT, dump(request, &found)).await.map_err(late)??;
     Ok((Stream::Direct(events), found.server_uuid))
 }
@@ -204,6 +212,7 @@ async fn open_relay(
             .open_at(request.server.as_deref().unwrap_or(current), &request.location.position)
             .await;
     };
+
     match relay.open_former(current, gtids).await? {
         Some(reader) => Ok(Some(reader)),
         None => relay.open_after(current, gtids).await,
@@ -218,6 +227,7 @@ async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
         let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
+
     let _ = conn.disconnect().await;
     Ok(found)
 }
@@ -232,6 +242,7 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Re
         server = %found.server_uuid,
         "opening the binlog stream"
     );
+
     let position = &request.location.position;
     let begin = match (&request.location.gtid, by_gtid) {
         (Some(GtidSet::MySql(set)), true) => DumpStart::Gtids(sids(set)?),
@@ -244,6 +255,7 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Re
             DumpStart::Position { file: position.file.clone(), offset: position.offset }
         }
     };
+
     let dump = Dump {
         flavor: request.flavor,
         heartbeat: HEARTBEAT,
@@ -252,6 +264,7 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Re
         mariadb_gtids: request.location.mariadb_gtids().filter(|_| by_gtid),
         ..Dump::new(&request.source, found, SILENCE)
     };
+
     dump.open(&begin).await.map_err(|error| match error {
         OpenError::Connect(error) => of_ours(error),
         OpenError::Request(error) => of_library(&error),
@@ -274,6 +287,7 @@ fn sids(set: &mysql::Set) -> Result<Vec<Sid<'static>>, Report> {
             Some(_) | None => all.push((sid.clone(), vec![interval])),
         }
     }
+
     all.into_iter()
         .map(|(sid, intervals)| {
             let uuid =
@@ -285,6 +299,7 @@ fn sids(set: &mysql::Set) -> Result<Vec<Sid<'static>>, Report> {
                         .map_err(|_| bad("a tag is not valid"))?,
                 );
             }
+
             Ok(one)
         })
         .collect()
@@ -306,6 +321,7 @@ mod tests {
             password: dm_config::db::Password::default(),
             ..Default::default()
         };
+
         let request = BinlogRequest {
             source: Connector::new(&config, Purpose::Check),
             flavor: Flavor::MySql,
@@ -318,6 +334,7 @@ mod tests {
             server: None,
             is_relayed: Arc::default(),
         };
+
         let (events, driver) = mpsc::channel(1);
         drop(driver);
         assert!(read(request, events).now_or_never().is_some());
@@ -339,6 +356,7 @@ mod tests {
         };
         let id = of(101, "c", "t", 1);
         assert_eq!(id, of(101, "c", "t", 1));
+
         for other in [
             of(101, "c", "u", 1),
             of(101, "d", "t", 1),
@@ -347,6 +365,7 @@ mod tests {
         ] {
             assert_ne!(id, other);
         }
+
         assert!(id >= FIRST_SERVER_ID);
     }
 

@@ -74,6 +74,7 @@ impl LogEnd {
         let connector = source.connector.for_purpose(Purpose::Check);
         let facts = &source.facts;
         let key = (connector.config().clone(), facts.server_uuid.clone(), facts.has_gtid());
+
         Self {
             polled: POLLS.subscribe(key, |publisher| poll(connector, facts.clone(), publisher)),
             began_at,
@@ -95,11 +96,13 @@ impl LogEnd {
             polled.end.clone()
         };
         let Some(relay) = self.relay.as_ref().filter(|_| !end.files.is_empty()) else { return end };
+
         if !Arc::ptr_eq(&end.files, &self.server_files) {
             let mut files = end.files.to_vec();
             relay.add_files(&self.server_uuid, &mut files);
             (self.server_files, self.all_files) = (Arc::clone(&end.files), Arc::new(files));
         }
+
         SourceEnd { files: Arc::clone(&self.all_files), ..end }
     }
 }
@@ -109,11 +112,13 @@ async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled
     let mut files = BinlogFiles::default();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = publisher.joined.notified() => {}
         }
+
         let asked_at = Some(Instant::now());
         let error = match timeout(LIMIT, ask(&source, &facts, &mut conn, &mut files)).await {
             Ok(Ok(end)) => {
@@ -123,9 +128,11 @@ async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled
             Ok(Err(error)) => error,
             Err(_) => dm_mysql::Error::Timeout { seconds: LIMIT.as_secs() },
         };
+
         // it may be in the middle of an answer
         drop(conn.take());
         debug!(%error, "the source does not report the end of its binlog");
+
         let report = Report::of(&error, error.retry());
         publisher.values.send_modify(|polled| {
             if polled.end.error.is_none() {
@@ -163,11 +170,13 @@ async fn ask(
         Some(conn) => conn,
         None => conn.insert(source.connect().await?),
     };
+
     let before = clock::wall();
     let time: Option<f64> = conn
         .query_first("SELECT UNIX_TIMESTAMP(NOW(6)) + 0e0")
         .await
         .map_err(|source| dm_mysql::Error::Query { doing: "read the source's clock", source })?;
+
     let answered_at = clock::wall();
     let theirs = time.map(|seconds| (seconds * 1_000.0) as i64);
     let clock_ahead_ms = theirs.map_or(0, |theirs| theirs - (before.0 + answered_at.0) / 2);
@@ -176,6 +185,7 @@ async fn ask(
         files.known = Arc::new(schema::binary_logs(conn).await?);
         files.asked_at = Some(Instant::now());
     }
+
     Ok(SourceEnd {
         location,
         clock_ahead_ms,

@@ -14,6 +14,7 @@ const GET_EVENT: Code = Code::new(
      and whether it still exists on the source. If a relay log has it, run `start-relay`, \
      or `transfer-source` to the worker that wrote it, then `resume-task`.",
 );
+
 /// The same code when the binlog is not at fault.
 const CONNECTION_LOST: Code = Code {
     workaround: "The connection to the source was lost or silent, and the task reconnects \

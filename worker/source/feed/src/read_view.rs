@@ -71,6 +71,7 @@ pub async fn open(
         if let Some(view) = opened {
             return Ok(view);
         }
+
         lock.back_off().await;
     }
 }
@@ -87,10 +88,12 @@ async fn try_open(
     for _ in 0..n.max(1) {
         readers.push(reader(source).await?);
     }
+
     let server = one_server(&mut readers).await?;
     let view = |readers, location| {
         Some(ReadView { readers, server: server.server_uuid.clone(), location })
     };
+
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     let is_reported = facts.flavor == Flavor::MariaDb && facts.log_bin;
     if without_lock && is_reported {
@@ -106,6 +109,7 @@ async fn try_open(
             }
         }
     }
+
     let is_searched = without_lock
         && facts.flavor == Flavor::MySql
         && between_commits::is_provable(&mut readers[0], &server, lock.tables).await?;
@@ -113,6 +117,7 @@ async fn try_open(
         info!(%location, "consistent view without a lock");
         return Ok(view(readers, location));
     }
+
     if is_searched
         && consistency == SnapshotConsistency::Auto
         && let Some(location) =
@@ -121,7 +126,9 @@ async fn try_open(
         info!(%location, "consistent view during a pause of the writes");
         return Ok(view(readers, location));
     }
+
     roll_back(&mut readers).await?;
+
     let location = match lock.acquire(&mut readers[0], &server).await? {
         LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, &server).await {
             Err(error) if error.retry() == Retry::Backoff => {
@@ -147,6 +154,7 @@ async fn try_open(
             quiet(&mut readers, &server).await?.ok_or(Error::NoView(None))?
         }
     };
+
     info!(%location, "consistent view");
     Ok(view(readers, location))
 }
@@ -162,6 +170,7 @@ async fn begin_under_lock(
     let location = position(&mut locker, facts).await?;
     locker.query_drop("UNLOCK TABLES").await.map_err(Error::Read)?;
     set_savepoints(readers).await?;
+
     // If the connection does not close, the server ends it.
     let _ = locker.disconnect().await;
     Ok(location)
@@ -176,11 +185,13 @@ async fn one_server(conns: &mut [Conn]) -> Result<ServerFacts, Error> {
             return Err(Error::SeveralServers);
         }
     }
+
     Ok(server)
 }
 
 async fn reader(source: &Connector) -> Result<Conn, Error> {
     let mut conn = source.connect().await?;
+
     // A slow target must not end the readers, including those that wait for their turn.
     let settings = [
         // MariaDB releases metadata locks at a savepoint only in sessions that write no binlog.
@@ -198,9 +209,11 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
             Err(error) => return Err(Error::Read(error)),
         }
     }
+
     conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         .await
         .map_err(Error::Read)?;
+
     Ok(conn)
 }
 
@@ -238,6 +251,7 @@ async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
     if xa::prepared(&mut readers[0]).await?.map_or(n_before > 0, |names| !names.is_empty()) {
         return Ok(false);
     }
+
     begin(readers).await?;
     Ok(xa::n_commits(&mut readers[0]).await? == n_before)
 }
@@ -261,11 +275,13 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
 /// running.
 async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
+
     for _ in 0..TRIES {
         roll_back(readers).await?;
         if !begin_between_xa_commits(readers).await? {
             continue;
         }
+
         let mut positions = Vec::with_capacity(readers.len());
         for conn in readers.iter_mut() {
             let rows: Vec<(String, String)> = conn
@@ -277,14 +293,17 @@ async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Er
                     .find(|(key, _)| key.eq_ignore_ascii_case(name))
                     .map(|(_, value)| value.clone())
             };
+
             let file = value("binlog_snapshot_file").filter(|file| !file.is_empty());
             let offset = value("binlog_snapshot_position").and_then(|text| text.parse().ok());
             let (Some(file), Some(offset)) = (file, offset) else { return Ok(None) };
             positions.push(BinlogPosition { file, offset });
         }
+
         let (Some(first), Some(conn)) = (positions.first().cloned(), readers.first_mut()) else {
             return Ok(None);
         };
+
         if positions.iter().all(|position| *position == first) {
             let sql = format!(
                 "SELECT BINLOG_GTID_POS({}, {})",
@@ -294,10 +313,12 @@ async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Er
             let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::Read)?;
             let Some(text) = text.flatten() else { return Ok(None) };
             let Ok(set) = GtidSet::parse(Flavor::MariaDb, &text) else { return Ok(None) };
+
             set_savepoints(readers).await?;
             return Ok(Some(Location::new(first, Some(set))));
         }
     }
+
     Ok(None)
 }
 
@@ -308,14 +329,17 @@ async fn quiet(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Loca
         set_savepoints(readers).await?;
         return Ok(Some(Location::default()));
     }
+
     if server.flavor == Flavor::MySql {
         return between_commits::find(readers, server).await;
     }
+
     for _ in 0..QUIET_TRIES {
         if let Some(location) = reported_by_server(readers).await? {
             return Ok(Some(location));
         }
         tokio::time::sleep(PAUSE_BETWEEN_TRIES).await;
     }
+
     Ok(None)
 }

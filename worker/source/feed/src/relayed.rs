@@ -20,16 +20,22 @@ pub type Opening<'a> = BoxFuture<'a, Result<Option<Box<dyn RelayReader>>, Report
 pub trait RelayLog: std::fmt::Debug + Send + Sync {
     /// Waits until the files are known.
     fn ready(&self) -> BoxFuture<'_, Result<(), Report>>;
+
     /// Whether it is being written, and has reached this position.
     fn is_serving(&self, at: &BinlogPosition) -> bool;
+
     /// Adds its files of `server` to those of the source. Oldest first.
     fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>);
+
     /// A value of `gtid_purged` from when the source still had `file`.
     fn purged_before(&self, server: &str, file: &str) -> Option<GtidSet>;
+
     /// The events from a position of `server`.
     fn open_at<'a>(&'a self, server: &'a str, at: &'a BinlogPosition) -> Opening<'a>;
+
     /// The transactions after `gtids` in the files of the `current` server.
     fn open_after<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
+
     /// The transactions after `gtids` in a former server's files, as far as the `current` server
     /// has them too.
     fn open_former<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
@@ -39,13 +45,17 @@ pub trait RelayLog: std::fmt::Debug + Send + Sync {
 pub trait RelayReader: Send {
     /// The server to which the positions in the events refer.
     fn server(&self) -> &str;
+
     /// False while the events come directly from the source.
     fn is_local(&self) -> bool;
+
     /// Only a former server's stream ends. `if_missing` classifies the error for a file that nobody
     /// has. Not cancel safe.
     fn next(&mut self, if_missing: Retry) -> BoxFuture<'_, Result<Option<Vec<u8>>, Report>>;
+
     /// The next event, if it is available without waiting.
     fn try_next(&mut self) -> Option<Vec<u8>>;
+
     /// After the end of a former server's stream: the GTIDs with which to open the next one.
     fn into_gtids(self: Box<Self>) -> Option<GtidSet>;
 }

@@ -93,8 +93,10 @@ impl Source {
                 facts,
             )
         };
+
         let cluster = cluster.as_str();
         let second = format!("{cluster}/second");
+
         Ok(Self {
             flavor: config.flavor.unwrap_or(facts.flavor),
             by_gtid: config.enable_gtid,
@@ -135,6 +137,7 @@ impl Source {
             (source.server_id, source.replica_uuid) = ids(&self.replica_uuid);
             (source.second_server_id, source.second_replica_uuid) = ids(&self.second_replica_uuid);
         }
+
         source
     }
 
@@ -210,6 +213,7 @@ impl Source {
             status
         };
         let status = asked.await.map_err(of_ours)?;
+
         status.ok_or_else(|| {
             Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position")
         })
@@ -232,20 +236,24 @@ impl Source {
             let _ = conn.disconnect().await;
             Ok::<_, dm_mysql::Error>(answer)
         });
+
         let answer = LOG_FILES
             .get(self.connector.config().clone(), Duration::ZERO, ask)
             .await
             .map_err(of_ours)?;
+
         let (current, mut files) = Arc::unwrap_or_clone(answer);
         let server = self.server.as_ref().unwrap_or(&current);
         if *server != current {
             files.clear();
         }
+
         let on_server = files.iter().map(|file| file.name.clone()).collect();
         if let Some(relay) = &self.relay {
             let _reported_when_read = relay.ready().await;
             relay.add_files(server, &mut files);
         }
+
         Ok(LogListing { all: files.into_iter().map(|file| file.name).collect(), on_server })
     }
 }
@@ -255,6 +263,7 @@ async fn describe(source: &Connector) -> dm_mysql::Result<Description> {
     let facts = facts(&mut conn).await?;
     let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
     let charsets = charsets::read(&mut conn).await;
+
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
     Ok((Arc::new(capabilities?), charsets?, facts))

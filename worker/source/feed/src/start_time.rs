@@ -40,14 +40,17 @@ const TOO_LATE: Code = Code::new(
 /// The location of the first transaction that is not older than the given time.
 pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     let wanted = resolve_time(source, text).await?;
+
     // Without the relay log's files, the task would start too late.
     if let Some(relay) = &source.relay {
         relay.ready().await?;
     }
+
     let files = source.log_files().await?;
     let Some(first) = files.first() else {
         return Err(too_late("the source has no binlog files"));
     };
+
     // the newest file that begins before the start time; of two files that begin within the same
     // second, the first may contain it, too
     let mut low = 0;
@@ -60,9 +63,11 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
             high = middle
         }
     }
+
     if low == 0 && first_time(source, first).await? > wanted {
         warn!(file = %first, "the start time is before the oldest binlog file, starting there");
     }
+
     scan(source, &files[low], wanted).await
 }
 
@@ -84,6 +89,7 @@ async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report>
         }
         None => 0,
     };
+
     start
         .resolve(offset_seconds)
         .ok_or_else(|| too_late(format!("`{text}` is not a valid timestamp")))
@@ -152,6 +158,7 @@ async fn first_timestamp(
             return Ok(UnixMillis(i64::from(event.header.timestamp) * 1_000));
         }
     }
+
     Err(failed(
         &format!("the source has not sent the first event of {file} in time"),
         String::new(),
@@ -166,6 +173,7 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
     let mut decoder = Decoder::new(source.flavor);
     let mut boundary = TransactionBoundary::new(source.flavor, file);
     let after_last = || too_late("the start time is later than the source's last transaction");
+
     loop {
         let raw = match next(&mut events).await? {
             NextEvent::Event(raw) => raw,
@@ -176,6 +184,7 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
             // a heartbeat comes when everything was read
             return Err(after_last());
         }
+
         let time = UnixMillis(i64::from(event.header.timestamp) * 1_000);
         if time >= wanted
             && !event.header.is_artificial()
@@ -183,6 +192,7 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
         {
             return Ok(boundary.end);
         }
+
         boundary.pass(&event);
     }
 }

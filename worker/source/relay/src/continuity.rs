@@ -34,6 +34,7 @@ pub(crate) async fn compare(
     if last.meta.server != upstream.facts.server_uuid {
         return Ok(Continuity::OtherServer);
     }
+
     let end = &last.end.position;
     let mut decoder = Decoder::new(last.meta.flavor());
     let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
@@ -45,6 +46,7 @@ pub(crate) async fn compare(
         }
         decoder = ours.decoder;
     }
+
     Ok(if size(&end.file) >= Some(end.offset) {
         if last.ends_with_rename() { Continuity::Renamed } else { Continuity::Intact(decoder) }
     } else if upstream.files.last().is_some_and(|it| !end.has_reached(&start_of(&it.name))) {
@@ -74,6 +76,7 @@ pub(crate) async fn is_reset(shared: &Shared, db: &DbConfig) -> Result<bool> {
     let Some((store, mut last)) = loaded else { return Ok(false) };
     let n_stored = last.stored_files().len();
     last.files.truncate(n_stored);
+
     let upstream = Upstream::inspect(db).await?;
     let continuity = Box::pin(compare(&store, &last, &upstream)).await?;
     Ok(matches!(continuity, Continuity::Reset))
@@ -94,12 +97,14 @@ pub(crate) async fn is_superseded(
     if former.meta.server == *current || !former.name.starts_with(&format!("{label}.")) {
         return Ok(false);
     }
+
     let subdirs = shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
     for subdir in &subdirs {
         if store.locate(subdir, gtids).await?.is_some() {
             return Ok(true);
         }
     }
+
     let oldest = upstream.head(&upstream.files[0].name).await?;
     Ok(may_start_at(&oldest.previous, gtids))
 }

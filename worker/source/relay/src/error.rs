@@ -74,6 +74,7 @@ impl Coded for Error {
         let code = |number, scope, workaround| {
             Code::new(number, Class::RelayUnit, scope, Level::High, workaround)
         };
+
         match self {
             Self::Folder { .. } | Self::Bucket(_) | Self::Unavailable(_) => code(
                 61220,

@@ -50,6 +50,7 @@ impl Feed {
     pub(crate) fn new(shared: &Arc<Shared>, db: DbConfig, server: &str) -> Self {
         let state = shared.state.subscribe();
         let subdir = state.borrow().catalog.subdirs.last().map(|last| last.name.clone());
+
         Self {
             shared: Arc::clone(shared),
             state,
@@ -73,6 +74,7 @@ impl Feed {
         loop {
             let plan = self.plan(at)?;
             self.detour.take_if(|_| !matches!(plan, Plan::Source));
+
             match plan {
                 Plan::Memory(bytes) => return Ok(Some(bytes)),
                 Plan::Stored { store, path, end } => {
@@ -104,9 +106,11 @@ impl Feed {
             }
             return Err(Error::Interrupted("the relay log continues in a new subdirectory"));
         }
+
         if let Some(bytes) = state.in_tail(&self.server, at) {
             return Ok(Plan::Memory(bytes));
         }
+
         if let (Some(store), Some((subdir, file))) = (&state.store, state.catalog.find(&self.server, &at.file))
             // A closed file ends with a rotate event, so a reader at its end has found a
             // truncation.
@@ -119,6 +123,7 @@ impl Feed {
             };
             return Ok(if self.unreadable.is_some() { Plan::Source } else { stored() });
         }
+
         Ok(if state.expects(&self.server, at) {
             Plan::Wait(state.n_heartbeats)
         } else {
@@ -134,9 +139,11 @@ impl Feed {
                 if upstream.facts.server_uuid != self.server {
                     return Err(self.explain(OTHER_SERVER));
                 }
+
                 // A failing store must not keep the reader from the source.
                 let check = timeout(STALL, Box::pin(continuity::is_reset(&self.shared, &self.db)));
                 let is_reset = matches!(check.await, Ok(Ok(true)));
+
                 // The writer may have begun the next subdirectory meanwhile.
                 if is_reset
                     || self
@@ -146,10 +153,12 @@ impl Feed {
                 {
                     return Err(Error::Reset);
                 }
+
                 info!(position = %at, "reading from the source instead of the relay log");
                 self.detour.insert(upstream.pull(at).await?)
             }
         };
+
         match pull.next().await {
             Ok(chunk) => Ok(chunk.map(|chunk| chunk.bytes)),
             Err(error @ Error::Missing { .. }) => Err(self.explain(error)),

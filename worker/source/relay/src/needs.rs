@@ -84,6 +84,7 @@ pub(crate) async fn read(
             }
         }
     }
+
     needs
 }
 
@@ -95,6 +96,7 @@ async fn of_task(
     if consumer.has_start_time {
         return Err("it has not found its start time yet".to_owned());
     }
+
     // This compiles the task's rules.
     let resolve = move || {
         SubtaskConfig::resolve(
@@ -104,10 +106,12 @@ async fn of_task(
         )
         .ok()
     };
+
     let config = spawn_blocking(resolve).await.ok().flatten().ok_or("its task file is invalid")?;
     if !config.mode.has_sync() {
         return Ok(Vec::new());
     }
+
     let stored = timeout(LIMIT, Box::pin(stored(&config, flavor)))
         .await
         .map_err(|_| "its target does not answer")?;
@@ -124,6 +128,7 @@ async fn of_task(
             start,
         });
     }
+
     Ok(needs)
 }
 
@@ -141,6 +146,7 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
         "",
         flavor,
     );
+
     let need = |part: &str, server, location: Location| {
         let location =
             Location::new(location.position, location.gtid.filter(|_| config.enable_gtid));
@@ -149,8 +155,10 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
             start: Start::At { server, location },
         }
     };
+
     let mut conn = connector.connect().await?;
     let mut needs = Vec::new();
+
     if let Some(resume) = source_position::resume(&mut conn, &target).await? {
         needs.push(need("", resume.source_uuid, resume.location));
         let detached = table_stream::detached_tables(&mut conn, &target).await?;
@@ -163,6 +171,7 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
                 ));
             }
         }
+
         let status = ValidationStore::connect(config).await?.status().await?;
         let validated = status.validated.filter(|_| status.mode.follows_changes());
         needs.extend(validated.map(|at| {
@@ -178,6 +187,8 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
                 .map(|(server, snapshot)| need("the full copy of ", server, snapshot)),
         );
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(needs)
 }

@@ -31,15 +31,18 @@ pub(crate) async fn automatically(shared: &Shared, settings: &Settings) -> Resul
     let rules = &settings.source.purge;
     let reserve = u64::try_from(rules.remain_space_gib).unwrap_or(0).saturating_mul(1 << 30);
     let is_full = store.space().await.is_some_and(|space| space.available_bytes < reserve);
+
     let max_age =
         Duration::from_secs(u64::try_from(rules.expires_h).unwrap_or(0).saturating_mul(3600));
     let is_expired =
         |time: SystemTime| !max_age.is_zero() && time.elapsed().is_ok_and(|age| age > max_age);
+
     let n_wanted =
         catalog.files().take_while(|(_, file)| is_full || is_expired(file.modified)).count();
     if n_wanted == 0 {
         return Ok(Purged::default());
     }
+
     let (n_unneeded, _) = horizon(shared, settings, &store, &catalog).await?;
     delete(shared, &store, &catalog, n_wanted.min(n_unneeded)).await
 }
@@ -61,12 +64,14 @@ pub(crate) async fn before(
         .iter()
         .rfind(|it| is_named(&it.name))
         .map_or(format!("{subdir}/{file}"), |it| it.path(file));
+
     let paths: Vec<_> = catalog.files().map(|(subdir, file)| subdir.path(&file.name)).collect();
     let n_wanted = paths.iter().position(|it| *it == path).ok_or(Error::UnknownFile(path))?;
     let (n_unneeded, holder) = horizon(shared, settings, &store, &catalog).await?;
     if n_unneeded < n_wanted {
         return Err(Error::Needed { holder, file: paths[n_unneeded].clone() });
     }
+
     delete(shared, &store, &catalog, n_wanted).await
 }
 
@@ -98,6 +103,7 @@ async fn horizon(
         };
         horizon = horizon.min((n_unneeded, need.holder));
     }
+
     Ok(horizon)
 }
 
@@ -113,6 +119,7 @@ async fn n_files_before(
     let Some(subdir) = catalog.readable().iter().find(|it| it.reaches(gtids)) else {
         return Ok(by_position);
     };
+
     let file = store.locate(subdir, gtids).await?.map_or("", |file| &file.name);
     Ok(by_position.min(catalog.n_files_before(&subdir.meta.server, file)))
 }
@@ -132,6 +139,7 @@ async fn delete(
             }
         });
         info!(file = subdir.path(&file.name), "relay log file purged");
+
         if subdir.files.last() == Some(file) {
             // A killed writer may have left the beginning of the next file.
             store.delete(&subdir.path(&subdir.end.position.file)).await?;
@@ -141,5 +149,6 @@ async fn delete(
             store.put(INDEX, index).await?;
         }
     }
+
     Ok(Purged { n_files, n_bytes: doomed.iter().map(|(_, file)| file.end).sum() })
 }

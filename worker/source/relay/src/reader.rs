@@ -55,6 +55,7 @@ impl Reader {
             let (header, raw) = events::split(&head)
                 .next()
                 .ok_or_else(|| invalid(&self.at, "the file is empty"))?;
+
             (self.at.offset, self.feed.detour) = (offset, None);
             self.ready = [
                 events::artificial_rotate(&self.decoder, &self.at),
@@ -63,6 +64,7 @@ impl Reader {
             .into();
             self.decoder.decode(raw).map_err(|error| invalid(&self.at, error))?;
         }
+
         Ok(())
     }
 
@@ -121,11 +123,13 @@ impl Reader {
                 None => self.ready.push_back(events::heartbeat(&self.decoder, &self.at)),
             }
         }
+
         let n_left = self.fetched.len().saturating_sub(BATCH_BYTES);
         while self.fetched.len() > n_left && !self.has_ended() {
             self.take_event()?;
         }
         self.filter.take_if(|filter| filter.is_finished());
+
         Ok(())
     }
 
@@ -145,6 +149,7 @@ impl Reader {
             Verdict::Deliver | Verdict::Skip => {}
             Verdict::Lost => self.until = Some(self.at.clone()),
         }
+
         let fail = |error| invalid(&self.at, error);
         if [EventType::ROTATE, EventType::FORMAT_DESCRIPTION].contains(&header.event_type)
             && let Body::Rotate(rotate) = self.decoder.decode(raw).map_err(fail)?.body
@@ -156,6 +161,7 @@ impl Reader {
             self.at.offset += u64::from(header.event_size);
             self.fetched.advance(header.event_size as usize);
         }
+
         Ok(())
     }
 }

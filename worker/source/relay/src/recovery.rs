@@ -26,6 +26,7 @@ pub(crate) async fn load(store: &Store) -> Result<Catalog> {
             listed.entry((suffix, subdir)).or_default().extend(number(&file.name).map(|_| file));
         }
     }
+
     let mut catalog = Catalog::default();
     for ((_, name), mut files) in listed {
         files.sort_by_key(|file| number(&file.name));
@@ -35,10 +36,12 @@ pub(crate) async fn load(store: &Store) -> Result<Catalog> {
             meta.stored.gtid.clone(),
         );
         let mut subdir = Subdir { name, end: start, meta, files };
+
         find_end(store, &mut subdir).await?;
         subdir.meta.stored.clone_from(&subdir.end);
         catalog.subdirs.push(subdir);
     }
+
     Ok(catalog)
 }
 
@@ -48,6 +51,7 @@ async fn find_end(store: &Store, subdir: &mut Subdir) -> Result<()> {
             Err(Error::Damaged { .. }) => continue,
             head => head?,
         };
+
         // `relay.meta` only shortens the scan. It may be a former writer's.
         let stored = &subdir.meta.stored;
         let is_usable = stored.position.file == last.name
@@ -55,12 +59,15 @@ async fn find_end(store: &Store, subdir: &mut Subdir) -> Result<()> {
         let first = Location::new(BinlogPosition::new(&last.name, FIRST), Some(head.previous));
         let start = if is_usable { stored.clone() } else { first };
         subdir.end = scan(store, &subdir.path(&last.name), &last, head.decoder, start).await?;
+
         if subdir.end.position.file == last.name {
             last.end = subdir.end.position.offset;
         }
+
         subdir.files.push(last);
         break;
     }
+
     Ok(())
 }
 
@@ -82,5 +89,6 @@ async fn scan(
             passed => passed?,
         }
     }
+
     Ok(tracker.end().clone())
 }

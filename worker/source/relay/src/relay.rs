@@ -95,11 +95,13 @@ impl Relay {
         let renamed = own.windows(2).rev().take_while(|pair| {
             pair[0].ends_with_rename() && pair[1].file(&pair[0].end.position.file).is_some()
         });
+
         let has = renamed
             .map(|pair| &pair[0])
             .chain([last])
             .chain(former)
             .any(|it| it.file(file).is_some());
+
         has.then(|| last.meta.stored.clone())
     }
 
@@ -112,15 +114,18 @@ impl Relay {
             .iter()
             .filter(|it| it.meta.server == server)
             .flat_map(|it| &it.files);
+
         let mut older: Vec<_> =
             own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }).collect();
         let mut names: std::collections::BTreeSet<_> =
             files.iter().map(|file| file.name.clone()).collect();
         let mut newer =
             older.split_off(older.iter().take_while(|file| !names.contains(&file.name)).count());
+
         older.retain(|file| names.insert(file.name.clone()));
         newer.retain(|file| names.insert(file.name.clone()));
         *files = older.into_iter().chain(std::mem::take(files)).chain(newer).collect();
+
         // Numbers order only the files with one base name.
         for series in
             files.chunk_by_mut(|a, b| start_of(&a.name).try_cmp(&start_of(&b.name)).is_some())
@@ -153,6 +158,7 @@ impl Relay {
         at: &BinlogPosition,
     ) -> Result<Option<Reader>, Error> {
         let Some((settings, _)) = self.loaded().await? else { return Ok(None) };
+
         let flavor = {
             let state = self.shared.state.borrow();
             let has = state.catalog.has(server, at) || state.expects(server, at);
@@ -161,6 +167,7 @@ impl Relay {
             };
             subdir.meta.flavor()
         };
+
         let mut reader = Reader::new(
             Feed::new(&self.shared, settings.db.clone(), server),
             flavor,
@@ -168,10 +175,13 @@ impl Relay {
             None,
             None,
         );
+
         if self.is_obsolete(&settings).await? {
             return Ok(None);
         }
+
         reader.seek(at.offset).await?;
+
         Ok(Some(reader))
     }
 
@@ -196,6 +206,7 @@ impl Relay {
                 return Ok(Some(reader));
             }
         }
+
         Ok(None)
     }
 
@@ -213,6 +224,7 @@ impl Relay {
         let Some(loaded) = self.loaded().await? else { return Ok(None) };
         let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
         subdirs.retain(|it| it.reaches(gtids) && it.has_more_than(gtids));
+
         for subdir in &subdirs {
             let upstream = Upstream::inspect(&loaded.0.db).await?;
             if Box::pin(continuity::is_superseded(
@@ -226,6 +238,7 @@ impl Relay {
             {
                 continue;
             }
+
             if let Some(mut reader) =
                 self.open_in(&loaded, subdir, gtids, Some(upstream.executed)).await?
                 && reader.has_transaction().await?
@@ -233,6 +246,7 @@ impl Relay {
                 return Ok(Some(reader));
             }
         }
+
         Ok(None)
     }
 
@@ -260,6 +274,7 @@ impl Relay {
         {
             return Ok(None);
         }
+
         let head = store.head(subdir, file).await?;
         let until = survivors.is_some().then(|| subdir.end.position.clone());
         let filter = Filter::new(
@@ -268,6 +283,7 @@ impl Relay {
             gtids.clone(),
             survivors,
         );
+
         Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
     }
 
@@ -284,6 +300,7 @@ impl Relay {
         let Ok(Ok(state)) = timeout(LOAD_LIMIT, applied).await else {
             return Err(Error::Unavailable("its storage has not answered yet".to_owned()));
         };
+
         match (&state.store, &state.error) {
             (None, Some(error)) => Err(Error::Unavailable(error.message.clone())),
             (store, _) => Ok(state.settings.clone().zip(store.clone())),

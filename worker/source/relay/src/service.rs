@@ -38,6 +38,7 @@ pub(crate) async fn run(shared: &Shared, stop: &CancellationToken) {
                 shared.state.send_replace(State::default());
                 return pending().await;
             };
+
             // The writer reports the error.
             let in_use = addresses::locate(&settings.db).await.ok().map(|server| server.address());
             tokio::select! {
@@ -47,12 +48,14 @@ pub(crate) async fn run(shared: &Shared, stop: &CancellationToken) {
                 () = Box::pin(addresses::moved(&settings.db, in_use.as_deref())) => {}
             }
         };
+
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             _ = desired.changed() => {}
             () = serve => {}
         }
+
         close(shared).await;
     }
 }
@@ -70,27 +73,33 @@ async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> Infallible {
     let mut pauses = PAUSES;
     let mut store = None;
     shared.update(|state| state.error = None);
+
     loop {
         let Err(error) = attempt(shared, settings, &mut store).await;
         let report = error.to_report();
         let has_received = shared.state.borrow().heard_at.is_some();
+
         shared.state.send_modify(|state| {
             if state.error.is_none() {
                 error!(error = %report, "the relay log is not being written");
                 pauses.reset();
             }
+
             // Readers keep the catalog of an earlier attempt, but not that of other settings.
             if state.settings.as_ref() != Some(settings) {
                 *state = State { settings: Some(Arc::clone(settings)), ..State::default() };
             }
             state.error = Some(report);
         });
+
         count(shared, &error);
         close(shared).await;
+
         let is_local = matches!(error, Error::Folder { .. });
         if is_local && settings.source.purge.interval_s > 0 {
             let _reported_above = purge::automatically(shared, settings).await;
         }
+
         // Loading again discards an incomplete transaction, and finds what an operator has
         // repaired.
         store.take_if(|_| has_received || !matches!(error, Error::Source(_)));
@@ -108,10 +117,12 @@ async fn attempt(
         Some(store) => store,
         None => store.insert(load(shared, settings).await?),
     };
+
     if settings.is_paused {
         shared.update(|state| state.error = None);
         return pending().await;
     }
+
     Box::pin(writer::run(shared, settings, store)).await
 }
 
@@ -124,6 +135,7 @@ async fn load(shared: &Shared, settings: &Arc<Settings>) -> Result<Store> {
             (Some(Arc::clone(settings)), Some(store.clone()), catalog);
         state.tail.clear();
     });
+
     Ok(store)
 }
 
@@ -134,6 +146,7 @@ fn count(shared: &Shared, error: &Error) {
         Error::Damaged { .. } | Error::Event { .. } => counters.corruptions.inc(),
         _ => counters.read_errors.inc(),
     };
+
     match error.retry() {
         Retry::Backoff => counters.transient_exits.inc(),
         Retry::Never => counters.permanent_exits.inc(),
@@ -165,6 +178,7 @@ async fn poll(shared: &Shared, settings: &Settings) -> dm_mysql::Result<Infallib
     let silent = |_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() };
     let mut conn = Connector::new(&settings.db, Purpose::Check).connect().await?;
     let facts = timeout(SILENCE, facts(&mut conn)).await.map_err(silent)??;
+
     loop {
         let end =
             timeout(SILENCE, schema::binlog_status(&mut conn, &facts)).await.map_err(silent)??;

@@ -150,11 +150,13 @@ impl State {
 
     pub(crate) fn in_tail(&self, server: &str, at: &BinlogPosition) -> Option<Bytes> {
         self.catalog.subdirs.last().filter(|last| last.meta.server == server)?;
+
         let search = || {
             self.tail
                 .get(self.tail.partition_point(|it| it.start <= *at).checked_sub(1)?)?
                 .bytes_from(at)
         };
+
         let newest = self.tail.back()?;
         let is_newest = newest.start.file == at.file && newest.start.offset <= at.offset;
         if is_newest { newest.bytes_from(at) } else { search() }
@@ -166,6 +168,7 @@ impl State {
         if self.settings.as_ref().is_some_and(|loaded| loaded.address != settings.address) {
             return Self::default().status(settings);
         }
+
         let has_effect = settings.is_paused || self.error.is_some() || self.heard_at.is_some();
         let mut status = Status {
             revision: self.settings.as_ref().filter(|_| has_effect).map_or(0, |it| it.revision),
@@ -180,6 +183,7 @@ impl State {
             space: self.space,
             ..Status::default()
         };
+
         if let Some(last) = self.catalog.subdirs.last() {
             (status.subdir, status.stored) = (last.name.clone(), last.meta.stored.clone());
             status.oldest_file =
@@ -188,6 +192,7 @@ impl State {
                 && !self.source_end.is_empty()
                 && last.end.position.has_reached(&self.source_end.position);
         }
+
         status
     }
 }

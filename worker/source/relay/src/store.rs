@@ -88,6 +88,7 @@ impl Store {
             events::intact_len(&bytes, offset, decoder)
                 .map_err(|why| self.damaged(path, offset, why))?,
         );
+
         Ok(bytes)
     }
 
@@ -112,6 +113,7 @@ impl Store {
         if let Some(found) = Meta::newer_format(&bytes) {
             return Err(Error::NewerFormat { path: self.describe(&path), found, known: FORMAT });
         }
+
         Meta::decode(&bytes).ok_or_else(|| self.damaged(&path, 0, "a key is missing or invalid"))
     }
 
@@ -149,6 +151,7 @@ impl Store {
             self.damaged(&path, FIRST + bytes.len() as u64, "the GTID list is missing")
         })?;
         head.previous.union(&subdir.meta.purged);
+
         Ok(head)
     }
 
@@ -165,6 +168,7 @@ impl Store {
                 gtids,
             ));
         }
+
         Ok(search.found().map(|idx| &subdir.files[idx]))
     }
 }

@@ -46,18 +46,22 @@ impl Upstream {
         let ask = Box::pin(async {
             let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
             let facts = facts(&mut conn).await?;
+
             // In this order, everything purged precedes the listed files.
             let purged = schema::gtid_purged(&mut conn, facts.flavor).await?;
             let files = schema::binary_logs(&mut conn).await?;
             let executed = schema::gtid_state(&mut conn, facts.flavor).await?;
             let _closed = conn.disconnect().await;
+
             if files.is_empty() || files.iter().any(|file| number(&file.name).is_none()) {
                 return Err(Error::Interrupted(
                     "the source lists no binlog files, or one with an invalid name",
                 ));
             }
+
             Ok(Self { connector, facts, files, purged, executed })
         });
+
         timeout(SILENCE, ask)
             .await
             .map_err(|_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() })?
@@ -68,17 +72,20 @@ impl Upstream {
         if self.facts.flavor == Flavor::MySql {
             return Ok(folder_name(&self.facts.server_uuid));
         }
+
         let domain = self
             .request()
             .variable("gtid_domain_id")
             .await
             .map_err(not_opened)?
             .ok_or(OTHER_SERVER)?;
+
         Ok(folder_name(&format!("{domain}-{}", self.facts.server_id)))
     }
 
     pub(crate) async fn pull(&self, from: &BinlogPosition) -> Result<Pull> {
         let flavor = self.facts.flavor;
+
         // The request has 32 bits for the offset.
         let file = from.file.clone();
         let offset = u32::try_from(from.offset).unwrap_or(FIRST as u32);
@@ -88,6 +95,7 @@ impl Upstream {
             Flavor::MariaDb => DumpStart::Annotated { file, offset },
         };
         let events = self.request().open(&start).await.map_err(not_opened)?;
+
         Ok(Pull { events, mirror, flavor, from: from.clone(), last_len: 0 })
     }
 
@@ -107,6 +115,7 @@ impl Upstream {
                 gtids.contains_set(&self.head(&self.files[idx].name).await?.previous.to_position()),
             );
         }
+
         Ok(search.found().unwrap_or(0))
     }
 
@@ -143,6 +152,7 @@ impl Pull {
             if let Some(bytes) = chunk.bytes_from(&self.from) {
                 return Ok(Some(Chunk { start: self.from.clone(), bytes }));
             }
+
             if self.mirror.at.file != self.from.file {
                 return Err(invalid(&self.from, "the source's file ends before it"));
             }
@@ -165,7 +175,9 @@ impl Pull {
             };
             step = self.mirror.push(&raw, &mut bytes)?;
         }
+
         self.last_len = bytes.len();
+
         Ok((!bytes.is_empty()).then(|| Chunk { start, bytes: bytes.into() }))
     }
 

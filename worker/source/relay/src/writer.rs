@@ -38,6 +38,7 @@ pub(crate) async fn run(shared: &Shared, settings: &Settings, store: &Store) -> 
     let tracker = Box::pin(start::find(shared, settings, store, &upstream)).await?;
     let pull = upstream.pull(&tracker.end().position).await?;
     info!(position = %tracker.end().position, "writing the relay log");
+
     let tail_bytes = watch::Sender::new(0);
     tokio::select! {
         failed = receive(shared, pull, tracker, &tail_bytes) => failed,
@@ -60,9 +61,11 @@ async fn receive(
             shared.state.send_modify(on_heartbeat);
             continue;
         };
+
         let now = Instant::now();
         let n_bytes = chunk.bytes.len();
         tracker.pass_all(&chunk.bytes)?;
+
         let is_renamed = chunk.start.try_cmp(&tracker.end().position).is_none();
         shared.counters.read_duration.observe((now - began).as_secs_f64());
         shared.counters.transform_duration.observe(now.elapsed().as_secs_f64());
@@ -74,9 +77,11 @@ async fn receive(
             state.tail.push_back(chunk);
             state.heard_at = Some(now);
         });
+
         if is_renamed {
             return Err(Error::Interrupted("the source's binlog continues with another base name"));
         }
+
         tail_bytes.send_if_modified(|size| {
             *size += n_bytes;
             *size >= FLUSH_BYTES
@@ -116,12 +121,14 @@ pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
         let Some(last) = state.catalog.subdirs.last().filter(|_| !state.tail.is_empty()) else {
             return Ok(0);
         };
+
         (
             Vec::from(state.tail.clone()),
             last.name.clone(),
             Meta { stored: last.end.clone(), ..last.meta.clone() },
         )
     };
+
     let began = Instant::now();
     let n_bytes = chunks.iter().map(|it| it.bytes.len()).sum();
     let files: Vec<_> = chunks.chunk_by(|a, b| a.start.file == b.start.file).collect();
@@ -130,6 +137,7 @@ pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
         let parts = of_file.iter().map(|it| it.bytes.clone()).collect();
         store.write(&format!("{subdir}/{}", start.file), start.offset, parts).await?;
     }
+
     store.put(&format!("{subdir}/{META}"), meta.to_toml()).await?;
     shared.counters.write_size.observe(n_bytes as f64);
     shared.counters.write_duration.observe(began.elapsed().as_secs_f64());
@@ -139,5 +147,6 @@ pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
             last.meta = meta;
         }
     });
+
     Ok(n_bytes)
 }

@@ -50,6 +50,7 @@ fn codes() -> BTreeMap<u32, bool> {
     let mut codes = BTreeMap::new();
     let mut files = Vec::new();
     FOLDERS.iter().for_each(|folder| sources(&root.join(folder), &mut files));
+
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -58,16 +59,19 @@ fn codes() -> BTreeMap<u32, bool> {
             else {
                 continue;
             };
+
             let arguments: String =
                 call.split(';').next().unwrap_or_default().split_whitespace().collect();
             let has_text = !arguments.contains(",\"\")") && !arguments.contains(",\"\",)");
             let known = codes.entry(number).or_insert(true);
             *known &= has_text;
         }
+
         if file.ends_with("config/src/error.rs") {
             declared(text, &mut codes);
         }
     }
+
     codes
 }
 
@@ -93,7 +97,9 @@ fn every_code_has_a_workaround() {
             "{number} is not found: how codes are declared has changed"
         );
     }
+
     assert!(codes.len() > 60, "{} codes", codes.len());
+
     let without: Vec<u32> = codes
         .iter()
         .filter(|(number, has_text)| !**has_text && of(**number).is_none())

@@ -77,6 +77,7 @@ pub const TSW: &[&str] = &["task", "source_id", "worker"];
 const TWS: &[&str] = &["task", "worker", "source_id"];
 pub const TS: &[&str] = &["task", "source_id"];
 const EXITS: &[&[&str]] = &[&["true"], &["false"]];
+
 /// The kinds of jobs: changes of rows, DDL, and transactions that only write progress.
 const JOBS: &[&[&str]] = &[
     &["insert", "q_0", "", ""],
@@ -88,6 +89,7 @@ const JOBS: &[&[&str]] = &[
     &["conflict", "q_0", "", ""],
     &["compact", "q_0", "", ""],
 ];
+
 const JOB_LABELS: &[&str] =
     &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
 
@@ -112,6 +114,7 @@ pub(crate) const TAKEOVERS: Series = counted(
     TSW,
     PLAIN,
 );
+
 pub(crate) const TAKEOVER_SECONDS: Series = counted(
     "fence_takeover_seconds",
     "time to take the target over, waiting for earlier owners included",
@@ -119,6 +122,7 @@ pub(crate) const TAKEOVER_SECONDS: Series = counted(
     TSW,
     PLAIN,
 );
+
 pub(crate) const SESSIONS_KILLED: Series = counted(
     "fence_sessions_killed_total",
     "connections of earlier owners that a takeover killed",
@@ -126,6 +130,7 @@ pub(crate) const SESSIONS_KILLED: Series = counted(
     TSW,
     PLAIN,
 );
+
 pub(crate) const LOST_COMMITS: Series = counted(
     "fence_lost_commits_total",
     "unanswered COMMITs, by outcome: committed, not_committed or unresolved",

@@ -58,11 +58,13 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(
     let mut calls = FuturesUnordered::new();
     let mut subtasks: BTreeMap<SubtaskId, NewestRequest> = BTreeMap::new();
     let mut last_version = 0;
+
     loop {
         tokio::select! {
             biased;
             request = requests.0.recv() => {
                 let Some(QueuedRequest { id, epoch, report, reply }) = request else { return };
+
                 let before = subtasks.remove(&id);
                 let is_calling = before.as_ref().is_some_and(|before| before.reply.is_some());
                 let same = before
@@ -73,6 +75,7 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(
                     last_version += 1;
                     LockQuestion { id: id.clone(), epoch, version: last_version, report }
                 });
+
                 if !is_calling {
                     calls.push(call(question.clone()));
                 }
@@ -107,8 +110,10 @@ pub async fn ask_leader(
         };
         warn!(subtask = %question.id, error = status.message(), "cannot ask the shard-DDL lock");
         sleep(PAUSE).await;
+
         None
     };
+
     tokio::select! {
         biased;
         _ = leader.changed() => None,
@@ -127,12 +132,14 @@ async fn call(channel: Channel, question: &LockQuestion) -> Result<Option<LockAn
         report: None,
     };
     let mut answer = client.ask_lock(request.clone()).await?.into_inner().answer;
+
     // No answer means that the leader does not have this version of the report.
     if answer.is_none() {
         let report = Arc::clone(&question.report);
         request.report = Some(convert(move || serde_json::to_vec(&report)).await?.into());
         answer = client.ask_lock(request).await?.into_inner().answer;
     }
+
     convert(move || answer.map(|bytes| serde_json::from_slice(&bytes)).transpose()).await
 }
 

@@ -69,11 +69,13 @@ impl CopyActivity {
         let Totals { n_active, spent, moved_at, history, reads_dump, .. } = &mut *self.updated();
         history.retain(|(at, _)| at.elapsed() < WINDOW && n_active[Activity::Pair as usize] > 0);
         history.push_back((Instant::now(), *spent));
+
         let (_, before) = history.front().filter(|(at, _)| at.elapsed() >= MIN_WINDOW)?;
         let millis = |activity: Activity| {
             (spent[activity as usize] - before[activity as usize]).as_millis() as u64
         };
         let percent = |activity| (100 * millis(activity)).checked_div(millis(Activity::Pair));
+
         Some(CopyProfile {
             writing_percent: percent(Activity::Writing)?,
             converting_percent: percent(Activity::Converting)?,
@@ -103,6 +105,7 @@ impl CopyActivity {
             .iter_mut()
             .zip(n_active)
             .for_each(|(spent, n_active)| *spent += elapsed * n_active);
+
         totals
     }
 }

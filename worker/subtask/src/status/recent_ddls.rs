@@ -39,6 +39,7 @@ impl RecentDdls {
             ddls.back().map_or((1, now), |last| (last.number + 1, last.time.max(now)));
         let is_translation = kind == EventKind::Translation;
         let limit = if is_translation { MAX_TRANSLATIONS } else { MAX_DDLS };
+
         let mut of_kind =
             (0..ddls.len()).rev().filter(|at| ddls[*at].is_translation == is_translation);
         if let Some(oldest) = of_kind.nth(limit - 1) {

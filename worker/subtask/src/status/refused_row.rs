@@ -62,6 +62,7 @@ impl RefusedRow {
         let key = key_columns(mapping, 0).filter_map(|at| values.get(at).cloned()).collect();
         let source = mapping.source().clone();
         let target = mapping.target().clone();
+
         Self {
             source,
             target,
@@ -81,12 +82,14 @@ impl RefusedRow {
             Edit::Update { before, after, .. } => ("UPDATE", before, after.iter().collect()),
             Edit::Delete { before } => ("DELETE", before, Vec::new()),
         };
+
         let columns: Vec<&str> = match before.identity {
             Identity::Key(key) => key_columns(mapping, key.into())
                 .filter_map(|at| mapping.columns().nth(at))
                 .collect(),
             Identity::AllColumns => mapping.columns().collect(),
         };
+
         Self {
             operation,
             key: named(columns, before.literals.iter()),
@@ -142,6 +145,7 @@ fn text(literal: &[u8]) -> String {
     for chunk in literal[..literal.len().min(MAX_LITERAL_BYTES)].utf8_chunks() {
         let _infallible = write!(text, "{}{}", chunk.valid(), chunk.invalid().escape_ascii());
     }
+
     if literal.len() > MAX_LITERAL_BYTES {
         format!("{text}… ({} bytes)", literal.len())
     } else {

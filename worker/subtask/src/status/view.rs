@@ -325,12 +325,14 @@ impl StatusView {
                 ..LoadView::default()
             });
         }
+
         if (former.unit == UnitKind::Sync || former.behind.is_some()) && !former.location.is_empty()
         {
             self.show_replication(SyncView {
                 synced: former.location.clone(),
                 ..SyncView::default()
             });
+
             let behind_ms =
                 former.behind.map(|behind| i64::try_from(behind.as_millis()).unwrap_or(i64::MAX));
             self.progress.applied_until =
@@ -422,6 +424,7 @@ impl StatusView {
         {
             groups.entry(&table.target).or_default().push(table);
         }
+
         groups
     }
 

@@ -59,12 +59,14 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
             (Some(pb::ProcessResult::failed([report])), seconds)
         }
     };
+
     let status = match &view.unit_view {
         UnitView::None => None,
         UnitView::Message(text) => Some(pb::sub_task_status::Status::Msg(text.clone())),
         UnitView::Load(it) => Some(pb::sub_task_status::Status::Load(load(view, it, now))),
         UnitView::Sync(it) => Some(pb::sub_task_status::Status::Sync(sync(view, it, now))),
     };
+
     pb::SubTaskStatus {
         name: id.task.to_string(),
         stage: pb::Stage::from(view.stage).into(),
@@ -102,6 +104,7 @@ fn copy_restarts(view: &StatusView) -> Option<String> {
     let lines = tables.map(|(table, (n_restarts, reason))| {
         format!("{table} started over (attempt {}): {reason}", n_restarts + 1)
     });
+
     let failed = view
         .progress
         .round_error
@@ -112,6 +115,7 @@ fn copy_restarts(view: &StatusView) -> Option<String> {
         "more tables are affected: `dm_copy_incident` in the target's meta schema lists all"
             .to_owned()
     });
+
     Some(Vec::from_iter(failed.chain(lines).chain(incidents).chain(more)).join("\n"))
         .filter(|text| !text.is_empty())
 }
@@ -120,6 +124,7 @@ fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {
     let mut tables: Vec<_> = view.duplicate_rows.iter().collect();
     tables.sort_by_key(|(_, n_rows)| std::cmp::Reverse(**n_rows));
     let shown = tables.into_iter().take(MAX_TABLES);
+
     shown
         .map(|(table, n_rows)| pb::DuplicateRows {
             table: table.to_string(),
@@ -135,9 +140,11 @@ fn moves(view: &StatusView) -> bool {
 
 fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
     let moves = moves(view);
+
     // nothing planned yet does not mean that all is done
     let is_done = load.chunks_done == load.chunks_total
         && (load.chunks_total > 0 || view.stage == Stage::Finished);
+
     pb::LoadStatus {
         finished_bytes: to_i64(load.finished_bytes),
         total_bytes: to_i64(load.total_bytes),
@@ -183,6 +190,7 @@ fn replication_in_copy(
             if is_indexing { "an index build" } else { "the end of the copy's round" }.to_owned();
         (status.recent_rps, status.recent_tps, status.remaining_seconds) = (0, 0, -1);
     }
+
     status
 }
 
@@ -206,6 +214,7 @@ fn deferred_indexes(view: &StatusView, load: &LoadView) -> pb::DeferredIndexes {
             state: build.state.clone(),
             blockers: build.blockers.clone(),
         });
+
     pb::DeferredIndexes {
         completed_tables: to_i64(load.indexes.finished_tables),
         total_tables: to_i64(load.indexes.total_tables),
@@ -236,6 +245,7 @@ pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyPr
         } else {
             (TableCopyState::Waiting, -1)
         };
+
         pb::CopyProgress {
             source: id.source.to_string(),
             table: table.table.to_string(),
@@ -249,6 +259,7 @@ pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyPr
             eta_seconds,
         }
     };
+
     view.load().into_iter().flat_map(|load| load.tables.iter()).map(message).collect()
 }
 
@@ -256,9 +267,11 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let moves = moves(view);
     let recent = if moves { to_i64(sync.recent_rps) } else { 0 };
     let unknown = |n: Option<u64>| n.map_or(-1, to_i64);
+
     // While polling the source fails, its last known binlog position is stale and is not shown.
     let is_asked = view.source_error.is_none();
     let groups = detached::groups(view);
+
     pb::SyncStatus {
         // DM has the event counters as deprecated copies of the row counters
         total_events: to_i64(sync.total_rows),
@@ -307,6 +320,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
 pub(super) fn relay(status: dm_relay::Status) -> pb::RelayStatus {
     let failed = status.error.as_ref().map(|error| pb::ProcessResult::failed([error]));
     let result = failed.or_else(|| status.is_paused.then(pb::ProcessResult::canceled));
+
     pb::RelayStatus {
         master_binlog: position_text(&status.source_end.position),
         master_binlog_gtid: gtid_text(&status.source_end),

@@ -31,6 +31,7 @@ pub async fn find(
     let into = format!(" INTO {} (", mapping.target());
     let mut singles = Vec::new();
     let mut rows = Vec::new();
+
     for statement in statements {
         match split_insert(&statement.sql)
             .filter(|(head, _)| String::from_utf8_lossy(head).contains(&into))
@@ -45,6 +46,7 @@ pub async fn find(
             }
         }
     }
+
     let (at, error) = Box::pin(writer.first_refused(&singles)).await?;
     let literals = (*rows.get(at)?)?.strip_prefix(b"(")?.strip_suffix(b")")?;
     Some(RefusedRow::of_insert(mapping, split(literals, b','), error))
@@ -85,5 +87,6 @@ fn split(sql: &[u8], separator: u8) -> Vec<&[u8]> {
         }
         false
     };
+
     sql.split(is_separator).collect()
 }

@@ -23,6 +23,7 @@ const TRIGGERS: Code = Code::new(
     "Keep the text of each trigger (SHOW CREATE TRIGGER), drop it while the task runs, \
      then resume the task. Recreate the triggers when the application moves to the target.",
 );
+
 /// At most this many triggers are named, the others are counted.
 const MAX_NAMED: usize = 20;
 
@@ -55,6 +56,7 @@ pub async fn find(
         0 => table.clone(),
         _ => TableName::new(table.schema.to_lowercase(), table.table.to_lowercase()),
     };
+
     let targets: BTreeSet<TableName> = targets.iter().map(spelled).collect();
     let schemas = SelectedSchemas::from_iter(targets.iter().map(|table| &table.schema));
     let of_ours = schemas
@@ -64,6 +66,7 @@ pub async fn find(
         .filter(|(table, _)| targets.contains(&spelled(table)));
     let of_ours = of_ours.map(|(table, name)| (TableName::new(table.schema.clone(), name), table));
     let found: Vec<_> = of_ours.collect();
+
     Ok((!found.is_empty()).then_some(Triggers(found)))
 }
 

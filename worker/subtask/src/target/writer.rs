@@ -196,6 +196,7 @@ impl Writer {
         } else {
             None
         });
+
         for n_tries in 1.. {
             let outcome = match work {
                 WriteKind::Rows(statements) | WriteKind::OptionalRows(statements) => {
@@ -208,12 +209,14 @@ impl Writer {
                     self.applier.execute_ddl(piece, &mut run, update, &[], notify).await
                 }
             };
+
             // Refused rows are rolled back, which leaves the progress row as it was.
             let is_rolled_back =
                 matches!((work, &outcome), (WriteKind::Rows(_), ApplierOutcome::Data { .. }))
                     && self.applier.ahead() == 0;
             self.is_doubtful |= !is_rolled_back
                 && !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
+
             let ends = outcome.ends_ownership();
             let report = outcome.report();
             match outcome {
@@ -239,6 +242,7 @@ impl Writer {
                     if n_tries >= TRIES || error.retry() == Retry::Never {
                         return Err(WriteRefusal::EarlyEnd(Failure::from(error).into()));
                     }
+
                     warn!(
                         applier = self.row.applier,
                         %error, n_tries, "transaction not committed; trying again"
@@ -259,15 +263,18 @@ impl Writer {
                             "the applier ended",
                         )
                     });
+
                     let early_end = if ends {
                         EarlyEnd::TakeOverAgain(report)
                     } else {
                         Failure::new(report).into()
                     };
+
                     return Err(WriteRefusal::EarlyEnd(early_end));
                 }
             }
         }
+
         Ok(Vec::new())
     }
 

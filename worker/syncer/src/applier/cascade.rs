@@ -58,9 +58,11 @@ impl Script for Cascade {
         {
             return Some(check);
         }
+
         let step = self.checking.take()?;
         let Some(read) = step.read_sql() else { return Some(step.write_sql()) };
         self.reading = Some(step);
+
         Some(read)
     }
 }

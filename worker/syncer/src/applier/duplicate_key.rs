@@ -29,6 +29,7 @@ pub(super) fn of_row(mapping: &Mapping, general: &str, shared: &Shared) -> Strin
     let Some(ownership) = shared.ownership.upgrade() else {
         return mapping.with_collation_hint(general);
     };
+
     // Tables can be merged without `shard-mode`. The general workaround is safe for those that this
     // misses.
     let may_be_merged = mapping.is_shard()
@@ -39,6 +40,7 @@ pub(super) fn of_row(mapping: &Mapping, general: &str, shared: &Shared) -> Strin
         None if may_be_merged => BETWEEN_SHARDS,
         None => general,
     };
+
     mapping.with_collation_hint(advice)
         + if ownership.config.mode.has_load() { "" } else { EARLY_START }
 }

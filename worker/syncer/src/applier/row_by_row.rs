@@ -16,11 +16,13 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
     let mut written = batch.single_statements();
     let mut tried = BTreeSet::new();
     task.spent.n_statements += written.len();
+
     loop {
         let Err(refused) = task.write(batch, written.clone()).await else { return Ok(()) };
         let (at, mut blockers) =
             blockers(&task.shared, batch, &written, &refused).await.unwrap_or_default();
         blockers.retain(|it| !tried.contains(&it.id));
+
         let (open, requested): (Vec<_>, Vec<_>) =
             blockers.into_iter().partition(|it| it.removal.is_empty());
         if requested.is_empty() {
@@ -30,7 +32,9 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
                 &task.shared,
             ));
         }
+
         tried.extend(requested.iter().map(|it| it.id));
+
         // With `n_rows: 0`, a statement runs without foreign key checks, so the row's children
         // stay.
         let dml = |sql: String| Dml {
@@ -56,6 +60,7 @@ async fn blockers(
     else {
         return None;
     };
+
     let at = written.iter().position(|it| it.sql == *sql)?;
     let change = batch.change_of(sql)?;
     let subtask = validation::subtask(&*shared.ownership.upgrade()?, Replication::Running);
@@ -76,5 +81,6 @@ fn with_command(mut end: ApplierEnd, blockers: &[Blocker], shared: &Shared) -> A
             report.workaround
         );
     }
+
     end
 }

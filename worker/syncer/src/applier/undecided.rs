@@ -25,16 +25,19 @@ pub(super) async fn decide(
     for sql in undecided::queries(batch.changes()) {
         let was_open = idle.is_some();
         let mut answer = ask(&sql, source, idle).await;
+
         // The source may have closed an idle connection.
         if answer.is_err() && was_open {
             answer = ask(&sql, source, idle).await;
         }
+
         let answer = answer.map_err(|error| Report {
             scope: Scope::Upstream,
             ..Report::of(&error, error.retry())
         })?;
         answers.get_or_insert_default().extend(answer);
     }
+
     answers.map_or(Some(()), |answers| batch.decide(answers)).ok_or_else(|| {
         Report::new(
             BUG,
@@ -53,5 +56,6 @@ async fn ask(sql: &[u8], source: &Connector, idle: &mut Option<Conn>) -> Result<
     let row = row.unwrap_or_else(|elapsed| Err(std::io::Error::from(elapsed).into()));
     let row = row.map_err(Error::query("compare keys with the copied ranges"))?;
     *idle = Some(conn);
+
     Ok(row.and_then(|row| row.get_opt(0)?.ok()).unwrap_or_default())
 }

@@ -39,6 +39,7 @@ impl ApplierPool {
     pub(super) fn new(stream: StreamId, rows: &[ProgressRow], shared: Arc<Shared>) -> Self {
         let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
         let rows = rows.iter().map(|row| (row.applier, row.clone())).collect();
+
         Self {
             stream,
             shared,
@@ -62,6 +63,7 @@ impl ApplierPool {
                 resume.slicing,
             )
         });
+
         let applier =
             Applier::new(Arc::clone(&self.shared.target), row.stream, number, &ownership.takeover);
         let (jobs_tx, jobs) = mpsc::channel(JOB_QUEUE);
@@ -76,10 +78,12 @@ impl ApplierPool {
             warn!(applier, "the engine gave work to an applier that is not open");
             return;
         };
+
         meter.given(applier, &job);
         if matches!(job, ApplierJob::Run(_)) {
             self.batches.insert(applier, Instant::now());
         }
+
         // an applier that has ended has reported why, and that ends the run
         if jobs.try_send(job).is_err() {
             info!(applier, "an applier takes no more work");

@@ -165,12 +165,14 @@ impl BinlogConnection {
             self.switch_pauses.reset();
             return false;
         }
+
         let now = Instant::now();
         let switches = now >= self.switch_at
             && self.source.relay.as_ref().is_some_and(|it| it.is_serving(&at.position));
         if switches {
             (self.state, self.unread) = (State::Closed { open_at: now }, Vec::new().into_iter());
         }
+
         switches
     }
 

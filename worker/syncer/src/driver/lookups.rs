@@ -213,9 +213,11 @@ impl Resolver {
             };
             let _ = context.answers.send(answer(input)).await;
         }
+
         if objects.is_empty() {
             return;
         }
+
         // A DDL may name thousands of tables, and one read of the meta tables covers them all.
         let found =
             sharing::read(&context.ownership.target, &context.ownership.others, &objects).await;

@@ -101,6 +101,7 @@ impl Meter {
             commit: metrics.histogram("syncer_stmt_duration_time", &["commit"]),
             rollback: metrics.histogram("syncer_stmt_duration_time", &["rollback"]),
         };
+
         Self {
             metrics,
             often,
@@ -134,11 +135,13 @@ impl Meter {
         let deletes = counters.n_deletes.saturating_sub(before.n_deletes);
         let n_filtered = counters.n_rows_filtered.saturating_sub(before.n_rows_filtered);
         let n_rows = inserts + updates + deletes;
+
         // Timing a table map or a BEGIN costs as much as handling it, so it is timed with the event
         // that follows.
         if n_rows + n_filtered == 0 && counters.n_transactions == before.n_transactions {
             return;
         }
+
         let now = Instant::now();
         let took = (now - self.idle_since).as_secs_f64();
         for (n, histogram) in [inserts, updates, deletes].into_iter().zip(&self.often.transform) {
@@ -146,18 +149,21 @@ impl Meter {
                 observe(histogram.as_ref(), took);
             }
         }
+
         if n_rows + n_filtered > 0 {
             observe(self.often.rows.as_ref(), (n_rows + n_filtered) as f64);
             observe(self.often.dispatch_rows.as_ref(), took);
         } else {
             observe(self.often.dispatch_query.as_ref(), took);
         }
+
         if n_filtered > 0 && n_rows == 0 {
             observe(self.often.skip_rows.as_ref(), took);
         }
         if counters.n_ddls_skipped > before.n_ddls_skipped {
             self.metrics.observe("syncer_skip_binlog_duration", &["query"], took);
         }
+
         self.decoding_secs += took;
         self.before = counters;
         self.idle_since = now;
@@ -189,14 +195,17 @@ impl Meter {
                     n: 1,
                     rising: None,
                 };
+
                 (0, vec![count], true)
             }
             ApplierJob::SkipDdl(_) => (0, vec![Count::plain("ddl")], true),
         };
+
         let queue = format!("q_{applier}");
         for count in &counts {
             count.add(&self.metrics, "syncer_added_jobs_total", &queue);
         }
+
         self.metrics.set("syncer_queue_size", &[&queue], 1.0);
         self.jobs.insert(applier, Given { since: Instant::now(), queue, is_ddl, n_rows, counts });
     }
@@ -204,28 +213,35 @@ impl Meter {
     /// An applier has answered.
     pub(super) fn answered(&mut self, applier: u16, answer: &ApplierAnswer, spent: &Spent) {
         self.spent(spent);
+
         let is_committed = match answer {
             ApplierAnswer::Opened => return,
             ApplierAnswer::Committed(_) | ApplierAnswer::DdlDone { .. } => true,
             ApplierAnswer::Ended(_) => false,
         };
+
         let Some(given) = self.jobs.remove(&applier) else { return };
+
         self.metrics.set("syncer_queue_size", &[&given.queue], 0.0);
         if !is_committed {
             return;
         }
+
         let now = Instant::now();
         let took = (now - given.since).as_secs_f64();
+
         for count in &given.counts {
             count.add(&self.metrics, "syncer_finished_jobs_total", &given.queue);
             if let Some(table) = &count.rising {
                 *self.rising_inserts.entry(table.clone()).or_default() += count.n;
             }
         }
+
         let stage = if given.is_ddl { "ddl-exec" } else { "dml-exec" };
         self.metrics.observe("syncer_binlog_transform_cost", &[stage], took);
         self.metrics.observe("syncer_txn_duration_time", &[], took);
         self.metrics.add("syncer_finished_transaction_total", &[], 1);
+
         if let Some(last) = self.committed_at.replace(now) {
             self.metrics.observe(
                 "syncer_flush_checkpoints_time_interval",
@@ -233,12 +249,14 @@ impl Meter {
                 (now - last).as_secs_f64(),
             );
         }
+
         if given.n_rows > 0 {
             self.metrics.observe(
                 "syncer_replication_transaction_batch",
                 &[&given.queue, "rows"],
                 given.n_rows as f64,
             );
+
             self.metrics.observe(
                 "syncer_replication_transaction_batch",
                 &[&given.queue, "statements"],
@@ -247,6 +265,7 @@ impl Meter {
             self.busy_secs += took;
             self.n_rows += given.n_rows;
             self.target_times.n_rows += given.n_rows;
+
             let n_appliers = (self.jobs.len() + 1) as f64;
             self.metrics.set(
                 "syncer_ideal_qps",
@@ -266,6 +285,7 @@ impl Meter {
         if probe.reader == ReaderState::Starved && (was_busy || n_queued_events > 0) {
             probe.reader = ReaderState::Decoding;
         }
+
         if let Some(oldest) =
             self.jobs.values().filter(|job| !job.is_ddl).min_by_key(|job| job.since)
         {
@@ -274,6 +294,7 @@ impl Meter {
                 counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
             probe.oldest_batch_age = oldest.since.elapsed();
         }
+
         probe.rising_inserts = std::mem::take(&mut self.rising_inserts);
         Probe { times: std::mem::take(&mut self.target_times), ..probe }
     }
@@ -286,6 +307,7 @@ impl Meter {
         if let Some(diverged) = &spent.diverged {
             self.metrics.add("syncer_diverged_rows_total", &[], diverged.n_rows);
         }
+
         for (part, took) in &spent.parts {
             let histogram = match part {
                 TimedPart::Statements => {
@@ -320,6 +342,7 @@ fn counts(batch: &Batch) -> Vec<Count> {
     let mut counts: Vec<Count> = Vec::new();
     let mut known: HashMap<(*const Mapping, ChangeKind), usize> = HashMap::new();
     let mut last: Option<((*const Mapping, ChangeKind), usize)> = None;
+
     for change in batch.changes() {
         let key = (Arc::as_ptr(change.mapping()), change.kind());
         let index = match last {
@@ -329,11 +352,13 @@ fn counts(batch: &Batch) -> Vec<Count> {
                 counts.len() - 1
             }),
         };
+
         last = Some((key, index));
         if let Some(count) = counts.get_mut(index) {
             count.n += 1;
         }
     }
+
     counts
 }
 
@@ -344,9 +369,11 @@ impl Count {
             ChangeKind::Update => "update",
             ChangeKind::Delete => "delete",
         };
+
         let target = change.target();
         let is_rising = change.kind() == ChangeKind::Insert && change.mapping().has_rising_key();
         let rising = is_rising.then(|| change.source().clone());
+
         Self { kind, schema: target.schema.clone(), table: target.table.clone(), n: 0, rising }
     }
 }

@@ -31,6 +31,7 @@ pub(super) async fn search(
             "looking for the PREPARE of an XA transaction"
         );
         let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
+
         // The reader exits when the receiver is dropped.
         let stream = log::read(source.search_file(search.file()), events_tx);
         tokio::join!(read_file(&mut search, &commit.server_uuid, events), stream).0?;
@@ -64,5 +65,6 @@ async fn read_file(
             None => return Err(broken("the source ended its binlog stream")),
         }
     }
+
     Ok(())
 }

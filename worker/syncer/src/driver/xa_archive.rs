@@ -27,6 +27,7 @@ pub(super) async fn read(
         Some(conn) => conn,
         none => none.insert(target.connector().for_purpose(Purpose::Check).connect().await?),
     };
+
     let mut pauses = PAUSES;
     loop {
         match prepared_xa::archived(conn, target, number, xid.as_str()).await? {

@@ -30,6 +30,7 @@ pub(super) async fn add(
         );
         return Ok(());
     }
+
     let gtid = match gtids_at::find(&ownership.source, &location.position).await {
         // Replication will hit the same error, and report it with its position.
         Err(report) if report.retry == Retry::Never => None,
@@ -39,8 +40,10 @@ pub(super) async fn add(
         warn!(%location, "replication continues by position: the binlog does not show its GTIDs");
         return Ok(());
     }
+
     resume.location.gtid = gtid;
     resume.source_uuid.clone_from(&ownership.source.facts.server_uuid);
+
     for row in rows.iter_mut().filter(|row| row.low_watermark == resume.low_watermark) {
         let progress = Progress {
             low_watermark_location: resume.location.clone(),
@@ -49,7 +52,9 @@ pub(super) async fn add(
         };
         idle_row::advance(ownership, row, progress, &[]).await?;
     }
+
     info!(location = %resume.location, "replication continues by GTIDs");
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ pub(super) async fn choose(
     used_start_time: Option<&str>,
 ) -> Result<Origin, EarlyEnd> {
     let context = &ownership.context;
+
     // The leader sends a start time with every assignment, until a worker reports that it is
     // consumed. That report may have been lost, so only the target can tell whether the start time
     // is new.
@@ -60,15 +61,18 @@ pub(super) async fn choose(
             return Ok(Origin::StartTime(location));
         }
     }
+
     if !ownership.takeover.taken.resume.location.is_empty() {
         return Ok(Origin::Stored);
     }
+
     if let Some(copy) = &ownership.copy {
         return Ok(Origin::FullCopy(copy.location.clone()));
     }
     if let Some(meta) = &ownership.config.meta {
         return Ok(Origin::Meta(location_of(ownership, meta).await?));
     }
+
     // Guessing a position would lose or repeat rows. For a task without `meta`, `start-task` has
     // stored one, unless the source writes no binlog. So the source is asked first, because its
     // error would name that cause.
@@ -87,6 +91,7 @@ async fn location_of(ownership: &Ownership, meta: &Meta) -> Result<Location, Ear
             Report::new(BAD_META, Retry::Never, "`meta` is empty, and no start time is given");
         return Err(Failure::new(report).into());
     }
+
     let position = BinlogPosition::new(
         meta.binlog_name.clone(),
         meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET),
@@ -103,6 +108,7 @@ async fn location_of(ownership: &Ownership, meta: &Meta) -> Result<Location, Ear
     } else {
         None
     };
+
     Ok(Location::new(position, gtid))
 }
 
@@ -115,6 +121,7 @@ async fn query_gtids_at(
     if ownership.source.flavor != Flavor::MariaDb {
         return Ok(None);
     }
+
     let mut conn = ownership.source.check_connection().await?;
     let answer: mysql_async::Result<Option<Option<String>>> = conn
         .exec_first("SELECT BINLOG_GTID_POS(?, ?)", (position.file.as_str(), position.offset))

@@ -70,15 +70,18 @@ impl Catalog {
             let _closed = conn.disconnect().await;
             catalog
         });
+
         CATALOGS.get(key, max_age, read).await
     }
 
     async fn list(conn: &mut Conn, needs_foreign_keys: bool) -> dm_mysql::Result<Self> {
         let server = facts(conn).await?;
+
         // A task that only copies may lack the privilege for this.
         let end = schema::binlog_end_position(conn, &server).await.ok().flatten();
         let listed_after =
             end.map(|position| BinlogEnd { server_uuid: server.server_uuid, position });
+
         let entries = schema::table_names(conn).await?;
         let source_zone = system_time_zone(conn).await?;
         let children =
@@ -148,6 +151,7 @@ impl SourceTables {
         let Catalog { entries, views, children, source_zone, .. } = catalog;
         let mut replicated = Vec::new();
         let mut targets = Vec::new();
+
         for entry in entries {
             if entry.is_table() && rules.block_allow.allows_table(&entry.name) {
                 let routed = rules.router.route_table(&entry.name, context.id.source.as_str());
@@ -158,16 +162,19 @@ impl SourceTables {
                 replicated.push(entry.name.clone());
             }
         }
+
         let merges = Merges {
             targets: repeated_targets(&targets),
             others: ownership.others.clone(),
             is_sharded: config.is_sharded(),
             ..Merges::default()
         };
+
         let targets = BTreeSet::from_iter(targets);
         let children = children.clone();
         let source_zone = source_zone.clone();
         let views = views.clone();
+
         Ok(Self { replicated, merges, targets, children, source_zone, views })
     }
 }
@@ -185,6 +192,7 @@ mod tests {
         let covers = |server: &str, file: &str, offset: u64| {
             end.covers(server, &BinlogPosition::new(file, offset))
         };
+
         assert!(covers("a", "log.000002", 500));
         assert!(covers("a", "log.000001", 900));
         assert!(!covers("a", "log.000002", 501));

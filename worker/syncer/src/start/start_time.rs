@@ -26,10 +26,12 @@ pub(super) async fn restart_at(
 ) -> Result<(), EarlyEnd> {
     let statements = discard_old_state(ownership, start);
     end_old_ddls(ownership, start).await?;
+
     // The positions that were imported from the original DM say nothing about the new location.
     if start.replay.take().is_some() {
         start.store_fact(ownership, Fact::Replay(None)).await?;
     }
+
     move_progress(ownership, start, location, &statements).await?;
     ownership.context.cell.announce(|view| view.consumed.start_time = true);
     abandon_copies(ownership, start).await
@@ -94,6 +96,7 @@ async fn end_old_ddls(ownership: &Ownership, start: &mut EngineStart) -> Result<
         warn!(table = %intent.target, "ending a DDL from before the start time");
         idle_row::end_ddl(ownership, row, &intent).await?;
     }
+
     Ok(())
 }
 
@@ -112,6 +115,7 @@ async fn move_progress(
         .map(|row| row.committed_above.last().unwrap_or(row.low_watermark).max(row.low_watermark))
         .max()
         .unwrap_or_default();
+
     for row in &mut start.rows {
         let progress = Progress {
             low_watermark: highest_committed,
@@ -123,6 +127,7 @@ async fn move_progress(
         };
         idle_row::advance(ownership, row, progress, std::mem::take(&mut statements)).await?;
     }
+
     Ok(())
 }
 

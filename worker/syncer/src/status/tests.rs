@@ -94,6 +94,7 @@ fn behind_is_measured_from_the_oldest_transaction_that_is_not_committed() {
     status.n_transactions_in_flight = 3;
     status.lag.oldest_uncommitted = Some(UnixMillis(1_010_000));
     status.lag.last_read = Some(UnixMillis(1_050_000));
+
     let view = shown(&status, &source(at(1, 2_000)), 1_100);
     assert_eq!(lag_secs(&view, 1_100), 90);
     assert_eq!(lag_secs(&view, 1_200), 190, "it grows with nobody renewing it");
@@ -117,6 +118,7 @@ fn a_source_whose_clock_is_ahead_or_behind_changes_nothing() {
     let mut status = status(at(1, 500));
     status.n_transactions_in_flight = 1;
     status.lag.oldest_uncommitted = Some(UnixMillis(1_000_000));
+
     for ahead_secs in [-3_600, -5, 0, 5, 3_600] {
         let mut source = source(at(1, 600));
         source.clock_ahead_ms = ahead_secs * 1_000;
@@ -130,6 +132,7 @@ fn a_source_whose_clock_is_ahead_or_behind_changes_nothing() {
 fn a_source_that_is_silent_is_not_said_to_be_caught_up_with() {
     let mut source = source(at(1, 500));
     source.answered_at = Some(UnixMillis(2_000_000));
+
     let code = dm_mysql::error::BAD_CONNECTION;
     source.error = Some(Report::new(code, Retry::Backoff, "no answer"));
     let view = shown(&status(at(1, 500)), &source, 2_040);
@@ -141,10 +144,12 @@ fn a_source_that_is_silent_is_not_said_to_be_caught_up_with() {
 #[test]
 fn a_source_that_was_not_heard_yet_says_nothing_of_lag() {
     let cell = cell();
+
     // the last transaction is an hour old, and a run begins
     let view = look(&cell, &status(at(1, 500)), &SourceEnd::default(), 4_600);
     assert_eq!(view.lag_ms(UnixMillis(4_600_000)), None);
     assert_eq!(lag_secs(&look(&cell, &status(at(1, 500)), &source(at(1, 500)), 4_601), 4_601), 0);
+
     // another run begins after a pause of ten seconds
     let view = look(&cell, &status(at(1, 500)), &SourceEnd::default(), 4_611);
     assert_eq!(lag_secs(&view, 4_611), 10, "what was known then is still true");
@@ -187,11 +192,13 @@ fn a_run_begins_with_what_the_run_before_it_has_shown() {
     busy.counters.n_rows_committed = 12;
     busy.counters.n_bytes = 345;
     look(&cell, &busy, &source(at(1, 900)), 1_000);
+
     let check = |view: &StatusView| {
         let sync = view.sync().unwrap();
         assert_eq!((&sync.source, &sync.synced), (&at(1, 900), &at(1, 500)));
         assert_eq!((sync.total_rows, sync.io_bytes, sync.is_synced), (12, 345, false));
     };
+
     cell.update(|view| begin(view, &resume(7, at(1, 500))));
     check(&cell.read());
     check(&look(&cell, &status(at(1, 500)), &SourceEnd::default(), 1_001));
@@ -221,13 +228,16 @@ fn a_stream_opened_by_gtid_does_not_pull_the_position_back() {
         location.gtid = Some(dm_model::GtidSet::parse(dm_model::Flavor::MariaDb, set).unwrap());
         location
     };
+
     let head = by_gtid(328, "0-1-9");
     let idle = shown(&status(head.clone()), &source(by_gtid(7_000, "0-1-9")), 1_000);
     assert_eq!(idle.sync().unwrap().synced, by_gtid(7_000, "0-1-9"));
+
     let known = by_gtid(7_000, "0-1-9");
     let newer = by_gtid(500, "0-1-10");
     assert_eq!(furthest(&head, &known), &known);
     assert_eq!(furthest(&newer, &known), &newer, "more transactions say more than a position");
+
     let high = by_gtid(500, "0-77-900000");
     let low = by_gtid(900, "0-78-5");
     assert_eq!(furthest(&low, &high), &low, "sequence numbers can go back");
@@ -251,10 +261,12 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
     let cell = Board::new().open(id, Epoch(1), 1);
     let metrics = Arc::clone(cell.metrics());
     let mut view = cell.read();
+
     for run in 1..=2 {
         let mut totals = Totals::new(0);
         for second in 0..=10u64 {
             let mut status = status(at(1, 500));
+
             // a hundred rows per second for five seconds, then none
             status.counters.n_rows_committed = 100 * second.min(5);
             show(
@@ -266,6 +278,7 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
                 &mut totals,
                 &metrics,
             );
+
             let sync = view.sync().unwrap();
             match second {
                 5 => assert_eq!((sync.recent_rps, sync.total_rps), (100, 100)),
@@ -273,6 +286,7 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
                 _ => {}
             }
         }
+
         assert_eq!(view.sync().unwrap().total_rows, 500 * run);
         assert_eq!(metrics.count("syncer_finished_rows_total", &[]), 500 * run);
     }
@@ -289,14 +303,17 @@ fn the_lag_is_that_of_the_table_that_is_furthest_behind() {
         TableState::Ready,
         UnixMillis(1_500_000),
     );
+
     let lag_with = |tables: &[(&TableStream, Option<&Status>)], now_secs| {
         cell.update(|view| show_detached(&mut view.progress, tables.iter().copied(), &end));
         lag_secs(&look(&cell, &status(at(1, 900)), &end, now_secs), now_secs)
     };
+
     // The table is suspended while the main stream is 500 s behind. Then that stream catches up.
     look(&cell, &status(at(1, 500)), &end, 1_500);
     assert_eq!(lag_with(&[(&row, None)], 1_600), 600);
     assert_eq!(lag_with(&[(&row, None)], 1_700), 700);
+
     let mut catch_up = status(at(1, 700));
     catch_up.lag.last_committed = Some(UnixMillis(1_650_000));
     assert_eq!(lag_with(&[(&row, Some(&catch_up))], 1_700), 50);

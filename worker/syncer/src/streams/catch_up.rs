@@ -52,12 +52,14 @@ impl Streams {
                 else {
                     return Ok(());
                 };
+
                 info!(
                     %stream,
                     n_tables = catch_up.rows.len(),
                     location = %catch_up.start.location,
                     "tables catch up"
                 );
+
                 let reset = self.reset(stream, &catch_up.start).await?;
                 self.commit(catch_up.rows, reset).await?;
                 self.open_catch_up(StreamRole {
@@ -68,6 +70,7 @@ impl Streams {
                 .await?;
             }
         }
+
         Ok(())
     }
 
@@ -83,6 +86,7 @@ impl Streams {
         let n_rows =
             stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
         let _closed = conn.disconnect().await;
+
         Ok(stream::reset(
             target,
             stream,
@@ -130,6 +134,7 @@ impl Streams {
         let hold = (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD);
         let is_near = lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
+
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main
         // stream's progress.
         if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
@@ -140,6 +145,7 @@ impl Streams {
             }
             handle.feed(self.core.main_watermark(main.status.reached.clone()));
         }
+
         // After a restart the main stream may be behind.
         let can_meet = main.last_read() >= held.point.number
             && !held.waits_for_main
@@ -149,9 +155,11 @@ impl Streams {
             // Let the main stream read again.
             self.running.feed_main(Input::ReadUntil(None));
         }
+
         if self.core.tables_of(stream).next().is_some() {
             self.begin_lap(stream, number.saturating_add(u32::from(can_meet)));
         }
+
         Ok(())
     }
 
@@ -166,8 +174,10 @@ impl Streams {
             Some((main, catch_up))
         };
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
+
         // The stream may have suspended tables in the meantime.
         self.note_all();
+
         // `None` unless both readers are at the same position and nothing after it is committed.
         if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
             let n_tables = rows.len();
@@ -179,12 +189,14 @@ impl Streams {
                 location = %main.point.location,
                 "tables are back in the main stream"
             );
+
             if self.rounds.is_first_copy() {
                 // It restarts with the ranges that these tables have now.
                 self.close_stream(StreamId::MAIN).await?;
                 self.open_main().await?;
             }
         }
+
         Ok(())
     }
 
@@ -195,6 +207,7 @@ impl Streams {
         let watermark = main.status.reached.low_watermark;
         let target = &self.ownership.target;
         let mut statements = Vec::new();
+
         if self.core.forget_returned(watermark) {
             // No stream will reread anything before `oldest`, so the XA events and the records of
             // begun DDLs (intents) that were saved for that purpose can be deleted.
@@ -206,6 +219,7 @@ impl Streams {
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
         }
+
         // A table is left behind if it waits at `RENAME TABLE a TO b, c TO d`, while another table
         // of that DDL was copied again and is already past it.
         self.commit(self.core.catch_up_planner().left_behind(watermark), statements).await

@@ -50,14 +50,17 @@ impl Streams {
                     "the comparison of a table ended unexpectedly",
                 ))
             };
+
             let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
             log_result(&comparison.table, &result);
             self.core.compared(&comparison, result, clock::wall());
         }
+
         let Some(main) = self.running.main() else { return Ok(()) };
         let step = {
             let end = self.source.end.last();
             let source = SourceAnswer { end: &end.location, at: end.answered_at };
+
             self.core.check_step(
                 |position| main.status.has_passed(position),
                 source,
@@ -65,6 +68,7 @@ impl Streams {
                 clock::wall(),
             )
         };
+
         match step {
             Some(CheckStep::Compare(comparison)) => {
                 let mut task = JoinSet::new();
@@ -84,6 +88,7 @@ impl Streams {
                 } else {
                     None
                 };
+
                 warn!(
                     %table,
                     repairs = error.is_none(),
@@ -91,6 +96,7 @@ impl Streams {
                     "the table may have different values from its source"
                 );
                 self.begin_control().await?;
+
                 // Only a `Ready` table, which waits for nothing else, gets the new state. One that
                 // has stopped at a DDL meanwhile keeps waiting there, and is compared again later.
                 let change = |row: &mut TableStream| {
@@ -102,6 +108,7 @@ impl Streams {
             }
             None => {}
         }
+
         Ok(())
     }
 
@@ -136,6 +143,7 @@ async fn compare(
     let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
     let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
     let is_cut_over = store.settings().await.map_err(failed)?.is_cut_over;
+
     match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
         None => return Ok(CheckResult::NotInSource),
         // A repair or a new copy would destroy the application's writes to the target.
@@ -146,6 +154,7 @@ async fn compare(
         // A table that is not proven equal needs a repair or an operator.
         Some(_) => return Ok(CheckResult::Different),
     }
+
     // The validator has the source's spelling of the name.
     let tables = store.tables().await.map_err(failed)?;
     let names = || tables.iter().map(|it| &it.source);
@@ -153,14 +162,17 @@ async fn compare(
     let name = names()
         .find(|it| **it == table)
         .or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
+
     let open = Selection {
         table: name.or(Some(&table)),
         states: Some(&DifferenceState::OPEN),
         ..Selection::default()
     };
+
     if is_merged {
         return repair_rows(&mut store, open).await.map(|()| CheckResult::Reported).map_err(failed);
     }
+
     let is_equal = store.differences(open, 1).await.map_err(failed)?.is_empty();
     Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
 }
@@ -181,10 +193,12 @@ async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mys
             "after a DDL",
         )
         .await?;
+
     let requested = Selection { states: Some(&[DifferenceState::RepairRequested]), ..open };
     while !store.differences(requested, 1).await?.is_empty() {
         sleep(LONG_STEP).await;
     }
+
     Ok(())
 }
 

@@ -110,6 +110,7 @@ impl ControlConnection {
         let intents = intent::read(&mut conn, target).await?;
         let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
+
         let prepared = if stream == StreamId::MAIN {
             prepared_xa::load(&mut conn, target).await?
         } else {
@@ -123,12 +124,15 @@ impl ControlConnection {
         self.commit(&[]).await?;
 
         let mut resume = dm_fence::resume(&rows, stream).ok_or_else(|| missing_rows(stream))?;
+
         // The rows may have GTIDs from an earlier run with `enable-gtid`.
         if !self.ownership.config.enable_gtid {
             resume.location.gtid = None;
         }
+
         let prepared =
             prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
+
         Ok(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished })
     }
 

@@ -59,6 +59,7 @@ impl RunningCopy {
     pub(super) async fn end(mut self) {
         let between_writes = timeout(GRACE, self.writer.lock()).await.ok();
         self.task.shutdown().await;
+
         let is_idle = between_writes.is_some();
         drop(between_writes);
         if let Some(writer) = Arc::into_inner(self.writer).filter(|_| is_idle) {
@@ -80,6 +81,7 @@ impl Streams {
         };
         self.suspend(std::slice::from_ref(&table), done, change).await?;
         self.core.forget_attempts(&table);
+
         Ok(())
     }
 
@@ -100,6 +102,7 @@ impl Streams {
             .map(|it| self.core.copy_planner().parents_of(&table, &it))
             .unwrap_or_default();
         fk_group.push(table.clone());
+
         // Records what the target already holds of this table, which determines how it is copied.
         let rows = self.core.copy_planner().rows_of_added(&table);
         let change = |row: &mut TableStream| {
@@ -111,6 +114,7 @@ impl Streams {
                 row.reason.partners.extend(fk_group.iter().cloned());
             }
         };
+
         self.suspend(&fk_group, done, change).await
     }
 
@@ -130,6 +134,7 @@ impl Streams {
                 .unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
             self.core.forget_attempts(table);
         }
+
         self.commit(rows, done).await
     }
 
@@ -142,8 +147,10 @@ impl Streams {
             };
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
+
         let main = self.running.main().map(|main| &main.status);
         self.upgrade.take_if(|upgrade| upgrade.is_over(main));
+
         let planner = self.core.copy_planner();
         let planner = if self.upgrade.is_some() { planner.during_upgrade() } else { planner };
         match planner
@@ -166,6 +173,7 @@ impl Streams {
             },
             None => {}
         }
+
         Ok(())
     }
 
@@ -179,12 +187,15 @@ impl Streams {
         if !targets.iter().all(|it| self.rounds.copier.indexes().build_now(it)) {
             return Ok(());
         }
+
         self.long_ddls.give_up(|target| targets.contains(target)).await;
+
         // A DELETE that was sent as a step of an earlier DDL keeps running after its client has
         // disconnected. Revoke it, so that it cannot remove the copied rows.
         let revoked: Vec<_> =
             targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
         self.control.write(&revoked).await?;
+
         // An interrupted copy may have been applying binlog changes (`Replaying`). Only the
         // progress rows say how far it got, so save that before they are reset. A later step starts
         // this copy.
@@ -197,6 +208,7 @@ impl Streams {
         if !replayed.is_empty() {
             return self.close_copy(&replayed).await;
         }
+
         let reset = stream::reset(
             &self.ownership.target,
             StreamId::TABLE_COPY,
@@ -205,6 +217,7 @@ impl Streams {
             &ReadPoint::default(),
         );
         self.control.write(&reset).await?;
+
         let mut stored = self.control.load_stream(StreamId::TABLE_COPY).await?;
         let Some(row) = stored.rows.pop() else { return Ok(()) };
         let writer = Arc::new(Mutex::new(self.ownership.writer(row)));
@@ -222,9 +235,11 @@ impl Streams {
             writer: Arc::clone(&writer),
             progress: progress_tx,
         };
+
         let mut task = JoinSet::new();
         task.spawn(Box::pin(job.run()).in_current_span());
         self.copy = Some(RunningCopy { fk_group, task, writer, progress });
+
         Ok(())
     }
 
@@ -236,11 +251,13 @@ impl Streams {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
             ended => Ok(ended?),
         };
+
         let fk_group = self.copy.as_ref().map(|copy| copy.fk_group.clone()).unwrap_or_default();
         let recreated =
             fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
         let recreated = Vec::from_iter(recreated.cloned());
         self.end_copy_of(&fk_group).await?;
+
         match ended {
             Ok(CopyEnd::Prepared) => {
                 self.rounds.automatic.extend(recreated);
@@ -274,6 +291,7 @@ impl Streams {
             Err(error) => {
                 warn!(tables = log_field::list(&fk_group), %error, "the copy of tables has failed");
                 self.core.copy_failed(&fk_group, &error, clock::wall());
+
                 // After a permanent error, a repair that has not changed any row is abandoned, and
                 // its table waits for an operator.
                 let refused = fk_group.iter().filter(|_| error.retry == Retry::Never);
@@ -285,6 +303,7 @@ impl Streams {
                 self.commit(rows, Vec::new()).await?;
             }
         }
+
         Ok(())
     }
 
@@ -298,6 +317,7 @@ impl Streams {
         else {
             return Ok(());
         };
+
         let fk_group = copy.fk_group.clone();
         Box::pin(copy.end()).await;
         Box::pin(self.close_copy(&fk_group)).await
@@ -308,6 +328,7 @@ impl Streams {
     /// other columns may be outdated.
     async fn close_copy(&mut self, fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
+
         let mut suspended = table_defs::load_tables(
             &mut self.control.connect_reader().await?,
             &self.ownership.target,
@@ -317,6 +338,7 @@ impl Streams {
         self.rounds.set_unfinished(stored.unfinished);
         suspended.retain(|row| fk_group.contains(&row.table));
         stored.table_defs.retain(|entry| fk_group.contains(&entry.table));
+
         let mut replayed: Vec<TableStream> = suspended
             .iter()
             .filter(|row| row.reason.rows == TargetRows::Replaying)
@@ -326,6 +348,7 @@ impl Streams {
             row.progress = row.progress.clone().union(&TableProgress::of_stream(&stored.resume));
             row.reason.rows = TargetRows::Keys;
         }
+
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.commit(replayed, Vec::new()).await
     }
@@ -336,11 +359,13 @@ impl Streams {
         let Some(row) = self.core.copy_planner().without_copy(table, &main.status.reached) else {
             return Ok(());
         };
+
         warn!(
             %table,
             "the table's pending changes or copy are given up: its schema is dropped, \
              or it has left the task"
         );
+
         self.commit(vec![row], vec![chunk::remove(&self.ownership.target, table)]).await
     }
 }

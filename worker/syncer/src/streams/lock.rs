@@ -94,6 +94,7 @@ impl LockWork {
                  merged tables ends"
             ));
         }
+
         texts
     }
 
@@ -107,8 +108,10 @@ impl LockWork {
         {
             return;
         }
+
         if is_changed {
             *revision = core.revision();
+
             // The leader ignores a version that it has seen, so changed content needs a new one. 0
             // means never sent.
             let report = dm_shard::ShardReport { version: last.version, ..core.report() };
@@ -119,6 +122,7 @@ impl LockWork {
                 });
             }
         }
+
         let ownership = Arc::clone(ownership);
         let report = Arc::clone(last);
         self.answered_at = None;
@@ -156,6 +160,7 @@ impl Streams {
             LockEvent::Executed { execution, row, outcome } => {
                 self.lock.free.push(*row);
                 self.lock.executing.remove(&execution.target);
+
                 let refusal = match outcome {
                     Ok(()) => None,
                     // A check query before the ALTER found a row whose value the type change may
@@ -170,6 +175,7 @@ impl Streams {
                     }
                     Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 };
+
                 self.on_executed(*execution, refusal).await
             }
             LockEvent::Panicked => Err(Report::new(
@@ -185,22 +191,26 @@ impl Streams {
     /// need a new copy, and starts the executions.
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
+
         // Another worker may have altered these merged tables, so every stream rereads their
         // definitions.
         changes
             .changed
             .into_iter()
             .for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
+
         // A running DDL finishes first. The leader repeats any decision that still applies
         // afterwards.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
+
         if !changes.require_copy.is_empty() {
             let tables: Vec<TableName> = changes.require_copy.keys().cloned().collect();
             warn!(
                 tables = log_field::list(&tables),
                 "shards are detached until they are copied again"
             );
+
             let require_copy = |row: &mut TableStream| {
                 let why = changes.require_copy.get(&row.table).cloned().unwrap_or_default();
                 // The shard no longer resumes from the binlog, and the DDL at which it waits is
@@ -209,6 +219,7 @@ impl Streams {
             };
             self.suspend(&tables, Vec::new(), require_copy).await?;
         }
+
         // A DDL that the target refused pauses the subtask, but only once a report has carried the
         // refusal: the leader needs it to accept `shard-ddl-lock unlock`, and a paused subtask
         // sends no reports.
@@ -221,6 +232,7 @@ impl Streams {
         {
             return Err(Failure { ddl_at: error.ddl_position(), report: error.report }.into());
         }
+
         self.lock.postponed.clear();
         for execution in changes.to_execute {
             if self.lock.executing.contains_key(&execution.target) {
@@ -234,6 +246,7 @@ impl Streams {
                 self.lock.postponed.push(execution.target);
             }
         }
+
         Ok(())
     }
 
@@ -242,6 +255,7 @@ impl Streams {
         if let Some(row) = self.lock.free.pop() {
             return Ok(row);
         }
+
         // Applier 0 moves tables, and all others are executing.
         let target = &self.ownership.target;
         let applier = self.lock.executing.len() as u16 + 1;
@@ -253,6 +267,7 @@ impl Streams {
             self.config.slicing,
         );
         self.control.write(&[stream::add_row(target, &row)]).await?;
+
         Ok(row)
     }
 
@@ -270,6 +285,7 @@ impl Streams {
                 return self.on_executed(execution, Some(refusal)).await;
             }
         };
+
         // An execution is not a source transaction, so its intents use a reserved number derived
         // from the table name.
         let transaction = execution_number(&execution.target);
@@ -295,6 +311,7 @@ impl Streams {
                 },
             })
             .collect();
+
         let mut conn = self.control.connect_reader().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
@@ -302,6 +319,7 @@ impl Streams {
         let mut writer = self.ownership.writer(row);
         let shown = Arc::clone(&self.lock.running_ddls);
         self.lock.executing.insert(execution.target.clone(), Instant::now());
+
         if !pieces.is_empty() {
             let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
             self.ddl_log.start(
@@ -311,7 +329,9 @@ impl Streams {
                 [execution.target.clone()],
             );
         }
+
         self.ddl_log.translated(transaction, &warnings);
+
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
             LockEvent::Executed {
@@ -321,6 +341,7 @@ impl Streams {
             }
         };
         self.lock.tasks.spawn(Box::pin(executed).in_current_span());
+
         Ok(())
     }
 
@@ -340,6 +361,7 @@ impl Streams {
             }
             None => self.ddl_log.finish(number),
         }
+
         self.running.feed_all(&Input::MergedTarget(execution.target.clone()));
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
@@ -360,8 +382,10 @@ impl Streams {
                 merged.executing.is_none().then(|| stream::remove_intents(target, number, number)),
             );
         }
+
         self.commit(rows, statements).await?;
         merged.into_iter().for_each(|merged| self.core.merged_committed(merged));
+
         Ok(())
     }
 }
@@ -383,6 +407,7 @@ async fn run(
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
+
     // `continue` enters a piece's fallback, which follows it in the list. After a success, the
     // fallback is skipped.
     while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
@@ -393,6 +418,7 @@ async fn run(
                 let executed =
                     writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
                 shown.end(applier);
+
                 match executed {
                     Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => {
                         continue;
@@ -401,7 +427,9 @@ async fn run(
                 }
             }
         }
+
         rest.by_ref().take(*n_fallbacks).for_each(drop);
     }
+
     Ok(())
 }

@@ -105,9 +105,11 @@ impl Streams {
         for stream in self.running.ids() {
             self.leave_stream(stream, is_main_awaited).await?;
         }
+
         self.long_ddls.receive();
         let LongDdls { left, awaited, .. } = &mut self.long_ddls;
         end_waits(&mut self.core, awaited, left.iter().map(|ddl| ddl.shown.number).collect());
+
         self.follow_merged_tables().await
     }
 
@@ -124,6 +126,7 @@ impl Streams {
         if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
         }
+
         // Suspending needs the control connection. Creating it loads table definitions, which may
         // reveal more foreign keys, so the tables are selected again.
         self.begin_control().await?;
@@ -138,6 +141,7 @@ impl Streams {
             self.long_ddls.awaited.insert(wait.number);
             self.core.wait_for_ddl(wait);
         }
+
         self.take_out(tables).await
     }
 
@@ -148,30 +152,36 @@ impl Streams {
         let is_held_up = self.running.handles().any(|handle| handle.waits.has_slow_batch);
         let may_be_locked = is_held_up && self.config.merges.is_sharded;
         let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
+
         // Poll only if a slow batch suggests a lock, or if suspended shards wait for a DDL to
         // finish.
         if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
             return Ok(());
         }
+
         let running = merged_ddls(&self.ownership).await;
         self.long_ddls.looked_at = Some(Instant::now());
         let Some(running) = running else { return Ok(()) };
+
         end_waits(
             &mut self.core,
             &mut self.long_ddls.awaited_merged,
             running.iter().map(|it| it.0).collect(),
         );
+
         let mut tables = Vec::new();
         for (number, target, statement) in running.into_iter().filter(|_| may_be_locked) {
             let wait = self.core.shards_behind(number, statement, &target);
             if wait.tables.is_empty() {
                 continue;
             }
+
             info!(%target, "shards wait alone for a long DDL of their target");
             tables.extend(wait.tables.iter().cloned());
             self.long_ddls.awaited_merged.insert(number);
             self.core.wait_for_ddl(wait);
         }
+
         self.take_out(tables).await
     }
 
@@ -212,8 +222,10 @@ async fn merged_ddls(ownership: &Ownership) -> Option<Vec<(SequenceNumber, Table
         )
         .await;
         let _closed = conn.disconnect().await;
+
         running
     };
+
     let looked = timeout(LOOK_PAUSE, look).await.ok()?;
     looked
         .inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables"))

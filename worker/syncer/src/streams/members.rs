@@ -38,12 +38,15 @@ pub(super) async fn learn(
 ) -> Result<Vec<StoredTableDef>, EarlyEnd> {
     let resume = begin.resume;
     let server = &ownership.source.facts.server_uuid;
+
     // A full copy has stored all table definitions. A binlog position of another server cannot be
     // scanned from.
     if begin.is_copied || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }
+
     let spelling = Spelling::new(config);
+
     // A table that is added gets its definition from its copy.
     let commands = ownership.context.desired.borrow().table_commands.clone();
     let added =
@@ -55,6 +58,7 @@ pub(super) async fn learn(
         .chain(added)
         .map(|table| spelling.of_table(table))
         .collect();
+
     let mut source = TableDefReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
     let stored = table_list::Stored {
@@ -62,29 +66,35 @@ pub(super) async fn learn(
         detached: begin.detached,
         low_watermark: resume.low_watermark,
     };
+
     for table in table_list::without_table_def(config, replicated, stored) {
         if !known.contains(&table) {
             unknown.push((source.read(&table).await?, table));
         }
     }
+
     if unknown.is_empty() {
         return Ok(Vec::new());
     }
+
     let later = LogAhead::new(ownership.source.clone(), Arc::clone(config))
         .statements(&resume.location, server)
         .await?;
     let mut target = TableDefReader::new(ownership.target.connector().clone());
     let mut learned = Vec::new();
+
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else {
             continue;
         };
+
         // The target's definition, without the columns that a route adds to hold the source,
         // database or table name.
         let there = target
             .read(&routed.table)
             .await?
             .map(|it| without_extracted_columns(&it, &routed.extracted));
+
         match SourceTableDef::new(&table, now, &later).table_def_without_rows(
             &table,
             there.as_ref(),
@@ -112,5 +122,6 @@ pub(super) async fn learn(
             }
         }
     }
+
     Ok(learned)
 }

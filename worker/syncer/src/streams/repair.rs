@@ -31,6 +31,7 @@ pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<Ho
         dialect: config.dialect,
         ends_in_2038,
     });
+
     requests
 }
 
@@ -41,14 +42,17 @@ pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result
     // Repairs are written by the control connection. Creating it stops the main stream, so that
     // request is dropped below, and the validator asks again.
     streams.begin_control().await?;
+
     // A limit of 0 pauses the reader at its next transaction boundary.
     let Some(held) = streams.running.main().map(|main| main.read_until(SequenceNumber(0))) else {
         return Ok(());
     };
+
     let deadline = Instant::now() + LONGEST_HOLD;
     if let Ok(Ok(_)) = timeout_at(deadline, held).await {
         streams.note_all();
         let (writes_tx, mut writes) = mpsc::channel(1);
+
         // If the validator has given up, this closes the channel.
         drop(request.send(writes_tx));
         while let Ok(Some(RepairWrite { statements, reply })) =
@@ -67,6 +71,8 @@ pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result
             let _ = reply.send(refusal);
         }
     }
+
     streams.running.feed_main(Input::ReadUntil(None));
+
     Ok(())
 }

@@ -254,6 +254,7 @@ pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
     if streams.rounds.is_first_copy || !streams.rounds.unfinished.is_empty() {
         streams.begin_control().await?;
     }
+
     if let Some(round) = &streams.rounds.running {
         let has_tables = streams.rounds.copying().is_some()
             || round.tables.iter().any(|it| streams.core.stream_of(it) == Some(round.stream));
@@ -263,10 +264,12 @@ pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
             end_round(streams).await?;
         }
     }
+
     let Rounds { automatic, unfinished, .. } = &mut streams.rounds;
     for table in automatic.extract_if(.., |it| !unfinished.contains_key(it)) {
         streams.ddl_log.report(&[format!("{table}: the automatic copy is complete")]);
     }
+
     if streams.rounds.is_first_copy {
         steer_first_copy(streams).await
     } else {
@@ -277,6 +280,7 @@ pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
 /// Starts a round for the unfinished tables of one stream, if one is due.
 pub(super) fn start_next(streams: &mut Streams) {
     let rounds = &streams.rounds;
+
     // The main stream stays open for a while if tables are returning to it.
     let is_awaited = rounds.is_first_copy
         && rounds.due_at.elapsed() < streams.ownership.config.dump.max_view_age.max(GRACE)
@@ -284,21 +288,26 @@ pub(super) fn start_next(streams: &mut Streams) {
     if rounds.is_running() || !is_round_due(streams) || is_awaited {
         return;
     }
+
     let stream_of = |table| {
         streams.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy)
     };
+
     // A table that keeps failing must not starve the others.
     let turn = rounds.failure.as_ref().map_or(0, |(_, n)| n.saturating_sub(MAX_REFUSALS)) as usize;
     let mut applied = rounds.unfinished.keys().filter_map(|it| Some((it, stream_of(it)?))).cycle();
     let Some((first, stream)) = applied.nth(turn) else { return };
+
     let mut tables = BTreeSet::from_iter(
         rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned(),
     );
+
     // After a failure the groups take turns, so that the error suspends only the one that causes
     // it.
     if rounds.failure.is_some() && !rounds.is_first_copy {
         tables = &tables & &streams.core.fk_group(std::slice::from_ref(first));
     }
+
     let drain = streams.stop.drain.child_token();
     let (requests_tx, requests) = mpsc::channel(1);
     let mut task = JoinSet::new();
@@ -312,6 +321,7 @@ pub(super) fn start_next(streams: &mut Streams) {
         to_reach: rounds.to_reach.clone(),
         requests: requests_tx,
     };
+
     task.spawn(Box::pin(round.run()).in_current_span());
     streams.rounds.running = Some(RunningRound {
         stream,
@@ -348,6 +358,7 @@ async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
             .iter()
             .flat_map(|it| &it.tables)
             .any(|it| streams.rounds.overwrites(it));
+
     let Some(round) = &mut streams.rounds.running else { return Ok(()) };
     let stream = round.stream;
     match std::mem::replace(&mut round.phase, Phase::Preparing) {
@@ -376,6 +387,7 @@ async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
             round.phase = phase
         }
     }
+
     Ok(())
 }
 
@@ -403,14 +415,17 @@ async fn close_at_view(
     if !view.is_at(&point.source_uuid, &point.location) || newest > Some(point.number) {
         return Ok(None);
     }
+
     if stream == StreamId::MAIN {
         close_running(streams).await?
     } else {
         drop(streams.close_stream(stream).await?)
     }
+
     fail_point::pass("round-reached");
     let target = Arc::clone(&streams.ownership.target);
     let mut conn = streams.control.connect_reader().await?;
+
     streams
         .control
         .write(&stream::reset(
@@ -421,25 +436,31 @@ async fn close_at_view(
             &ReadPoint::default(),
         ))
         .await?;
+
     let rows = stream::rows(&mut conn, &target, StreamId::COPY).await?;
     let closed = stream::rows(&mut conn, &target, stream).await?;
     let _closed = conn.disconnect().await;
+
     let Some(first) =
         closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch))
     else {
         return Err(EarlyEnd::End(UnitEnd::Fenced));
     };
+
     idle_row::store_point(&streams.ownership, first, point.clone()).await?;
     let number = point.number;
+
     if let Some(shown) = streams.last_shown.as_mut().filter(|_| stream == StreamId::MAIN) {
         shown.close_at(point);
     }
+
     tables.retain(|table| streams.core.stream_of(table) == Some(stream));
     Box::pin(renamed_away::give_up(streams, &tables, number)).await?;
     if stream != StreamId::MAIN {
         streams.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
     }
     fail_point::pass("round-stored");
+
     Ok(Some(Permit { tables, rows }))
 }
 
@@ -457,6 +478,7 @@ async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
     else {
         return Ok(());
     };
+
     if matches!(phase, Phase::Copying) {
         let target = &streams.ownership.target;
         streams.control.write(&[stream::close(target, StreamId::COPY)]).await?;
@@ -466,8 +488,10 @@ async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
     } else {
         send_stop_at(streams, stream);
     }
+
     let rounds = &mut streams.rounds;
     rounds.due_at = Instant::now();
+
     match outcome {
         None | Some(Err(EarlyEnd::End(UnitEnd::Drained))) => {}
         Some(Ok(true)) => (rounds.pauses, rounds.failure) = (PAUSES, None),
@@ -477,6 +501,7 @@ async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
         }
         Some(Err(end)) => return Err(end),
     }
+
     Ok(())
 }
 
@@ -491,6 +516,7 @@ async fn on_round_failure(
     if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
         return Err(error.into());
     }
+
     warn!(%error, n_failures, "a round of the copy has failed");
     let planner = streams.core.copy_planner();
     let n_tries = if tables.iter().any(|it| planner.is_merged(it)) {
@@ -503,20 +529,24 @@ async fn on_round_failure(
         rounds.due_at += rounds.pauses.after_failure();
         return Ok(());
     }
+
     rounds.pauses = PAUSES;
     tables.retain(|it| {
         rounds.is_unfinished(it) && streams.core.row(it).is_none_or(TableStream::is_on_its_way)
     });
     warn!(tables = log_field::list(&tables), "tables are suspended");
+
     let error = Error::of_round(error);
     let states =
         BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
+
     // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
     let change = |row: &mut TableStream| {
         if row.is_on_its_way() {
             row.reason.state = states[&row.table].clone();
         }
     };
+
     streams.suspend(&tables, Vec::new(), change).await
 }
 
@@ -524,15 +554,18 @@ async fn on_round_failure(
 async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
     let copier = Arc::clone(&streams.rounds.copier);
     let are_built = copier.indexes().are_built()?;
+
     // `task-mode: full` ends at the position of its last view, with all tables in the main stream.
     let ends = !streams.ownership.config.mode.has_sync();
     let has_all_rows = streams.rounds.unfinished.is_empty()
         && !streams.rounds.is_running()
         && !(ends && streams.core.rows().any(TableStream::is_detached));
     streams.rounds.waits_for_indexes = copier.blocks_replication() || (ends && has_all_rows);
+
     if streams.rounds.waits_for_indexes {
         close_running(streams).await?;
     }
+
     for stream in streams.running.ids() {
         if let Some(Blocked::Indexes(table)) =
             streams.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
@@ -541,6 +574,7 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
             streams.close_stream(stream).await?;
         }
     }
+
     if has_all_rows {
         copier.indexes().build_all();
         if are_built {
@@ -551,6 +585,7 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
             info!("full copy complete");
         }
     }
+
     Ok(())
 }
 
@@ -563,6 +598,7 @@ async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
             && streams.core.row(table).is_none_or(TableStream::is_on_its_way)
     };
     let stale = Vec::from_iter(unfinished.keys().filter(is_stale).cloned());
+
     let must_wait = streams.rounds.copying().is_some()
         || !(streams.rounds.is_running() || is_round_due(streams));
     let held = BTreeSet::from_iter(unfinished.keys().filter(|_| must_wait).cloned());
@@ -572,6 +608,7 @@ async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
             .cloned(),
     );
     streams.core.hold_for_round(held);
+
     if !stale.is_empty() {
         let begin_again = |row: &mut TableStream| {
             row.reason.state =
@@ -580,5 +617,6 @@ async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
         };
         streams.suspend(&stale, Vec::new(), begin_again).await?;
     }
+
     if applied.is_empty() { Ok(()) } else { streams.suspend(&applied, Vec::new(), |_| {}).await }
 }

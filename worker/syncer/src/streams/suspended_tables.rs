@@ -51,6 +51,7 @@ impl SuspendedTables<'_> {
                 .schema_before_copy(std::slice::from_ref(&row.table))
                 .filter(|it| **it != row.table)
         };
+
         let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
         let (state, mut reason, command) =
             held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
@@ -60,10 +61,12 @@ impl SuspendedTables<'_> {
                 "this is the schema itself, with its DROP, CREATE or ALTER DATABASE: ",
             );
         }
+
         let position = self.running.restart_point(row).1.position.clone();
         let needs_log = !row.is_to_copy()
             && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
         let newest = source.files.last().map(|file| BinlogPosition::new(&file.name, file.n_bytes));
+
         match source.files.iter().position(|file| file.name == position.file) {
             Some(0) if needs_log && source.files.len() > 1 => {
                 reason.push_str("; it needs the source's oldest binlog: do not purge it")
@@ -74,6 +77,7 @@ impl SuspendedTables<'_> {
             }
             Some(_) | None => {}
         }
+
         DetachedTable {
             table: row.table.clone(),
             target: self.core.target_of(&row.table).unwrap_or_else(|| row.table.clone()),
@@ -99,6 +103,7 @@ impl SuspendedTables<'_> {
                 None => "it is compared with its source when replication has caught up".to_owned(),
                 Some(error) => format!("the comparison with its source has failed: {error}"),
             };
+
             DetachedTable {
                 table: table.clone(),
                 target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
@@ -121,12 +126,14 @@ impl SuspendedTables<'_> {
         let Some(row) = self.core.row(partner).filter(|row| row.is_detached()) else {
             return (DetachedState::CatchingUp, together, String::new());
         };
+
         let (state, reason, command) = self.explain(row);
         let circle = if state == DetachedState::WaitingForLock {
             "If the lock waits for this table, only an unlock ends the wait. "
         } else {
             ""
         };
+
         (state, format!("{together}. {circle}{partner} is detached: {reason}"), command)
     }
 
@@ -186,10 +193,12 @@ impl SuspendedTables<'_> {
                 if let Some(error) = refusal.filter(|it| it.tables.contains(&row.table)) {
                     return (DetachedState::Suspended, error.to_string(), command("resume"));
                 }
+
                 let reason = self
                     .core
                     .waits_for(&row.table)
                     .unwrap_or("it waits for the answer of the shard-DDL lock");
+
                 (
                     DetachedState::WaitingForLock,
                     reason.to_owned(),

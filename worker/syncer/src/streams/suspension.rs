@@ -50,6 +50,7 @@ impl Streams {
             }
             Err(early_end) => return Err(early_end),
         };
+
         let config = &self.ownership.config;
         let failed = StreamFailure {
             stream,
@@ -58,6 +59,7 @@ impl Streams {
             suspends_at_row: config.on_refused_row == OnRefused::Suspend,
             suspends_at_ddl: config.on_refused_ddl == OnRefused::Suspend,
         };
+
         let (tables, state, partners) = match self.core.on_failure(failed, clock::wall()) {
             Reaction::Restart => {
                 info!(
@@ -75,6 +77,7 @@ impl Streams {
                     &[resumable],
                     1,
                 );
+
                 (tables, state, Vec::new())
             }
             // These tables need no operator: they retry once `partners` have caught up or share
@@ -89,11 +92,13 @@ impl Streams {
                 );
                 Box::pin(self.begin_control()).await?;
                 self.close_stream(stream).await?;
+
                 let (sql, mark) = end.ddl.unzip();
                 let mark = mark.unwrap_or_default();
                 self.suspend(&tables, Vec::new(), |row| row.mark_for(Some(mark.clone()))).await?;
                 self.upgrade =
                     Some(super::UpgradeWait::after(self.upgrade.take(), &self.ownership.source));
+
                 let ddl = sql.as_deref().map_or_else(
                     || "a DDL that needs an older state of a copied table".to_owned(),
                     ReplicatedDdl::excerpt,
@@ -101,6 +106,7 @@ impl Streams {
                 self.ddl_log.report(&[format!(
                     "{names}: needs a new copy, because the target cannot reproduce {ddl}"
                 )]);
+
                 return Ok(());
             }
             Reaction::RestartCopy(tables) => {
@@ -110,6 +116,7 @@ impl Streams {
                     "tables are copied again"
                 );
                 self.close_stream(stream).await?;
+
                 // Marker and count commit together. After a crash before that, the stream meets the
                 // cascade again.
                 let target = &self.ownership.target;
@@ -118,12 +125,15 @@ impl Streams {
                     statements.extend(chunk::restart(target, table, Restart::Stale));
                     statements.push(copy_incident::add(target, table, Incident::CascadeRestart));
                 }
+
                 return self.control.write(&statements).await;
             }
             Reaction::Fail => return Err(failure.into()),
         };
+
         warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
+
         // Skip tables that the stream itself has suspended meanwhile, such as a shard that waits at
         // a DDL.
         let tables: Vec<TableName> =
@@ -132,6 +142,7 @@ impl Streams {
             row.reason.state = state.clone();
             row.reason.partners.extend_from_slice(&partners);
         };
+
         self.suspend(&tables, Vec::new(), change).await
     }
 
@@ -141,10 +152,12 @@ impl Streams {
             info!(%table, action = action.as_str(), "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
+
             // Committed together with the command's effect, so that a restart does not execute it
             // again.
             let done =
                 vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
+
             match action {
                 TableAction::Suspend => {
                     self.suspend(&[table], done, |row| row.reason.is_paused = true).await?
@@ -153,8 +166,10 @@ impl Streams {
                 TableAction::Copy => self.copy_again(table, done).await?,
                 TableAction::Add => self.add_table(table, done).await?,
             }
+
             self.commands.mark_done(id);
         }
+
         Ok(())
     }
 
@@ -181,7 +196,9 @@ impl Streams {
             else {
                 break;
             };
+
             let resume = self.close_stream(stream).await?;
+
             // Keep the records of unfinished DDLs (intents) for the tables' next stream. This
             // stream will skip those DDLs, and would otherwise delete the records.
             statements.push(stream::detach_intents(
@@ -191,30 +208,36 @@ impl Streams {
             ));
             closed.insert(stream, resume);
         }
+
         self.end_copy_of(tables).await?;
         let mut rows = self.core.suspended(tables, &closed, clock::wall());
         rows.iter_mut().filter(|row| tables.contains(&row.table)).for_each(change);
+
         // A later copy must know that an interrupted one has left outdated values.
         for row in rows.iter_mut().filter(|it| {
             it.reason.rows == TargetRows::Replicated && self.rounds.overwrites(&it.table)
         }) {
             row.reason.rows = TargetRows::Keys;
         }
+
         self.commit(rows, statements).await
     }
 
     /// Stops a stream, prevents any further commit by it, and returns its committed progress.
     pub(super) async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
         self.end(stream).await;
+
         // The state that was cached at startup is outdated now.
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
+
         // The stream may not have reported its last commits, so reload them. Other streams report
         // their own, in order.
         let mut conn = self.control.connect_reader().await?;
         let mut suspended = table_defs::load_tables(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
         let mut stored = self.control.load_stream(stream).await?;
+
         suspended
             .retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
         stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
@@ -222,6 +245,7 @@ impl Streams {
         self.tell_validator();
         self.core.add_checks(stored.to_check);
         self.rounds.set_unfinished(stored.unfinished);
+
         Ok(stored.resume)
     }
 }

@@ -60,11 +60,13 @@ impl Streams {
             .n_rows_committed
             .saturating_sub(handle.status.counters.n_rows_committed);
         (handle.status, handle.waits) = (status, waits);
+
         if stream == StreamId::MAIN {
             let probe = handle.waits.probe.take();
             self.tell_validator();
             return self.show(probe);
         }
+
         let cell = &self.ownership.context.cell;
         cell.update(|view| view.counts.n_rows_synced += n_rows);
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
@@ -91,10 +93,12 @@ impl Streams {
         let main = self.running.main();
         let last = self.last_shown.take().map(|it| it.status);
         let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
+
         self.last_shown = self
             .rounds
             .is_first_copy()
             .then(|| LastShown { status: status.clone(), at: Instant::now() });
+
         let source = self.source.end.last();
         let tables = SuspendedTables {
             ownership: &self.ownership,
@@ -104,6 +108,7 @@ impl Streams {
             rounds: &self.rounds,
         };
         let detached = tables.list(&status, &source);
+
         if let Some((number, location)) = self
             .running
             .oldest_detached(&self.core)
@@ -111,22 +116,26 @@ impl Streams {
         {
             (status.reached.low_watermark, status.reached.location) = (number, location.clone());
         }
+
         // A catch-up stream reads from its oldest table's position, and needs the `binlog` commands
         // from there on.
         let positions =
             self.running.handles().map(|handle| &handle.status.reached.location.position);
         let used =
             self.commands.consumed(positions.fold(&status.reached.location.position, Ord::min));
+
         let mut running_ddls = self.lock.texts();
         running_ddls
             .extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
+
         let awaited_ddl = main.and_then(|it| explain_stall(&it.waits));
         let validation = self.ownership.validator.status();
         let behind = self.core.rows().filter(|row| row.is_detached());
         let behind = behind.map(|row| {
             (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status))
         });
+
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let round_error = self.rounds.first_copy_error();
         let cell = &self.ownership.context.cell;
@@ -142,6 +151,7 @@ impl Streams {
                 totals,
                 cell.metrics(),
             );
+
             if let Some(probe) = probe {
                 let is_read =
                     source.location.is_empty() || status.read.has_reached(&source.location);
@@ -149,16 +159,20 @@ impl Streams {
                 let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
                 totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
             }
+
             if let Some(sync) = view.replication_mut() {
                 sync.profile = Arc::new(totals.profiler.profile());
                 sync.lacks_change_buffering = lacks_change_buffering;
+
                 if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
                     (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
                 }
+
                 sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
                 (sync.running_ddls, sync.detached) = (running_ddls, detached);
             }
+
             (view.consumed.operators, view.progress.round_error) = (used, round_error);
             if validation.is_in_use() {
                 view.validation = Some(validation);
@@ -178,10 +192,12 @@ pub(super) async fn show_until(
     if timeout(SOON, &mut closed).await.is_ok() {
         return;
     }
+
     warn!(
         error = %report,
         "replication failed and ends when the statements in flight have finished"
     );
+
     let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
     cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
     closed.await;

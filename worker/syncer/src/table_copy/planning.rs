@@ -30,6 +30,7 @@ impl CopyJob {
         let fence = &self.ownership.target;
         let listed = self.source_tables().await?;
         let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
+
         let mut conn = self.connect().await?;
         let targets = self.order.tables.iter().map(|due| due.target.table.clone()).collect();
         if let Some(found) =
@@ -37,6 +38,7 @@ impl CopyJob {
         {
             return Err(Report::of(&found, Retry::Never).into());
         }
+
         let detached = table_stream::load_of_task(&mut conn, fence).await?;
         let detached: Vec<_> = detached
             .into_iter()
@@ -44,6 +46,7 @@ impl CopyJob {
                 (source, TableStream { table, progress, reason })
             })
             .collect();
+
         // Capture the shards' state before checking for emptiness. It is stored if a merged table
         // turns out empty.
         let if_empty = EmptyTarget::new(&detached);
@@ -51,6 +54,7 @@ impl CopyJob {
         let mut to = TableDefReader::new(fence.connector().clone());
         let others = sharing::other_targets(&mut conn, fence, &config.merges.others).await?;
         let mut plans = Vec::new();
+
         for mut due in self.order.tables.clone() {
             let target = due.target.table.clone();
             let now = from.read(&due.row.table).await?;
@@ -59,6 +63,7 @@ impl CopyJob {
             let is_detached_elsewhere = detached
                 .iter()
                 .any(|(source, row)| source != config.source.as_str() && row.table == target);
+
             // If another source has not started yet, assume that it shares the target, so that its
             // rows are safe.
             let others_have = is_detached_elsewhere
@@ -69,6 +74,7 @@ impl CopyJob {
                 self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty))
                     .await?;
             }
+
             let found = CopyConditions {
                 kind,
                 source: source.as_ref(),
@@ -76,10 +82,12 @@ impl CopyJob {
                 is_target_empty,
                 has_fk_group: self.order.tables.len() > 1,
             };
+
             let method = due.method(config, found).map_err(failed)?;
             if self.is_in_safe_mode && method == Method::Overwrite {
                 return Err(failed(Error::in_safe_mode()));
             }
+
             let mut stale_children = Vec::new();
             if let Some(auto_copy) = &due.row.reason.auto_copy {
                 let used = Box::pin(self.target_use(&mut conn, &due)).await?;
@@ -88,9 +96,12 @@ impl CopyJob {
                 // The new target table owes nothing to the earlier definition.
                 due.stored = None;
             }
+
             plans.push(TableCopyPlan { due, source, kind, method, stale_children });
         }
+
         let _closed = conn.disconnect().await;
+
         Ok(plans)
     }
 
@@ -111,6 +122,7 @@ impl CopyJob {
                 children.push(table.clone());
             }
         }
+
         Ok(children)
     }
 
@@ -121,6 +133,7 @@ impl CopyJob {
             .into_iter()
             .filter(TableEntry::is_table)
             .map(|it| Spelling::new(&self.config).of_table(&it.name));
+
         Ok(named.filter(|name| is_replicated(&self.config, name)).collect())
     }
 
@@ -134,13 +147,16 @@ impl CopyJob {
     ) -> Result<(), EarlyEnd> {
         let fence = &self.ownership.target;
         let source = self.config.source.as_str();
+
         // Store the observation for the other shards: once this one is copied, the table is no
         // longer empty.
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;
         }
+
         let notes: Vec<EmptyTarget> =
             table_copy::load_empty(conn, fence, &due.target.table).await?;
+
         match (self.unfinished.get(&due.row.table), &mut due.row.reason.rows) {
             (Some(Coverage::Restart(Restart::Empty)), rows) => *rows = TargetRows::None,
             (Some(Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. }), rows) => {
@@ -148,11 +164,13 @@ impl CopyJob {
             }
             (Some(Coverage::Ranges(_)) | None, _) => {}
         }
+
         // A note covers a shard that was suspended when the table was empty, and has written
         // nothing since.
         if empty.is_some() || notes.iter().any(|note| note.covers(source, &due.row)) {
             due.row.reason.rows = TargetRows::None;
         }
+
         Ok(())
     }
 }

@@ -38,6 +38,7 @@ impl CopyJob {
         let table = &due.row.table;
         let target = &due.target.table;
         let has_kept_rows = kept_rows::load(conn, config).await?.contains(target);
+
         let mut validation = ValidationStore::connect(config).await?;
         let states = [DifferenceState::Open, DifferenceState::Ignored];
         let unresolved =
@@ -45,6 +46,7 @@ impl CopyJob {
         let differences = validation.differences(unresolved, 2 * MAX_DIFFERENCES).await?;
         let has_extra_rows =
             differences.iter().any(|it| it.difference.kind == DifferenceKind::Extra);
+
         Ok(TargetUse {
             is_cut_over: validation.settings().await?.is_cut_over,
             has_own_rows: has_kept_rows
@@ -75,6 +77,7 @@ impl CopyJob {
             self.write(&[self.put(&row)]).await?;
             self.drop_target(plan).await?;
         }
+
         for TableCopyPlan { due, source, .. } in plans {
             // The main stream may have yet to alter the other side of a foreign key. The copy
             // itself then tries again, and reports the error.
@@ -94,6 +97,7 @@ impl CopyJob {
                 }
             }
         }
+
         Ok(())
     }
 }

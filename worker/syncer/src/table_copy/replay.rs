@@ -31,6 +31,7 @@ impl CopyJob {
         let mut conn = self.connect().await?;
         let target = &self.ownership.target;
         let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
+
         // The watermark may be past a DROP DATABASE that was deferred to a catch-up stream. It
         // would drop the copied table later, so the copy has to wait for it.
         for schema in table_defs::load_tables(&mut conn, target)
@@ -48,6 +49,7 @@ impl CopyJob {
                 return Err(not_now(format!("a DDL of the schema `{schema}` has to run first")));
             }
         }
+
         Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
     }
 
@@ -63,8 +65,10 @@ impl CopyJob {
         let mut start = main;
         let mut tables = Vec::new();
         let mut statements = Vec::new();
+
         for plan in plans {
             let mut row = plan.due.row.clone();
+
             // This shard's old rows are found by key, so its missed changes are applied first, from
             // its own position.
             if plan.method.replays() {
@@ -74,8 +78,10 @@ impl CopyJob {
                 statements.push(self.put(&row));
                 row.reason.state = TableState::Applied(StreamId::TABLE_COPY);
             }
+
             tables.push(row);
         }
+
         statements.extend(stream::reset(
             &self.ownership.target,
             StreamId::TABLE_COPY,
@@ -87,9 +93,11 @@ impl CopyJob {
 
         let setup = self.setup(tables, limit.clone()).await?;
         let (event_sender, mut events) = mpsc::unbounded_channel();
+
         // These tokens are never cancelled: the handle stops the stream.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, event_sender);
+
         // No limit by number: `limit` pauses the reader at the snapshot, and `held` then resolves.
         let mut held = handle.read_until(SequenceNumber(u64::MAX));
         let reached = loop {
@@ -112,8 +120,10 @@ impl CopyJob {
                 }
             }
         };
+
         handle.close().await;
         let point = reached?.point;
+
         // The source sends a transaction to replicas shortly before it becomes visible to
         // snapshots. So replication may already be past the snapshot, and a new one is needed.
         if !limit.snapshot.is_at(&point.source_uuid, &point.location)
@@ -124,6 +134,7 @@ impl CopyJob {
                 limit.snapshot.location
             )));
         }
+
         Ok(point)
     }
 
@@ -134,16 +145,20 @@ impl CopyJob {
         let target = &self.ownership.target;
         let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
+
         let table_defs = table_defs::load(&mut conn, target).await?;
         let _closed = conn.disconnect().await;
+
         // An empty fenced transaction proves that no other owner took over before the rows were
         // read.
         self.write(&[]).await?;
+
         // Foreign-key cascades are not applied, because the child tables are copied from the same
         // snapshot.
         let mut config =
             Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(WRITER);
+
         let start = Start {
             resume: self.resume(&rows, StreamId::TABLE_COPY)?,
             rows,
@@ -167,8 +182,10 @@ impl CopyJob {
                 ..StreamRole::default()
             },
         };
+
         // This stream executes no DDL.
         let (left_ddls, _) = mpsc::unbounded_channel();
+
         Ok(Setup {
             config,
             start,
@@ -196,11 +213,13 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
         Err(early_end) => return early_end,
         Ok(_) => return not_now("its stream ended unexpectedly"),
     };
+
     let why = format!("{} {}", report.message, report.raw_cause);
     let (tables, kind) = end.refused.unzip();
     let is_meant = |plan: &&TableCopyPlan| {
         plan.method.replays() && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
     };
+
     match (plans.iter().find(is_meant), kind) {
         // No replayed table caused the error, so the main stream has to deal with that event.
         (None, _) => not_now(format!("the main stream has to pass this first: {why}")),

@@ -36,8 +36,10 @@ impl CopyJob {
         let target = &plan.due.target;
         info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
         self.notify(format!("it removes old rows of {table} from the target"));
+
         let mut row = plan.due.row.clone();
         row.progress = TableProgress::at(point.clone());
+
         // What a retry will find if this attempt is interrupted.
         row.reason.rows = match plan.method {
             Method::Refill => TargetRows::Partial,
@@ -51,6 +53,7 @@ impl CopyJob {
                 return Ok(());
             }
         };
+
         // If the source has dropped the table, only remove its target table, or its rows from a
         // merged one.
         let Some(now) = plan.table_def() else {
@@ -62,12 +65,14 @@ impl CopyJob {
             }
             return Ok(());
         };
+
         let there = view.ensure_target(&self.ownership, table, &target.table).await?;
         if plan.kind != TargetKind::Own {
             // Fail before deleting anything if the shard's columns cannot be mapped to the merged
             // table.
             self.check_mapping(plan, &now, &there)?;
         }
+
         self.write(&[self.put(&row)]).await?;
         if Box::pin(self.needs_other_ids(plan, &now, &there)).await? {
             self.drop_target(plan).await?;
@@ -77,9 +82,11 @@ impl CopyJob {
                 Box::pin(self.fit(plan, &now, &there)).await?;
             }
         }
+
         if plan.kind == TargetKind::Own {
             view.ensure_target(&self.ownership, table, &target.table).await?;
         }
+
         // A later attempt alters the target starting from this table definition.
         self.write(&self.put_table_def(plan, point)).await.map(drop)
     }
@@ -99,6 +106,7 @@ impl CopyJob {
         {
             return Ok(false);
         }
+
         let mut conn = self.connect().await?;
         let create_sql = schema::create_table(&mut conn, &target.table).await?.unwrap_or_default();
         let attributes = TidbAttributes::of(&create_sql, chosen);
@@ -106,6 +114,7 @@ impl CopyJob {
             && target.extracted.is_empty()
             && Fit::new(&self.config, &plan.due, now).is_plain(there)
             && there.partitioning().is_empty() == now.partitioning().is_empty();
+
         let is_recreated = attributes == TidbAttributes::Outdated && is_plain;
         if attributes != TidbAttributes::Kept && !is_recreated {
             warn!(
@@ -114,6 +123,7 @@ impl CopyJob {
                  or has parts that the source lacks"
             );
         }
+
         Ok(is_recreated)
     }
 
@@ -129,11 +139,13 @@ impl CopyJob {
         } else {
             Mapping::build(&spec)
         };
+
         let refused = |error| Error::Rows {
             table: spec.source.clone(),
             why: Chain(&error).to_string(),
             retry: Retry::Never,
         };
+
         mapping.map(drop).map_err(refused).map_err(failed)
     }
 
@@ -148,6 +160,7 @@ impl CopyJob {
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };
+
         // The target may have rejected a transaction as too large, so each rejection reduces the
         // size to a quarter.
         let limit = ROWS_PER_DELETE >> (2 * self.order.n_refusals);
@@ -158,6 +171,7 @@ impl CopyJob {
         while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first()
             != Some(&0)
         {}
+
         Ok(())
     }
 
@@ -166,6 +180,7 @@ impl CopyJob {
     async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
         let fit = Fit::new(&self.config, &plan.due, now);
         let target = &plan.due.target.table;
+
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
         let changes: Vec<String> =
@@ -186,6 +201,7 @@ impl CopyJob {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -67,6 +67,7 @@ impl Connection {
                 next => next.ok(),
             },
         };
+
         raw.flatten().ok_or(Error::StreamClosed)
     }
 }

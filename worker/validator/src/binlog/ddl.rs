@@ -33,15 +33,18 @@ impl Ddl {
         use StatementKind::{
             AlterTable, CreateTable, Dml, DropDatabase, DropTable, RenameTable, TruncateTable,
         };
+
         if query.is_begin() || query.is_commit() {
             return None;
         }
+
         let sql = String::from_utf8_lossy(&query.sql);
         let syntax =
             ParseContext { sql_mode: SqlMode(query.status.sql_mode.unwrap_or(0)), ..*syntax };
         let Ok(statement) = parse_from_source(&sql, &syntax) else {
             return Some(Self::Unparsed(sql.to_lowercase()));
         };
+
         match (statement.kind, &statement.body) {
             (kind, Body::Database(database)) if kind == DropDatabase || database.or_replace => {
                 statement.database().map(|name| Self::Database(name.to_lowercase()))
@@ -85,6 +88,7 @@ impl Ddl {
         let is = |lower: &str, name: &str| {
             lower.eq_ignore_ascii_case(name) || (!name.is_ascii() && lower == name.to_lowercase())
         };
+
         match self {
             Self::CreateIfMissing => false,
             Self::Redefined(it) => is(&it.table, &table.table) && is(&it.schema, &table.schema),

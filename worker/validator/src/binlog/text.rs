@@ -40,6 +40,7 @@ impl ImageReader<'_> {
         else {
             return true;
         };
+
         let is_legacy =
             matches!(Charset::of_column(table, column, Dialect::MySql), Charset::Other { .. });
         column.data_type != DataType::Inet6 && (text.is_ascii() || !is_legacy)
@@ -48,6 +49,7 @@ impl ImageReader<'_> {
     fn text(&self, field: &Field, image: &[Value<'_>]) -> Option<Logged> {
         let column = &self.0.side.table_def.columns[field.column_idx?];
         let value = image.get(field.column_idx?)?;
+
         // SHOW CREATE TABLE prints `?` for characters outside the Basic Multilingual Plane.
         let of_members = |text: String| (!text.contains('?')).then(|| text.into_bytes());
         Some(Logged::Value(match (value, &column.data_type) {
@@ -81,6 +83,7 @@ impl ImageReader<'_> {
         let padded = |len: usize| Some([bytes, &vec![0; len.saturating_sub(bytes.len())]].concat());
         let is_read_as_bytes =
             matches!(field.target_type, DataType::Binary { .. } | DataType::VarBinary { .. });
+
         match &column.data_type {
             DataType::Binary { n_bytes } => padded(*n_bytes as usize),
             DataType::Uuid | DataType::Inet6 if is_read_as_bytes => padded(16),

@@ -43,6 +43,7 @@ impl Window {
                 ));
             }
         }
+
         Ok(Self(starts))
     }
 
@@ -62,15 +63,18 @@ impl Window {
             if end == *start {
                 continue;
             }
+
             let readers: Vec<(TableName, &Reader)> = (comparison.shards.iter().zip(&plan.sources))
                 .filter_map(|(shard, reader)| {
                     (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader))
                 })
                 .collect();
+
             let ancestors = ancestors(source, &readers).await?;
             let mut binlog =
                 Binlog::open(&checkout.context.subtask, *source_idx, source.facts(), start.clone())
                     .await?;
+
             while let Some(item) = binlog.next(&end).await? {
                 match item {
                     Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => {
@@ -85,6 +89,7 @@ impl Window {
                         if let Some(ancestor) = ancestors.get(&table) {
                             unlogged = unlogged.max(ancestor.cascade(&mut binlog, &event));
                         }
+
                         for (_, reader) in readers.iter().filter(|(name, _)| *name == table) {
                             if binlog
                                 .changes(&event, &reader.side.table_def, |it| {
@@ -99,6 +104,7 @@ impl Window {
                 }
             }
         }
+
         Ok(unlogged)
     }
 }
@@ -110,6 +116,7 @@ impl Ancestor {
             let after = after?;
             self.referenced.iter().all(|at| before.get(*at) == after.get(*at)).then_some(())
         };
+
         match event.kind {
             RowsKind::Update if binlog.changes(event, &self.table_def, keeps_keys).is_none() => {
                 Unlogged::ParentKeyUpdate
@@ -135,11 +142,13 @@ fn pass_on(
     {
         seen.on_change(plan, None);
     }
+
     if let Some(key) = new_key
         && let Some(seen) = all.get_mut(&key?)
     {
         seen.on_change(plan, Some(&reader.row(images[1]?)));
     }
+
     Some(())
 }
 
@@ -156,6 +165,7 @@ async fn ancestors(
     let mut next: Vec<_> =
         readers.iter().flat_map(|(_, it)| links(&it.side.name, &it.side.table_def)).collect();
     let mut found = BTreeMap::new();
+
     while let Some((name, columns)) = next.pop() {
         let ancestor = match found.entry(fold(&name)) {
             Entry::Occupied(known) => known.into_mut(),
@@ -169,5 +179,6 @@ async fn ancestors(
             .referenced
             .extend(columns.iter().filter_map(|name| Some(ancestor.table_def.column(name)?.0)));
     }
+
     Ok(found)
 }

@@ -62,10 +62,12 @@ impl<'a> Checkout<'a> {
         if !self.context.subtask.is_replicating() {
             return Ok(Location::default());
         }
+
         self.turn.discount(self.servers.take_latency());
         let began = Instant::now();
         let source = self.servers.sources.get(source_idx).await?;
         let end = Box::pin(self.context.replication.until_caught_up(source_idx, source)).await;
+
         // The whole wait is deducted. That includes the latency of its queries, which must not be
         // deducted again.
         self.turn.discount(began.elapsed());

@@ -66,6 +66,7 @@ impl ReplicationWait {
     ) -> Result<Location> {
         let end = source.binlog_end().await?;
         let applied = self.reach(source_idx, &end).await?;
+
         // Locations are compared by their GTIDs if they have any. But the GTIDs of `end` were read
         // before its position, so they may lack the last transactions before it. Waiting for the
         // position instead could take for ever: if only a rotation of the binlog precedes it,
@@ -77,9 +78,11 @@ impl ReplicationWait {
             let later_end = source.binlog_end().await?;
             self.reach(source_idx, &later_end).await?;
         }
+
         if source_idx == OWN {
             *self.caught_up_at.lock() = Some(Instant::now());
         }
+
         Ok(end)
     }
 
@@ -105,6 +108,7 @@ impl ReplicationWait {
             if let Ok(Err(_handle_dropped)) = timeout(POLL, progress.changed()).await {
                 return Err(Error::Waiting("replication to start".to_owned()));
             }
+
             if began.elapsed() > MAX_LAG {
                 *self.stalled_at.lock() = Some(Instant::now());
                 // Positions in binlogs with different base names have no order. Replication may
@@ -131,6 +135,7 @@ impl ReplicationWait {
             }
             sleep(POLL).await;
         }
+
         Err(Error::Waiting(format!("source {} to catch up", peer.id.source)))
     }
 

@@ -35,12 +35,14 @@ pub(super) async fn run(
             && table.pending.keys().map(Vec::len).sum::<usize>() <= MAX_KEY_BYTES
             && table.comparison.plan.scope != Scope::AllShards
     };
+
     let mut small: Vec<&mut Followed> = tables.values_mut().filter(is_small).collect();
     if small.len() > 1 {
         for part in small.chunks_mut(TABLES_PER_PACKET) {
             glance(checkout, part).await?;
         }
     }
+
     Ok(())
 }
 
@@ -55,8 +57,10 @@ async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Re
         plans().map(|(plan, keys)| Lookup { reader: &plan.target, keys }).collect();
     let source = checkout.servers.sources.get(OWN).await?;
     source.set_isolation(Isolation::Uncommitted).await?;
+
     let uncommitted = source.look_up_all(&in_source).await?;
     source.set_isolation(Isolation::Committed).await?;
+
     let committed = source.look_up_all(&in_source).await?;
     let target = checkout.servers.target.look_up_all(&in_target).await?;
     let reads = uncommitted.into_iter().zip(committed).zip(target);
@@ -67,6 +71,7 @@ async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Re
         record(&mut all, uncommitted, |seen, found| seen.uncommitted = found);
         record(&mut all, committed, |seen, found| seen.source = found);
         record(&mut all, target, |seen, found| seen.target = found);
+
         for (key, seen) in all {
             let may_be_foreign = seen.source.is_absent() && !seen.target.is_absent();
             if !may_be_foreign
@@ -76,5 +81,6 @@ async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Re
             }
         }
     }
+
     Ok(())
 }

@@ -94,6 +94,7 @@ impl Inbox {
                 .await
                 .is_ok()
         };
+
         tokio::select! {
             Some(request) = requests.recv() => {
                 unanswered.entry(request.table).or_default().push(request.reply)
@@ -111,6 +112,7 @@ impl Inbox {
         if !self.unanswered.is_empty() {
             return Vec::new();
         }
+
         let mut suspects = Vec::new();
         for (table, &n_divergences) in &self.progress.borrow().divergences {
             let is_due = self.suspicions.get(table).is_none_or(|last| {
@@ -122,6 +124,7 @@ impl Inbox {
                 suspects.push(table.clone());
             }
         }
+
         suspects
     }
 
@@ -137,6 +140,7 @@ impl Inbox {
         if !tables.is_empty() {
             self.seen_detachments.clone_from(&progress.detachments);
         }
+
         tables
     }
 }

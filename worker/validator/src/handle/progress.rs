@@ -43,6 +43,7 @@ impl Progress {
         for newly_detached in applied.detached.difference(&self.applied.detached) {
             *self.detachments.entry(newly_detached.clone()).or_default() += 1;
         }
+
         if !applied.location.position.file.is_empty() {
             self.began_at.get_or_insert_with(|| applied.location.clone());
         }

@@ -65,10 +65,12 @@ impl<'a> Batch<'a> {
             hashes: BTreeMap::new(),
             unlogged: Unlogged::Nothing,
         };
+
         let n_detachments = count_detachments(checkout, comparison).await?;
         let mut window = Window::default();
         let mut hold = None;
         let plan = &comparison.plan;
+
         for step in STEPS {
             match step {
                 RepairStep::OpenWindow => window = Window::open(checkout, comparison).await?,
@@ -104,12 +106,14 @@ impl<'a> Batch<'a> {
                 }
             }
         }
+
         // Fails if the servers, the table definitions or the set of shards have changed during the
         // reads.
         Box::pin(verify_premises(checkout, comparison, true)).await?;
         if count_detachments(checkout, comparison).await? != n_detachments {
             return Err(Error::Stale);
         }
+
         Ok((batch, hold.expect("invariant: the steps include the hold")))
     }
 
@@ -120,6 +124,7 @@ impl<'a> Batch<'a> {
     pub(super) fn statements(&self, subtask: &Subtask, key: &Key) -> OrRefusal<Vec<SqlWrite>> {
         let Comparison { entry, plan, .. } = self.comparison;
         let action = self.action(key);
+
         // The hold does not pause other sources, which could write a row with this key meanwhile. A
         // unique key prevents that, unless they are in safe mode and overwrite the row with
         // REPLACE.
@@ -127,10 +132,12 @@ impl<'a> Batch<'a> {
             |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
         let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
+
         let keeps_extra_rows = entry.reason_for_extra_rows(subtask).is_some();
         let condition = || {
             plan.target.exact_condition(key, &self.hashes[key]).ok_or(RepairRefusal::AmbiguousKey)
         };
+
         match action {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
@@ -164,6 +171,7 @@ impl<'a> Batch<'a> {
         let mut found: BTreeMap<Key, Found> = BTreeMap::new();
         let add = |row: &Row| found.entry(row.key().to_vec()).or_default().add(row);
         checkout.servers.target.look_up(&self.comparison.plan.target, keys, add).await?;
+
         Ok(keys
             .iter()
             .filter(|key| found.remove(*key).unwrap_or_default() == self.seen[*key].source)
@@ -179,6 +187,7 @@ impl<'a> Batch<'a> {
             let hash = String::from_utf8_lossy(hash.unwrap_or_default()).into_owned();
             self.hashes.entry(row.key().to_vec()).or_default().insert(hash);
         };
+
         checkout
             .servers
             .target
@@ -211,15 +220,19 @@ impl<'a> Batch<'a> {
             })
             .ok();
             let list = copy.as_ref().map_or(("NULL", 1), Copy::select_list);
+
             // Its extracted values rule all keys out, so its source need not be reachable.
             if reader.lookup_query(keys).is_none() {
                 continue;
             }
+
             let source = checkout.servers.sources.get(shard.source_idx).await?;
             source.set_isolation(Isolation::Committed).await?;
+
             let take = |row: &Row, copied: &[Option<&[u8]>]| {
                 let Some(seen) = self.seen.get_mut(row.key()) else { return };
                 seen.source.add(row);
+
                 let written = match &copy {
                     _ if shard.source_idx != OWN => Err(RepairRefusal::OtherSource),
                     Some(copy) => SourceRow::new(copy, copied).ok_or(RepairRefusal::ValueNotKept),
@@ -229,6 +242,7 @@ impl<'a> Batch<'a> {
             };
             source.look_up_with(reader, list, keys, take).await?;
         }
+
         Ok(())
     }
 }

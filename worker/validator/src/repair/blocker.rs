@@ -72,16 +72,19 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
     let mut blockers = Vec::new();
     let mut open = open_differences(&mut store, &subtask).await?;
     let is_shard = change.mapping().is_shard();
+
     // Rows that move between shards cause many transient errors, which must stay cheap.
     if (is_shard && open.is_empty()) || store.settings().await?.is_cut_over {
         return Ok(blockers);
     }
+
     let uuids = vec![OnceLock::new(); subtask.peers.len() + 1].into();
     let mut servers = Servers::connect(Sources::new(Arc::clone(&subtask), uuids)).await?;
     let catalog = Catalog::list(&subtask, &mut servers).await?;
     let entry =
         catalog.find(change.source()).filter(|it| it.reason_for_extra_rows(&subtask).is_none());
     let Some(entry) = entry else { return Ok(blockers) };
+
     let planned =
         entry.plan_of(entry.own_scope(), entry.group.to_vec(), &subtask, &mut servers).await?;
     let Some(comparison) =
@@ -89,11 +92,13 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
     else {
         return Ok(blockers);
     };
+
     for collision in collisions(change) {
         let Some(row) = read(&mut servers, &comparison, &collision).await? else { continue };
         if is_in_other_shard(&mut servers, &comparison, &row.key).await? {
             continue;
         }
+
         // The only source table has accepted these values under the same key, so it had no such
         // row.
         let is_proven = row.is_identical
@@ -111,14 +116,17 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
             };
             is_foreign && (&it.target, &it.key) == (&row.as_extra.target, &row.as_extra.key)
         };
+
         if is_proven && !open.iter().any(|(_, it)| is_evidence(&it.difference)) {
             store.claim(subtask.epoch).await?;
             store.report(subtask.epoch, std::slice::from_ref(&row.as_extra)).await?;
             open = open_differences(&mut store, &subtask).await?;
         }
+
         let Some((holder, stored)) = open.iter().find(|(_, it)| is_evidence(&it.difference)) else {
             continue;
         };
+
         let mut removal = Vec::new();
         if stored.state == DifferenceState::RepairRequested {
             let scope = RecordScope {
@@ -130,8 +138,10 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
                 scope.mark_sql(requested(&[stored.id]), stored.state, UNBLOCKED),
             ];
         }
+
         blockers.push(Blocker { id: stored.id, removal });
     }
+
     Ok(blockers)
 }
 
@@ -153,6 +163,7 @@ async fn open_differences(
                 .map(|it| (config.id.clone(), it)),
         );
     }
+
     Ok(all)
 }
 
@@ -166,17 +177,20 @@ async fn read(
     let reader = &plan.target;
     let found_at = clock::wall();
     let mut found = None;
+
     let sql = reader.select(condition).replacen(
         "SELECT ",
         &format!("SELECT {}, {is_identical}, ", reader.key_hash()),
         1,
     );
+
     let take = |values: &[Option<&[u8]>]| {
         let [Some(hash), is_identical, compared @ ..] = values else { return };
         let mut row = Row::default();
         let mut seen = Observation::default();
         reader.read(compared, &mut row);
         seen.target.add(&row);
+
         let hashes = BTreeSet::from([String::from_utf8_lossy(hash).into_owned()]);
         found = reader.exact_condition(&row.key().to_vec(), &hashes).map(|exact| CollidingRow {
             key: row.key().to_vec(),
@@ -191,6 +205,7 @@ async fn read(
         });
     };
     servers.target.query(&sql, take).await?;
+
     Ok(found)
 }
 
@@ -206,6 +221,7 @@ async fn is_in_other_shard(
             source.look_up(reader, std::slice::from_ref(key), |_| is_found = true).await?;
         }
     }
+
     Ok(is_found)
 }
 

@@ -43,6 +43,7 @@ pub async fn reconcile(
     let failed = |action: String, error: Error| {
         Report::new(error.code(), Retry::Never, format!("cannot {action}: {}", Chain(&error)))
     };
+
     let rules = config.rules().map_err(|error| Report::of(&error, Retry::Never))?;
     let verb = if request.mode == Mode::Compare { "compare" } else { "repair" };
     let connected = Box::pin(connect(&config, &request)).await;
@@ -56,13 +57,16 @@ pub async fn reconcile(
             failed(format!("{verb} {} in the former source", pair.source), error)
         })?;
     }
+
     info!(task = %config.id.task, action = verb, %tally, "former source compared with the target");
+
     Ok(tally)
 }
 
 async fn connect(config: &SubtaskConfig, request: &Request) -> Result<Servers> {
     let mut source = Connection::open(config, &config.from, "former source".to_owned()).await?;
     source.set_isolation(Isolation::Committed).await?;
+
     let target = Connection::open(config, &config.target, "target".to_owned()).await?;
     let writer = match request.mode {
         Mode::Compare => None,
@@ -72,6 +76,7 @@ async fn connect(config: &SubtaskConfig, request: &Request) -> Result<Servers> {
             Some(Writer::connect(config, token, max_packet_bytes).await?)
         }
     };
+
     Ok(Servers { source, target, writer, is_final: matches!(request.mode, Mode::FinalPass(_)) })
 }
 
@@ -87,6 +92,7 @@ async fn require_no_trigger(source: &mut Connection, tables: &[TablePair]) -> Re
         }
     };
     source.query(TRIGGERS, add).await?;
+
     let found = tables.iter().find(|pair| with_triggers.contains(&pair.source));
     found.map_or(Ok(()), |pair| Err(Error::Trigger { table: pair.source.clone() }))
 }
@@ -105,6 +111,7 @@ async fn reconcile_table(
     let (Some(in_source), Some(in_target)) = (in_source, in_target) else {
         return Err(Error::Definition);
     };
+
     let table = Table::new(
         pair,
         [
@@ -114,5 +121,6 @@ async fn reconcile_table(
         rules.ignored_columns.of(&pair.source),
         request.ends_in_2038,
     )?;
+
     Walk::new(&table, servers, tally).run().await
 }

@@ -48,6 +48,7 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
     let (of_source, of_target) =
         tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
     checkout.release();
+
     let mut equal = Vec::new();
     for (comparison, sums) in comparisons.iter().zip(of_source.into_iter().zip(of_target)) {
         if let (Some(source), Some(target)) = sums
@@ -59,7 +60,9 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
             equal.push(EqualTable { table, n_rows, notes: notes(&job, comparison) });
         }
     }
+
     job.send(Event::Equal(equal)).await;
+
     Ok(())
 }
 
@@ -71,6 +74,7 @@ async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec
         entries.iter().map(|it| (&it.shard.name, &it.shard.target)).unzip();
     let (of_source, of_target) =
         tokio::try_join!(source.create_tables(&names), target.create_tables(&targets))?;
+
     let planned = entries.iter().zip(of_source).zip(of_target).filter_map(
         |((entry, of_source), of_target)| {
             let shards = vec![entry.shard.clone()];
@@ -80,6 +84,7 @@ async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec
                 .ok()
         },
     );
+
     Ok(planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect())
 }
 

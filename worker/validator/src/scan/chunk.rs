@@ -57,7 +57,9 @@ pub(super) async fn compare(
                 .await?;
         }
     }
+
     checkout.release();
+
     Ok(source.n_rows())
 }
 
@@ -86,6 +88,7 @@ pub(crate) async fn digests(
     let range = Rows::Range(chunk);
     let mut of_source = Digest::new(only.clone());
     let mut of_target = Digest::new(only);
+
     match (traversal.looks_up, traversal.driver) {
         (false, _) => {
             tokio::try_join!(
@@ -106,6 +109,7 @@ pub(crate) async fn digests(
                 .await?;
         }
     }
+
     Ok([of_source, of_target])
 }
 
@@ -157,6 +161,7 @@ async fn settle(
         let seen = glance(checkout, comparison, batch).await?;
         let mut keys: Vec<Key> =
             seen.into_iter().filter(|(_, seen)| !seen.matches(plan)).map(|(key, _)| key).collect();
+
         for attempt in 0.. {
             match attempt {
                 _ if keys.is_empty() => break,
@@ -169,6 +174,7 @@ async fn settle(
                 }
                 _ => checkout.pause().await,
             }
+
             let outcomes = judge(job, checkout, comparison, &keys).await?;
             keys = outcomes
                 .into_iter()
@@ -177,5 +183,6 @@ async fn settle(
                 .collect();
         }
     }
+
     Ok(())
 }

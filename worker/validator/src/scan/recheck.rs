@@ -27,12 +27,14 @@ pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()>
     for stored in open {
         by_table.entry(stored.difference.source.clone()).or_default().push(stored);
     }
+
     let catalog = job.context.catalog();
     for (table, open) in by_table {
         if let Some(entry) = catalog.find(&table) {
             resolve_equal(&job, entry, &open).await?;
         }
     }
+
     Ok(())
 }
 
@@ -60,6 +62,7 @@ async fn resolve_equal(
             entry.is_merged()
                 && (difference.kind == DifferenceKind::Extra || !difference.has_unique_key)
         });
+
     let mut obsolete = Vec::new();
     for (scope, open) in [(entry.own_scope(), own), (Scope::AllShards, of_group)] {
         for batch in open.chunks(MAX_KEYS) {
@@ -69,6 +72,7 @@ async fn resolve_equal(
             else {
                 break;
             };
+
             let mut ids: BTreeMap<Key, u64> = BTreeMap::new();
             for stored in batch {
                 match comparison.plan.pack_key(&stored.difference.key) {
@@ -76,9 +80,11 @@ async fn resolve_equal(
                     None => obsolete.push(stored.id),
                 }
             }
+
             let keys: Vec<Key> = ids.keys().cloned().collect();
             let seen = glance(&mut checkout, &comparison, &keys).await?;
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
+
             // If a source now has the key of an extra row, that row may be blocking the source's
             // INSERT.
             let may_block = |key: &Key, id: u64| {
@@ -87,6 +93,7 @@ async fn resolve_equal(
                         .iter()
                         .any(|it| it.id == id && it.difference.kind == DifferenceKind::Extra)
             };
+
             if ids.iter().any(|(key, id)| may_block(key, *id)) {
                 match Box::pin(await_shards(&mut checkout, &comparison)).await {
                     Err(Error::Waiting(_) | Error::Stale) => {
@@ -95,6 +102,7 @@ async fn resolve_equal(
                     applied => applied?,
                 }
             }
+
             checkout.release();
             job.send(Event::Resolved(
                 ids.into_values().collect(),
@@ -103,6 +111,7 @@ async fn resolve_equal(
             .await;
         }
     }
+
     Ok(obsolete)
 }
 
@@ -113,6 +122,7 @@ async fn await_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> R
     for source_idx in comparison.source_idxs() {
         checkout.await_replication(source_idx).await?;
     }
+
     if count_detachments(checkout, comparison).await? == n_detachments {
         Ok(())
     } else {

@@ -32,6 +32,7 @@ impl Sources {
         if !self.subtask.source(source_idx).scans_replica {
             return self.get(source_idx).await;
         }
+
         let replica = match self.replicas.remove(&source_idx) {
             Some(replica) if replica.as_of > began_at => replica,
             stale => {
@@ -44,8 +45,10 @@ impl Sources {
                 Replica { connection: caught_up?, as_of }
             }
         };
+
         let connection = &mut self.replicas.entry(source_idx).or_insert(replica).connection;
         self.replica_wait += connection.latency.take();
+
         Ok(connection)
     }
 
@@ -61,13 +64,16 @@ impl Sources {
             connection.set_isolation(Isolation::Committed).await?;
             connection
         };
+
         let primary = &mut self.get(source_idx).await?.inspector;
         let mut pair = Pair { primary, replica: &mut connection.inspector, config: &connection.db };
         let failed = |error| Error::of_server(&connection.name, error);
         pair.check().await.map_err(failed)?;
         pair.catch_up(CATCH_UP_LIMIT, || ()).await.map_err(failed)?;
+
         // The caller counts all of this as waiting.
         connection.latency.take();
+
         Ok(connection)
     }
 }

@@ -39,6 +39,7 @@ impl Session<'_> {
 
     pub(super) async fn on_event(&mut self, id: JobId, event: Event) -> Result<()> {
         self.note_detachments();
+
         // Events of a job that was stopped meanwhile are ignored. `epoch` is this worker's fencing
         // token for writes to `store`, the validator's tables in the target.
         let Some(kind) = self.jobs.kind(id).cloned() else { return Ok(()) };
@@ -47,6 +48,7 @@ impl Session<'_> {
             Event::Differences(table, differences) => {
                 self.store.report(epoch, &differences).await?;
                 let counts = self.store.difference_counts().await?;
+
                 // The growth in open differences. A row that was open already does not add to it.
                 let n_new = counts
                     .n_open
@@ -58,6 +60,7 @@ impl Session<'_> {
                         "validation found rows that differ; see `dmctl validation show-error`"
                     );
                 }
+
                 // The ledger counts a table's differing rows since its scan began, and gives the
                 // table up above a limit. So a scan counts all that it finds, known or not. The
                 // follower may report the same row after each change, so only its new ones count.
@@ -127,6 +130,7 @@ impl Session<'_> {
                 result.or_else(|error| self.on_failure(kind, error))?;
             }
         }
+
         self.start_scans().await
     }
 
@@ -138,12 +142,14 @@ impl Session<'_> {
         if detached.is_empty() {
             return;
         }
+
         let follows = self.status.mode.follows_changes();
         let tables = self
             .ledger
             .tables()
             .filter(|it| follows || it.state != TableState::Compared)
             .map(|it| &it.source);
+
         let affected: BTreeSet<_> =
             tables.filter(|name| detached.iter().any(|it| covers(it, name))).cloned().collect();
         self.reset(|name| affected.contains(name));
@@ -156,6 +162,7 @@ impl Session<'_> {
         let pass = self.jobs.pass_of_scan(table).unwrap_or(self.status.pass);
         self.jobs.stop_scans(|name| name == table);
         self.finished.insert(table.clone());
+
         for reply in self.inbox.unanswered.remove(table).unwrap_or_default() {
             // Whoever asked may have given up.
             let _ = reply.send(Some(state.clone()));
@@ -166,6 +173,7 @@ impl Session<'_> {
     /// Returns the error if it ends the session.
     fn on_failure(&mut self, kind: JobKind, error: Error) -> Result<()> {
         debug!(?kind, error = %Chain(&error), "validation job failed");
+
         // `refusal` is `Some` if a server has rejected a query and would do so again.
         match (kind, error.refusal(), error) {
             (JobKind::Scan { table, .. }, Some(reason), _) => {
@@ -202,6 +210,7 @@ impl Session<'_> {
             (JobKind::TargetWatch, _, error) => self.on_watch_failure(&error),
             (_, _, error) => return Err(error),
         }
+
         Ok(())
     }
 

@@ -40,6 +40,7 @@ impl Session<'_> {
         if !self.watches() || must_wait || self.jobs.has(&JobKind::TargetWatch) {
             return Ok(());
         }
+
         let mut target = self.context.pool.take().await?.target;
         let end = match target.unfiltered_binlog_position().await {
             Ok(Some(end)) => end,
@@ -53,6 +54,7 @@ impl Session<'_> {
                 return Ok(());
             }
         };
+
         let server_uuid = target.facts().server_uuid.clone();
         let from =
             self.status.watched.clone().filter(|it| it.server_uuid == server_uuid).unwrap_or_else(
@@ -63,6 +65,7 @@ impl Session<'_> {
             );
         self.status.watched = Some(from.clone());
         self.jobs.spawn(JobKind::TargetWatch, |job| target_watch::run(job, target, from));
+
         Ok(())
     }
 
@@ -73,6 +76,7 @@ impl Session<'_> {
                 changes.iter().any(|it| it.may_change(target))
             });
         }
+
         (self.status.watched, self.status.target_watch) = (Some(until), TargetWatch::On);
         self.watch_failures = WatchFailures::default();
     }
@@ -83,6 +87,7 @@ impl Session<'_> {
         if matches!(error, Error::BinlogLost | Error::Decode(_)) {
             self.status.watched = None;
         }
+
         self.watch_failures.count += 1;
         if error.refusal().is_some() || self.watch_failures.count >= MAX_FAILURES {
             self.give_watch_up(TargetWatch::Denied);

@@ -41,9 +41,11 @@ impl Session<'_> {
         self.start_follower().await?;
         self.advance_pass().await?;
         self.list().await?;
+
         if self.uses_headroom && !self.jobs.has(&JobKind::Headroom) {
             self.jobs.spawn(JobKind::Headroom, headroom::run);
         }
+
         self.start_watch().await?;
         self.fill_queue();
         self.start_scans().await?;
@@ -73,6 +75,7 @@ impl Session<'_> {
         if !self.follows() || self.jobs.has(&JobKind::Follower) {
             return Ok(());
         }
+
         let (uuid, mut start) = self.source_end().await?;
         match &self.status.validated {
             Some(validated) if uuid == self.status.source_uuid => start.clone_from(validated),
@@ -88,10 +91,12 @@ impl Session<'_> {
                         .filter(|_| configured_mode(&self.subtask.config) == Mode::Fast);
                     start.clone_from(began_at.unwrap_or(&progress.applied.location));
                 }
+
                 // The source has failed over.
                 if self.status.validated.is_some() {
                     self.status.recovery_pass = self.status.pass + 1;
                 }
+
                 info!(
                     location = %start,
                     "validation of changes begins, and earlier results are discarded"
@@ -101,8 +106,10 @@ impl Session<'_> {
                     (Some(start.clone()), uuid, false);
             }
         }
+
         self.list().await?;
         self.jobs.spawn(JobKind::Follower, |job| follower::run(job, start));
+
         Ok(())
     }
 
@@ -114,6 +121,7 @@ impl Session<'_> {
         let repeats = finished_pass == pass && mode == Mode::Full && has_rested && !self.is_urgent;
         if self.runs_passes() && (pass < min_pass.max(recovery_pass).max(1) || repeats) {
             let end = self.source_end().await;
+
             // A source that is only copied needs neither a binlog nor the privilege to read it.
             let (uuid, end) =
                 if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
@@ -121,6 +129,7 @@ impl Session<'_> {
                 (self.status.validated, self.status.source_uuid) =
                     (end.clone(), uuid.unwrap_or_default());
             }
+
             // A scan that resumes from a `cursor` read some rows before `end`. Such a pass does not
             // cover all changes up to `end`, so the follower must not skip them.
             self.pass_start =
@@ -134,8 +143,10 @@ impl Session<'_> {
                     "first validation pass finished"
                 );
             }
+
             self.skip_scanned_changes();
         }
+
         Ok(())
     }
 
@@ -155,7 +166,9 @@ impl Session<'_> {
         else {
             return;
         };
+
         let has_covered_all = self.ledger.tables().all(|table| table.pass >= self.status.pass);
+
         // Within one binlog file, reading on is cheap.
         if has_covered_all
             && validated.position.is_before(&start.position)
@@ -178,10 +191,12 @@ impl Session<'_> {
         if self.is_listed {
             return Ok(());
         }
+
         let mut servers =
             Servers { sources: self.context.pool.new_sources(), ..self.context.pool.take().await? };
         let catalog = Arc::new(Catalog::list(&self.subtask, &mut servers).await?);
         let former = self.context.catalog();
+
         self.context.pool.put_back(Servers { sources: self.context.pool.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
@@ -192,6 +207,7 @@ impl Session<'_> {
             }
             (_, new) => new.is_none(),
         });
+
         let routes = catalog
             .tables
             .iter()
@@ -204,6 +220,7 @@ impl Session<'_> {
                 .await?;
             self.store.remove_table(self.subtask.epoch, &table).await?;
         }
+
         for (table, replies) in std::mem::take(&mut self.inbox.unanswered) {
             match catalog.find(&table) {
                 Some(entry) => self
@@ -215,9 +232,11 @@ impl Session<'_> {
                 None => replies.into_iter().for_each(|reply| drop(reply.send(None))),
             }
         }
+
         self.status.n_estimated_rows = catalog.tables.values().map(|entry| entry.n_rows).sum();
         self.context.set_catalog(catalog);
         self.is_listed = true;
+
         Ok(())
     }
 
@@ -225,6 +244,7 @@ impl Session<'_> {
         self.deferred.retain(|_, (until, _)| *until > Instant::now());
         self.finished.clear();
         self.queue = self.inbox.unanswered.keys().cloned().collect();
+
         if self.runs_passes() {
             // `due` yields the tables without a result and, given a pass, also those whose result
             // is older.
@@ -240,6 +260,7 @@ impl Session<'_> {
     pub(super) async fn start_scans(&mut self) -> Result<()> {
         let catalog = self.context.catalog();
         let parallelism = self.subtask.parallelism();
+
         // Scans that replication has requested (`inbox.unanswered`) may use twice the parallelism,
         // so that they do not wait for large tables.
         while let Some(next) = self.queue.front()
@@ -255,6 +276,7 @@ impl Session<'_> {
                 self.start_bundle(&catalog, entry).await?;
                 continue;
             }
+
             let open = self
                 .open_differences(
                     Selection { table: Some(&table), ..Selection::default() },
@@ -266,6 +288,7 @@ impl Session<'_> {
                 scan::run(job, entry, cursor, open)
             });
         }
+
         Ok(())
     }
 
@@ -277,17 +300,21 @@ impl Session<'_> {
             let entry = catalog.tables.get(table).filter(|it| self.may_join(&entries, it));
             entries.extend(entry.filter(|_| tables.insert(table.clone())).cloned());
         }
+
         for table in &tables {
             self.begin_scan(table);
         }
+
         // Only a table's own scan resolves its stored differences. The bundle leaves it to that.
         if self.status.differences.n_open > 0 {
             let differing = self.store.tables_with(&DifferenceState::OPEN).await?;
             entries.retain(|entry| !differing.contains(&entry.shard.name));
         }
+
         self.jobs.spawn(JobKind::Bundle { tables, pass: self.status.pass }, |job| {
             bundle::run(job, entries)
         });
+
         Ok(())
     }
 
@@ -301,6 +328,7 @@ impl Session<'_> {
                 format!("{}:{}", config.scan_from().host, config.scan_from().port),
             );
         }
+
         cursor
     }
 
@@ -330,6 +358,7 @@ impl Session<'_> {
             self.rechecked = (Instant::now(), open.get(MAX_KEYS - 1).map_or(0, |last| last.id));
             self.jobs.spawn(JobKind::Recheck, |job| scan::recheck(job, open));
         }
+
         Ok(())
     }
 

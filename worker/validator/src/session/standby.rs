@@ -37,6 +37,7 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
         overview.settings(&config.id) != *settings
             || shown_counts.is_some_and(|shown| shown != overview.difference_counts(&config.id))
     };
+
     let changed = async {
         overviews.values.wait_for(|found| found.as_ref().is_some_and(has_changed)).await.is_ok()
     };
@@ -53,13 +54,16 @@ async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
             Err(dm_mysql::Error::ConnectTimeout { .. }) => continue,
             Err(_) => return,
         };
+
         while let Ok(answer) = timeout(ANSWER_LIMIT, store.overview()).await {
             let Ok(overview) = answer else { return };
+
             // Every waiting validator is woken, so only a change is published.
             if publisher.values.borrow().as_ref() != Some(&overview) {
                 publisher.values.send_replace(Some(overview));
             }
             sleep(PERIOD).await;
+
             // After a failover, the address may have led a new subscriber to another server than
             // this connection's.
             if publisher.joined.notified().now_or_never().is_some() {

@@ -49,10 +49,12 @@ pub fn find(text: &str) -> Vec<TlsFile> {
     let Ok(holder) = serde_saphyr::from_str_with_options::<Holder>(text, options) else {
         return Vec::new();
     };
+
     let dbs = [holder.from, holder.target_database].into_iter().flatten();
     let all = dbs
         .filter_map(|db| db.security)
         .flat_map(|security| KEYS.map(|key| needed(text, &security, key)));
+
     all.flatten().collect()
 }
 
@@ -64,6 +66,7 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
     if security.get(&format!("{key}-bytes")).is_some_and(|bytes| !is_empty(&bytes.value)) {
         return None;
     }
+
     let content = format!("{key}-base64");
     let (byte_range, lead) = match security.get(&content) {
         // Files that the original DM exports have this key without a value
@@ -76,6 +79,7 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
             (start_of_key(text, value.start, key)?..value.end, format!("{content}: "))
         }
     };
+
     Some(TlsFile { key, path: path.value, byte_range, lead })
 }
 

@@ -14,6 +14,7 @@ fn code(text: &str) -> u32 {
 fn the_sample_is_a_complete_configuration() {
     let (config, warnings) = Config::from_toml(SAMPLE).unwrap();
     assert_eq!(warnings, []);
+
     let master = config.finish("box").unwrap();
     assert_eq!(master.name.as_str(), "master-1");
     assert_eq!(master.master_addr, ":8261");
@@ -43,6 +44,7 @@ fn flags_win_over_the_file() {
     flags.initial_cluster = Some("master-2=http://h:1,master-3=http://h:2".into());
     flags.log.log_level = Some("debug".into());
     config.merge(flags);
+
     let master = config.finish("box").unwrap();
     assert_eq!(master.name.as_str(), "master-2");
     assert_eq!(master.log.level, crate::program::logging::LogLevel::Debug);
@@ -125,6 +127,7 @@ fn traffic_commands_are_read_and_never_shown() {
     let master = finish(text).unwrap();
     assert_eq!(master.cutover["shop.eu"].switch_command.as_deref(), Some("mysql -pSECRET"));
     assert!(master.to_toml().contains("switch-command = \"******\""));
+
     let broken = finish(text.trim_end_matches('\'')).unwrap_err();
     let shown = format!("{} {master:?} {}", master.to_toml(), dm_model::error::Chain(&broken));
     assert!(shown.contains("line 2") && !shown.contains("SECRET"), "{shown}");

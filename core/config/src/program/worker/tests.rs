@@ -40,6 +40,7 @@ fn flags_win_over_the_file() {
         secrets: RawSecrets { secret_key_path: Some("k".to_owned()), ..RawSecrets::default() },
         ..Config::default()
     });
+
     let worker = config.finish().unwrap();
     assert_eq!(worker.secret_key_path.as_deref(), Some("k"));
     assert_eq!(worker.keepalive_ttl, Duration::from_secs(60));

@@ -22,6 +22,7 @@ pub fn edit_file(
     if task.throttle == before {
         return Ok((text.to_owned(), before));
     }
+
     let section = task.throttle.to_yaml();
     let edited = in_json(text, &section).unwrap_or_else(|| in_block_mapping(text, &section));
     let is_faithful = TaskConfig::parse(&edited).is_ok_and(|(parsed, _)| parsed == task);
@@ -41,6 +42,7 @@ fn in_block_mapping(text: &str, section: &str) -> String {
         |line: &str| line.trim_start().starts_with(|it| it != '#') && !line.starts_with("---");
     let mut lines: Vec<String> =
         text.lines().filter(|line| *line != "...").map(str::to_owned).collect();
+
     let indent =
         " ".repeat(lines.iter().find(|line| is_content(line)).map_or(0, |line| depth(line)));
     let old = match lines.iter().position(|line| line.starts_with(&format!("{indent}throttle:"))) {
@@ -53,5 +55,6 @@ fn in_block_mapping(text: &str, section: &str) -> String {
         None => lines.len()..lines.len(),
     };
     lines.splice(old, section.lines().map(|line| format!("{indent}{line}")));
+
     lines.join("\n") + "\n"
 }

@@ -36,6 +36,7 @@ fn unusual_layouts_are_edited_or_refused() {
     ] {
         assert!(limited(&limited(&text, "1m").unwrap(), "2m").unwrap().contains("2MiB"), "{text}");
     }
+
     let flow = format!("{{{}}}", TASK.replace('\n', ", "));
     assert!(matches!(limited(&flow, "1m"), Err(Error::ThrottleLayout {})));
 }

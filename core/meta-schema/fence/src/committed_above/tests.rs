@@ -29,12 +29,14 @@ fn ten_million_transactions_above_one_that_waits_take_a_few_bytes() {
 #[test]
 fn bytes_that_are_no_set_are_refused() {
     use CorruptCommittedAbove::{Format, Overflow, Touching, Truncated};
+
     let decode = |bytes: &[u8]| CommittedAbove::decode(bytes, SequenceNumber(7));
     assert_eq!(decode(&[]), Ok(CommittedAbove::new()));
     assert_eq!(decode(&[1, 1]), Err(Format { format: 1 }));
     assert_eq!(decode(&[2, 1]), Err(Truncated));
     assert_eq!(decode(&[2, 1, 0x80]), Err(Truncated));
     assert_eq!(decode(&[2, 0, 0, 0, 0]), Err(Touching));
+
     let low_watermark = SequenceNumber(u64::MAX - 2);
     assert_eq!(CommittedAbove::decode(&[2, 0, 2], low_watermark), Err(Overflow { low_watermark }));
 }
@@ -66,6 +68,7 @@ proptest! {
                                  .iter()
                                  .map(|transaction| low_watermark + transaction)
                                  .collect();
+
                              let other: Vec<u64> = more
                                  .iter()
                                  .map(|transaction| low_watermark + transaction)
@@ -121,6 +124,7 @@ proptest! {
                                      .filter(|transaction| *transaction > cut)
                                      .collect::<BTreeSet<_>>()
                              );
+
                              prop_assert!(
                                  (0..2000)
                                      .all(|transaction| a.contains(SequenceNumber(transaction))

@@ -51,6 +51,7 @@ impl ProgressColumns {
             consistency,
             slice_rows,
         } = self;
+
         let mut hasher = crc32fast::Hasher::new();
         let mut add = |field: Option<&[u8]>| {
             // The length comes first, so that moving a character from one field to the next changes
@@ -59,18 +60,21 @@ impl ProgressColumns {
             hasher.update(&n_bytes.to_le_bytes());
             hasher.update(field.unwrap_or_default());
         };
+
         add(Some(&stream.0.to_le_bytes()));
         add(Some(&applier.to_le_bytes()));
         add(Some(&low_watermark.0.to_le_bytes()));
         add(Some(low_watermark_file.as_bytes()));
         add(Some(&low_watermark_offset.to_le_bytes()));
         add(low_watermark_gtid.as_ref().map(String::as_bytes));
+
         add(Some(committed_above));
         add(committed_above_gtid.as_ref().map(String::as_bytes));
         add(Some(source_uuid.as_bytes()));
         add(src_ts.map(|ts| ts.0.to_le_bytes()).as_ref().map(<[u8; 8]>::as_slice));
         add(Some(consistency.as_bytes()));
         add(Some(&slice_rows.to_le_bytes()));
+
         hasher.finalize()
     }
 
@@ -196,6 +200,7 @@ mod tests {
                 ),
                 ("slice_rows", ProgressColumns { slice_rows: other.slice_rows, ..row.clone() }),
             ];
+
             let row_crc = Some(row.checksum());
             for (field, edited) in edits {
                 prop_assert_eq!(edited.is_as_written(row_crc), edited == row, "{}", field);

@@ -56,6 +56,7 @@ fn a_row_refuses_what_would_double_or_lose_transactions() {
             wanted: SequenceNumber(1)
         })
     );
+
     assert_eq!(
         applier.advance(progress(2, &[4])),
         Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(4) })
@@ -74,6 +75,7 @@ fn a_row_lists_what_others_have_committed_and_refuses_to_commit_it_again() {
     others.committed_above.insert_run(SequenceNumber(6), SequenceNumber(9));
     let update = applier.advance(others).unwrap();
     assert_eq!(update.committed_above.to_string(), "4-9");
+
     applier.apply(&update, Some(1));
     assert_eq!(
         applier.advance(progress(2, &[7])),
@@ -96,6 +98,7 @@ fn resume_starts_after_the_largest_watermark_of_any_row_and_skips_what_is_commit
     commit(&mut unused, 0, &[2, 9]);
     commit(&mut a, 0, &[1, 4]);
     commit(&mut b, 2, &[3, 6]);
+
     let resume = resume(&[a, b, unused], StreamId::MAIN).unwrap();
     assert_eq!((resume.low_watermark, resume.location.clone()), (SequenceNumber(2), at(200)));
     assert_eq!(resume.committed_above.to_string(), "3-4,6,9");
@@ -117,8 +120,10 @@ fn of_equal_watermarks_the_later_location_wins() {
     let mut a = row(0);
     let mut b = row(1);
     commit(&mut a, 0, &[]);
+
     let mut idle = progress(0, &[]);
     idle.low_watermark_location = at(900);
+
     let update = b.advance(idle).unwrap();
     b.apply(&update, Some(1));
     assert_eq!(resume(&[b.clone(), a.clone()], StreamId::MAIN).unwrap().location, at(900));
@@ -142,6 +147,7 @@ proptest! {
                 }
                 continue;
             }
+
             // The acknowledged watermark, and every other transaction left open so that
             // committed-above sets have holes.
             let low_watermark =
@@ -154,6 +160,7 @@ proptest! {
                 .collect();
             let update = rows[applier].advance(progress(low_watermark, &open)).unwrap();
             prop_assert_eq!(update.row_version, rows[applier].row_version);
+
             rows[applier].apply(&update, Some(1));
             committed.extend(open);
 

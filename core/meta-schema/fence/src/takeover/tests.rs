@@ -95,9 +95,11 @@ fn execute(
         target.next_connection += 1;
         return TakeoverAnswer::Connected(session(*connection, epoch));
     }
+
     if target.dead.contains(connection) {
         return TakeoverAnswer::Lost;
     }
+
     match step {
         TakeoverStep::ReadSessions => {
             TakeoverAnswer::Sessions(target.sessions.values().cloned().collect())
@@ -114,6 +116,7 @@ fn execute(
             if target.lock.is_some_and(|holder| holder != *connection) {
                 return TakeoverAnswer::LockTimeout;
             }
+
             target.lock = Some(*connection);
             TakeoverAnswer::Rows(target.rows.values().cloned().collect())
         }
@@ -121,23 +124,27 @@ fn execute(
             if insert.iter().any(|applier| target.rows.contains_key(applier)) {
                 return TakeoverAnswer::Conflict;
             }
+
             assert!(
                 *n_rows == 0 || target.lock == Some(*connection),
                 "rows are claimed only under their lock"
             );
             assert_eq!(target.rows.len(), *n_rows);
+
             for row in target.rows.values_mut() {
                 assert!(row.epoch.0 <= epoch, "an epoch never goes back");
                 row.epoch = Epoch(epoch);
                 row.row_version += 1;
                 row.batch_crc = None;
             }
+
             for applier in insert {
                 target.rows.insert(
                     *applier,
                     ProgressRow::first(StreamId::MAIN, *applier, cluster(), Epoch(epoch), SLICING),
                 );
             }
+
             target.sessions.insert(*connection, session(*connection, epoch));
             target.lock = None;
             TakeoverAnswer::Claimed
@@ -186,21 +193,25 @@ fn successors(world: &World) -> Vec<World> {
             (update.epoch, update.row_version),
             "a lock holder's row does not change under it"
         );
+
         row.apply(update, Some(9));
         after.target.lock = None;
         after.target.data.push(1);
         next.push(after);
     }
+
     for at in 0..world.owners.len() {
         if is_over(&world.owners[at].0) {
             continue;
         }
+
         let step = world.owners[at].0.step();
         let epoch = world.owners[at].0.claim().epoch.0;
         let mut fates = vec![(true, false)];
         if world.losses_left > 0 && step != TakeoverStep::Connect {
             fates.extend([(false, true), (true, true)]);
         }
+
         for (takes_effect, is_lost) in fates {
             let mut after = world.clone();
             let mut connection = after.owners[at].1;
@@ -209,12 +220,14 @@ fn successors(world: &World) -> Vec<World> {
             } else {
                 TakeoverAnswer::Lost
             };
+
             after.owners[at].1 = connection;
             after.losses_left -= u32::from(is_lost);
             after.owners[at].0.answer(if is_lost { TakeoverAnswer::Lost } else { answer });
             next.push(after);
         }
     }
+
     next
 }
 
@@ -224,6 +237,7 @@ fn check(world: &World) {
             let epoch = takeover.claim().epoch;
             assert_eq!(taken.rows.iter().map(|row| row.applier).collect::<Vec<_>>(), [0, 1]);
             assert!(taken.rows.iter().all(|row| row.epoch == epoch));
+
             // Until a later owner comes, the point where it resumes matches what is in the target.
             if world.target.rows.values().all(|row| row.epoch == epoch) {
                 assert_eq!(
@@ -231,6 +245,7 @@ fn check(world: &World) {
                     world.target.data.contains(&1),
                     "{world:#?}"
                 );
+
                 let zombie_may_commit = world.zombie.update.is_some()
                     && !world.target.dead.contains(&world.zombie.connection);
                 assert!(!zombie_may_commit, "an earlier owner can still commit: {world:#?}");
@@ -249,6 +264,7 @@ fn key(world: &World) -> (u64, u64) {
         (seed, &world.target, &world.zombie, &owners, world.losses_left).hash(&mut hasher);
         hasher.finish()
     };
+
     (half(0), half(1))
 }
 
@@ -260,6 +276,7 @@ fn explore(first: World) -> (usize, BTreeSet<String>) {
         if world.owners.iter().any(|(t, _)| t.n_lock_tries > 3) || !seen.insert(key(&world)) {
             continue;
         }
+
         check(&world);
         let next = successors(&world);
         if next.is_empty() {
@@ -268,6 +285,7 @@ fn explore(first: World) -> (usize, BTreeSet<String>) {
         }
         open.extend(next);
     }
+
     (seen.len(), ends)
 }
 
@@ -279,6 +297,7 @@ fn world_with_zombie(registered: bool, epochs: &[u64], losses_left: u32) -> Worl
         .collect();
     let row = rows.get_mut(&0).expect("applier 0");
     row.row_version = 5;
+
     let progress = Progress {
         transactions: vec![SequenceNumber(1)],
         low_watermark: SequenceNumber(0),
@@ -289,6 +308,7 @@ fn world_with_zombie(registered: bool, epochs: &[u64], losses_left: u32) -> Worl
         src_ts: None,
     };
     let update = row.advance(progress).expect("a first transaction");
+
     let target = Target {
         rows,
         sessions: registered.then(|| (7, session(7, 1))).into_iter().collect(),
@@ -297,6 +317,7 @@ fn world_with_zombie(registered: bool, epochs: &[u64], losses_left: u32) -> Worl
         next_connection: 10,
         data: Vec::new(),
     };
+
     let owners = epochs.iter().map(|epoch| (Takeover::new(claim(*epoch)), 0)).collect();
     World { target, zombie: Zombie { connection: 7, update: Some(update) }, owners, losses_left }
 }
@@ -324,6 +345,7 @@ fn two_first_owners_collide_and_the_later_epoch_ends_as_the_owner() {
     world.target.lock = None;
     world.target.sessions.clear();
     world.zombie.update = None;
+
     let (n_states, ends) = explore(world);
     assert!(n_states > 500, "{n_states} states");
     assert!(ends.iter().all(|end| end.ends_with("+finished")), "{ends:?}");
@@ -340,6 +362,7 @@ fn a_holder_nobody_registered_is_waited_for() {
         world.owners[0] = (world.owners[0].0.clone(), connection);
         world.owners[0].0.answer(answer);
     }
+
     assert!(!world.target.dead.contains(&7));
     let (_, ends) = explore(world);
     assert!(ends.contains("finished"), "once it committed: {ends:?}");
@@ -359,11 +382,14 @@ fn rows_of_another_cluster_stop_a_takeover_unless_it_is_ordered() {
         takeover.answer(TakeoverAnswer::Connected(session(1, epoch)));
         takeover.answer(TakeoverAnswer::Sessions(Vec::new()));
         takeover.answer(TakeoverAnswer::Rows(rows.clone()));
+
         if takeover.step() == TakeoverStep::RollBack {
             takeover.answer(TakeoverAnswer::RolledBack);
         }
+
         takeover.step()
     };
+
     let foreign = TakeoverStep::Stopped(TakeoverError::ForeignCluster {
         owner: ClusterId("other".to_owned()),
     });
@@ -404,8 +430,10 @@ fn rows_that_another_process_claimed_under_our_epoch_are_claimed_again() {
         ] {
             takeover.answer(answer);
         }
+
         takeover.step()
     };
+
     // The other process is at the same point and may already have written through an applier that
     // we do not use.
     assert_eq!(run(&mut takeover, 1, 4, 6), TakeoverStep::Connect);

@@ -32,6 +32,7 @@ fn only_one_affected_row_holds_the_fence() {
         classify_update(&attempt, 0, Some(&row(9, 5, None))),
         FenceVerdict::Fenced { owner: Epoch(9) }
     );
+
     assert_eq!(
         classify_update(&attempt, 0, Some(&row(7, 5, None))),
         FenceVerdict::RowVersionMismatch { expected: 4, found: 5 }
@@ -44,6 +45,7 @@ fn only_one_affected_row_holds_the_fence() {
         classify_update(&attempt, 2, Some(&row(7, 4, None))),
         FenceVerdict::Broken(Breach::Affected { affected: 2 })
     );
+
     let foreign = ProgressRow { cluster_id: ClusterId("theirs".to_owned()), ..row(9, 4, None) };
     assert_eq!(
         classify_update(&attempt, 0, Some(&foreign)),
@@ -56,6 +58,7 @@ fn only_one_affected_row_holds_the_fence() {
 #[test]
 fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
     const BATCH: u32 = 77;
+
     let mut n_evaluated = 0;
     for batch_committed in [false, true] {
         for before in [None, Some(5), Some(BATCH)] {
@@ -63,6 +66,7 @@ fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
             n_evaluated += explore(&start, 0, batch_committed);
         }
     }
+
     assert!(n_evaluated > 100, "the enumeration must not be empty: {n_evaluated}");
 }
 
@@ -70,6 +74,7 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
     if lost_probes > 5 {
         return 0;
     }
+
     let verdict = classify_unknown_commit(&attempt(10, 77), lost_probes, Some(row));
     let after_probe = match verdict {
         CommitVerdict::Committed { row_version } => {
@@ -86,6 +91,7 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
             panic!("{verdict:?} for {row:?}")
         }
     };
+
     // The probe is acknowledged (the verdict stands), or lost before or after it took effect.
     let superseded = ProgressRow {
         epoch: Epoch(8),
@@ -97,6 +103,7 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
         classify_unknown_commit(&attempt(10, 77), lost_probes, Some(&superseded)),
         CommitVerdict::Fenced { owner: Epoch(8) }
     );
+
     1 + explore(row, lost_probes + 1, batch_committed)
         + explore(&after_probe, lost_probes + 1, batch_committed)
 }
@@ -109,6 +116,7 @@ fn what_our_history_cannot_explain_ends_the_ownership() {
         classify_unknown_commit(&attempt, 0, None),
         CommitVerdict::Broken(Breach::RowMissing)
     );
+
     let row_version = |found| CommitVerdict::Broken(Breach::RowVersion { expected: 10, found });
     assert_eq!(evaluate(0, row(7, 9, None)), row_version(9));
     assert_eq!(evaluate(0, row(7, 12, Some(77))), row_version(12));

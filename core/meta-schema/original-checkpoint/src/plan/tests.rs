@@ -25,6 +25,7 @@ fn outcome(stored: &StoredCheckpoint, change: impl Fn(&mut Situation)) -> String
     let mut situation =
         Situation { source_end: at(900), server: "a".into(), ..Situation::default() };
     change(&mut situation);
+
     match decide(stored, &situation) {
         Ok(None) => "nothing".to_owned(),
         Ok(Some(ImportPlan::CopyFromScratch { emptied })) => {
@@ -43,6 +44,7 @@ fn changes_are_repeated_as_far_as_dm_may_have_come() {
     let all = |change: fn(&mut Situation)| {
         [Some(100), Some(300), None].map(|exit| outcome(&left(exit), change))
     };
+
     assert_eq!(all(|_| {}), ["exact", "until 300", "until 900"]);
     assert_eq!(
         all(|it| it.merged = [TableName::new("s", "t")].into()),
@@ -71,6 +73,7 @@ fn nothing_is_copied_over_rows_that_dm_has_loaded() {
         let stored = StoredCheckpoint { load: Some(load), ..StoredCheckpoint::default() };
         assert_eq!(outcome(&stored, |it| it.filled = [TableName::new("s", "t")].into()), "60564");
         assert_eq!(outcome(&stored, |_| {}), "copy");
+
         let discarding = |shared: &str| {
             outcome(&stored, |it| {
                 it.discards_load = true;
@@ -93,6 +96,7 @@ fn source(binlog: &[Location], stored: &StoredCheckpoint) -> Situation {
     let gtids_before =
         GtidsBefore(asked.map(|it| (it.position.clone(), it.gtid.clone().unwrap())).collect());
     let source_end = binlog.last().unwrap().clone();
+
     Situation {
         server: "a".into(),
         own_server: "a".into(),
@@ -141,6 +145,7 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
         (1..).zip(gtids).map(|(n, gtid)| with_gtids(100 * n, gtid)).collect();
     let n = binlog.len();
     let table = TableName::new("s", "t");
+
     for (global, of_table) in
         (0..n).flat_map(|global| (0..n).map(move |of_table| (global, of_table)))
     {
@@ -149,13 +154,16 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
                 checkpoint(&binlog[global], exit.map(|exit| &binlog[exit]), &binlog[of_table]);
             let situation = source(&binlog, &stored);
             let until = exit.unwrap_or(n - 1);
+
             for (own, location) in binlog.iter().enumerate() {
                 let with_own = Situation { own: Some(location.clone()), ..situation.clone() };
                 assert_eq!(decide(&stored, &with_own).is_ok(), own <= global, "{own} {stored:?}");
             }
+
             let Ok(Some(ImportPlan::Import(import))) = decide(&stored, &situation) else {
                 panic!("{stored:?}")
             };
+
             assert_eq!(import.replay.is_some(), until > global, "{stored:?}");
             let Some(replay) = import.replay else { continue };
             let on_source = replay.clone().on("a").unwrap();
@@ -166,6 +174,7 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
                     _ if change <= until => Written::Maybe,
                     _ => Written::No,
                 };
+
                 assert_eq!(
                     on_source.of_rows(&table, &end.position, Some(&gtid)),
                     wanted,
@@ -177,6 +186,7 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
                 );
                 assert_eq!(replay.is_passed("a", end), change >= until);
             }
+
             assert_eq!(replay.on("b"), None);
         }
     }
@@ -193,6 +203,7 @@ fn after_a_failover_dm_is_behind_us_by_the_order_of_the_binlog() {
     for (first, last) in (0..n).flat_map(|first| (first..n).map(move |last| (first, last))) {
         let mut own = binlog[last].clone();
         binlog[first..last].iter().for_each(|earlier| own.add_earlier(earlier));
+
         for (dm, is_of_source) in (0..n).flat_map(|dm| [(dm, true), (dm, false)]) {
             let location = if is_of_source { binlog[dm].clone() } else { with_gtids(1, gtids[dm]) };
             let stored = checkpoint(&location, Some(&location), &location);
@@ -201,10 +212,12 @@ fn after_a_failover_dm_is_behind_us_by_the_order_of_the_binlog() {
                 own_server: "b".into(),
                 ..source(&binlog, &stored)
             };
+
             if needs_earlier_gtids(&location, &situation) {
                 situation.earlier_gtids =
                     gtids[..=dm].iter().filter_map(|gtid| mariadb::parse_gtid(gtid)).collect();
             }
+
             let case = format!("read {first} to {last}, DM at {dm}, {is_of_source}");
             match decide(&stored, &situation) {
                 Ok(_) => assert!(dm >= last, "{case}"),
@@ -225,6 +238,7 @@ fn a_higher_number_of_another_server_does_not_end_a_replay() {
     let binlog = [with_gtids(900, "0-2-9")];
     let stored = checkpoint(&at, None, &at);
     assert_eq!(outcome(&stored, |it| *it = source(&binlog, &stored)), "60566");
+
     for is_accepted in [false, true] {
         let replay =
             Replay { server: "a".into(), until: at.clone(), ahead: Vec::new(), is_accepted };
@@ -272,6 +286,7 @@ fn a_start_that_has_ended_half_way_is_planned_anew() {
             (it.has_handover, it.filled) = (true, [TableName::new("s", "t")].into())
         })
     };
+
     assert_eq!(again(&left(Some(300))), "until 300");
     assert_eq!(
         again(&StoredCheckpoint {

@@ -16,6 +16,7 @@ pub(super) fn parse(field: &Value) -> Option<DataType> {
             .map(|it| it.as_str().map(str::to_owned))
             .collect::<Option<_>>()
     };
+
     let either = |text, bytes| if field["Charset"] == "binary" { bytes } else { text };
     Some(match field["Tp"].as_u64()? {
         1 => DataType::TinyInt,
@@ -86,16 +87,19 @@ pub(super) fn print(column: &Column) -> Option<Value> {
         | DataType::Inet6
         | DataType::Other { .. } => return None,
     };
+
     let mut field = json!({ "Tp": number, "Flen": length, "Decimal": digits });
     if let DataType::Enum { members } | DataType::Set { members } = &column.data_type {
         field["Elems"] = json!(members);
     }
+
     Some(field)
 }
 
 /// Whether columns of the type have the flag BINARY: those that are neither text nor a number.
 pub(super) fn is_binary(data_type: &DataType) -> bool {
     use DataType::{BigInt, Bit, Decimal, Double, Float, Int, MediumInt, SmallInt, TinyInt, Year};
+
     let is_number = matches!(
         data_type,
         TinyInt
@@ -109,5 +113,6 @@ pub(super) fn is_binary(data_type: &DataType) -> bool {
             | Bit { .. }
             | Year
     );
+
     !is_number && !data_type.has_charset()
 }

@@ -69,6 +69,7 @@ pub fn arm(points: &[&str]) -> Result<(), ArmError> {
         .filter(|text| !text.is_empty())
         .map(|text| parse(text, points))
         .collect::<Result<_, _>>()?;
+
     // a second call changes nothing
     let _ = ARMED.set(Armed { traps, log: text("DM_FAIL_POINT_LOG").map(PathBuf::from) });
     Ok(())
@@ -82,6 +83,7 @@ fn parse(text: &str, points: &[&str]) -> Result<Trap, ArmError> {
             .into_iter()
             .find(|known| known.as_str() == action)?;
         let nth = nth.parse().ok().filter(|nth| *nth > 0)?;
+
         points.contains(&point).then(|| Trap {
             point: point.to_owned(),
             action,
@@ -89,6 +91,7 @@ fn parse(text: &str, points: &[&str]) -> Result<Trap, ArmError> {
             n_passed: AtomicU64::new(0),
         })
     };
+
     trap().ok_or_else(|| ArmError::Trap { text: text.to_owned() })
 }
 
@@ -128,16 +131,19 @@ fn strike(armed: &Armed, trap: &Trap) {
             eprintln!("cannot write {}: {error}", path.display());
         }
     }
+
     eprintln!("fail point {}", line.trim_end());
     let signal = match trap.action {
         FailAction::Kill => Signal::SIGKILL,
         FailAction::Stop => Signal::SIGSTOP,
     };
+
     // Sent to this thread. If it were sent to the process, another thread could receive it while
     // this one passes the point.
     if let Err(error) = raise(signal) {
         eprintln!("cannot strike: {error}");
     }
+
     if trap.action == FailAction::Kill {
         // The signal is on its way, and this thread must not continue before it arrives.
         loop {
@@ -154,6 +160,7 @@ mod tests {
     fn a_trap_is_a_known_point_an_action_and_a_count() {
         let trap = parse("acked=stop@7", &["acked"]).unwrap();
         assert_eq!((trap.point.as_str(), trap.action, trap.nth), ("acked", FailAction::Stop, 7));
+
         for text in [
             "",
             "acked",

@@ -127,8 +127,10 @@ impl Applier {
                 acknowledged.commit(row.stream, row.applier, row.row_version);
             }
         }
+
         let half =
             usize::try_from(takeover.facts.max_allowed_packet / 2).unwrap_or(Self::PACKET_BYTES);
+
         Self {
             target,
             stream,
@@ -175,11 +177,13 @@ impl Applier {
             acknowledged.commit(self.stream, self.applier, row_version);
             acknowledged.is_doubtful(mark)
         };
+
         // A comparison that overlapped our COMMIT may have missed it. If there was one, verify our
         // row here.
         if !is_doubtful {
             return Ok(());
         }
+
         let which = Which::One(self.stream, self.applier);
         let read = match &mut self.connected {
             Some(connected) => {
@@ -194,11 +198,13 @@ impl Applier {
             }
             None => Err(row::ReadError::Server(closed())),
         };
+
         if read
             .is_ok_and(|found| found.rows.first().is_some_and(|row| row.row_version >= row_version))
         {
             return Ok(());
         }
+
         // A new connection compares all rows.
         self.abandon();
         match self.open().await {
@@ -240,6 +246,7 @@ impl Applier {
             self.row(),
             "an update goes through its own applier"
         );
+
         let row_version = update.row_version + self.ahead;
         self.transact(Fence::Update(update), row_version, update.row_version, statements).await
     }
@@ -260,6 +267,7 @@ impl Applier {
             row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
         self.send_in_modes(&attempt, &guard, statements).await?;
         self.roll_back().await;
+
         Ok(())
     }
 
@@ -282,10 +290,12 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return;
         };
+
         match tokio::time::timeout(Self::PING_INTERVAL, connected.conn.ping()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => self.abandon(),
         }
+
         if self.applier == 0 {
             // One applier also checks while idle whether TiDB was rewound (FLASHBACK CLUSTER). A
             // failure drops the connection; the next one compares again and reports the loss.
@@ -308,8 +318,10 @@ impl Applier {
         else {
             return;
         };
+
         let forget = session::forget_sql(&self.target, &registered);
         fail_point::pass("close");
+
         let forgotten = tokio::time::timeout(Self::PING_INTERVAL, async {
             conn.query_drop(forget).await?;
             conn.disconnect().await
@@ -321,6 +333,7 @@ impl Applier {
             }
             Err(_) => {}
         }
+
         self.stale.push(registered);
     }
 
@@ -344,6 +357,7 @@ impl Applier {
         if let Err(outcome) = self.open().await {
             return outcome;
         }
+
         let batch_crc = checksum(statements);
         let attempt = self.attempt_at(row_version, batch_crc);
         let guard = match fence {
@@ -351,6 +365,7 @@ impl Applier {
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),
         };
         fail_point::pass("fence");
+
         // TiDB's FLASHBACK CLUSTER undoes commits without closing connections. So note what all
         // appliers have committed before BEGIN, and verify before COMMIT that the target still has
         // it.
@@ -359,18 +374,23 @@ impl Applier {
             Ok(affected) => affected,
             Err(outcome) => return outcome,
         };
+
         if let Err(outcome) = self.check_flashback(expected).await {
             return outcome;
         }
+
         fail_point::pass("fence-held");
         let since = Instant::now();
+
         // From `sent` until `known`, the subtask counts this COMMIT as a write with an unknown
         // outcome.
         self.target.sent();
+
         // Lets `acknowledge` detect a comparison that overlaps this COMMIT.
         let mark = self.target.acknowledged().mark();
         let committed = self.commit().await;
         self.spent.push((TimedPart::Commit, since.elapsed()));
+
         match committed {
             Ok(()) => {
                 if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
@@ -387,14 +407,17 @@ impl Applier {
                     "COMMIT was not acknowledged"
                 );
                 fail_point::pass("commit-unknown");
+
                 let refusal = refusal_at_commit(&error);
                 let outcome = self.resolve(&attempt, owner_row_version, error).await;
                 self.target.lost_commits.notify(&outcome);
+
                 // After an outcome that ends this worker's right to write, only the next takeover
                 // settles the COMMIT.
                 if !outcome.ends_ownership() {
                     self.target.known();
                 }
+
                 match (outcome, refusal) {
                     (ApplierOutcome::NotCommitted { .. }, Some(refusal)) => refusal,
                     (outcome, _) => outcome,
@@ -420,6 +443,7 @@ impl Applier {
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
+
         // Insert the SETs, and record where each original statement ends up, to map results and
         // errors back.
         let mut all = Vec::new();
@@ -431,11 +455,13 @@ impl Applier {
                 all.push(statement.clone());
             }
         }
+
         let sent = self.send(attempt, guard, &all).await;
         if sent.is_err() {
             // The session may have been left without strict mode.
             self.abandon();
         }
+
         match sent {
             Ok(affected) => {
                 Ok(positions.iter().filter_map(|at| affected.get(*at).copied()).collect())
@@ -460,12 +486,14 @@ impl Applier {
         if let Some(outcome) = self.too_large(statements) {
             return Err(outcome);
         }
+
         let mut affected = Vec::with_capacity(statements.len() + 2);
         for request in requests(&lead, statements, self.max_packet_bytes) {
             let since = Instant::now();
             let results = self.run(request).await;
             self.spent.push((TimedPart::Statements, since.elapsed()));
             affected.extend(results.affected);
+
             // The fence's result is checked first: results after a failed fence mean nothing.
             if affected.get(1).is_some_and(|n_rows| *n_rows != 1) {
                 return Err(self.fence_failed(attempt, affected[1]).await);
@@ -475,6 +503,7 @@ impl Applier {
                 return Err(self.statement_failed(error, statement, statements).await);
             }
         }
+
         if affected.len() != statements.len() + lead.len() {
             // A text that was several statements, or none: something else was executed than
             // intended.
@@ -484,7 +513,9 @@ impl Applier {
                 error: Error::Query { doing: "match results to statements", source },
             });
         }
+
         affected.drain(..lead.len());
+
         Ok(affected)
     }
 
@@ -498,6 +529,7 @@ impl Applier {
             .enumerate()
             .max_by_key(|(_, n)| *n)?;
         let error = Error::TooLarge { n_bytes, limit };
+
         // one byte is the command
         (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data {
             number: error::TOO_LARGE,
@@ -512,6 +544,7 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return packet::Results::failed(closed());
         };
+
         let conn = &mut connected.conn;
         let silence = self.answer_timeout;
         let results = async {
@@ -525,6 +558,7 @@ impl Applier {
                 },
             }
         };
+
         tokio::select! {
             biased;
             results = results => results,
@@ -538,12 +572,14 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return Err(Error::Query { doing: "commit", source: closed() });
         };
+
         let commit = fail_point::sent("commit", connected.conn.query_drop("COMMIT"));
         let answer = tokio::select! {
             biased;
             answer = tokio::time::timeout(self.answer_timeout, commit) => answer,
             error = liveness::lost(self.target.connector(), &connected.facts) => Ok(Err(error)),
         };
+
         match answer {
             Ok(Ok(())) => Ok(()),
             Ok(Err(source)) => Err(Error::transaction("commit")(source)),
@@ -556,10 +592,12 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return;
         };
+
         let since = Instant::now();
         let rolled_back =
             tokio::time::timeout(Self::PING_INTERVAL, connected.conn.query_drop("ROLLBACK")).await;
         self.spent.push((TimedPart::Rollback, since.elapsed()));
+
         match rolled_back {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => self.abandon(),
@@ -584,6 +622,7 @@ impl Applier {
             }
             None => Err(row::ReadError::Server(closed())),
         };
+
         self.roll_back().await;
         match read {
             Ok(rows) => ApplierOutcome::of_fence(classify_update(attempt, affected, rows.first()))
@@ -611,6 +650,7 @@ impl Applier {
             Some(number) if !error_number::ends_connection(number) => self.roll_back().await,
             Some(_) | None => self.abandon(),
         }
+
         let kind = number.map(error_number::kind);
         match (number, kind, statement) {
             (Some(number), Some(error_number::FailureKind::Statement), Some(at)) => {
@@ -651,6 +691,7 @@ fn requests<'a>(
             None => plain.push(&statement.sql),
         }
     }
+
     runs.push((plain, None));
     Box::new(runs.into_iter().flat_map(move |(plain, script)| {
         packet::pack(plain, max_bytes).map(|(packet, _)| RoundTrip::Packet(packet)).chain(script)
@@ -703,6 +744,7 @@ mod tests {
         is_send(&applier.execute(update, &[]));
         is_send(&applier.ping());
         is_send(&applier.execute_ddl(piece, run, update, &[], &|_| {}));
+
         let options = crate::fence::TakeoverOptions {
             n_appliers: 1,
             slicing: update.slicing,

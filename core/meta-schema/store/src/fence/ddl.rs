@@ -136,9 +136,11 @@ impl Applier {
             if let Err(outcome) = self.open().await {
                 return outcome;
             }
+
             // After a reconnect, `run` verifies an executed statement again, because the server may
             // have lost it.
             run.connected(self.n_opened);
+
             let answer = match run.step() {
                 DdlStep::Announce if n_tries >= Self::DDL_TRIES => {
                     return ApplierOutcome::NotCommitted {
@@ -176,6 +178,7 @@ impl Applier {
                     return ApplierOutcome::Undecided { statement: piece.statement.clone() };
                 }
             };
+
             match answer {
                 Ok(answer) => run.answer(answer),
                 Err(outcome) => return outcome,
@@ -204,6 +207,7 @@ impl Applier {
         {
             return outcome;
         }
+
         let skipped = self.intent_of(piece, IntentState::Skipped, Observed::default());
         let mut statements =
             vec![SqlWrite::new(intent::announce_sql(&self.target, &skipped)), self.prune(finish)];
@@ -227,12 +231,14 @@ impl Applier {
 
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
+
         let ended = match &mut self.connected {
             Some(ApplierConnection { conn, facts, .. }) => {
                 running_ddl::end(conn, &self.target, facts, sent).await
             }
             None => Ok(false),
         };
+
         match ended {
             Ok(true) => Ok(()),
             Ok(false) => Err(ApplierOutcome::NotCommitted {
@@ -282,6 +288,7 @@ impl Applier {
         if !matches!(outcome, ApplierOutcome::Data { .. }) {
             return outcome;
         }
+
         let sql = intent::withdraw_sql(&self.target, piece.transaction, piece.piece);
         match self.note(sql, finish).await {
             Ok(()) => outcome,
@@ -296,6 +303,7 @@ impl Applier {
         finish: &FenceUpdate,
     ) -> Result<Intent, ApplierOutcome> {
         self.open().await?;
+
         let before = match &mut self.connected {
             Some(ApplierConnection { conn, facts, .. }) => {
                 async {
@@ -309,8 +317,10 @@ impl Applier {
                         sql_mode,
                     ))
                     .await?;
+
                     let job_floor =
                         if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
+
                     Ok((
                         running_ddl::observe(conn, facts, &piece.target, piece.effect).await?,
                         job_floor,
@@ -320,6 +330,7 @@ impl Applier {
             }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
+
         let (before, job_floor) = match before {
             Ok(before) => before,
             Err(error) => {
@@ -331,6 +342,7 @@ impl Applier {
         self.note(intent::announce_sql(&self.target, &intent), finish).await?;
         tracing::debug!(transaction = piece.transaction.0, piece = piece.piece, "DDL announced");
         fail_point::pass("intent");
+
         Ok(intent)
     }
 
@@ -362,9 +374,11 @@ impl Applier {
         self.waiting.set(true);
         let answer = self.look(piece, sent, notify).await;
         self.waiting.set(false);
+
         if self.waiting.is_left() && !matches!(answer, Ok(DdlAnswer::Running)) {
             return Err(self.left_behind());
         }
+
         answer
     }
 
@@ -385,11 +399,13 @@ impl Applier {
     ) -> Result<DdlAnswer, ApplierOutcome> {
         fail_point::pass("ddl-look");
         self.open().await?;
+
         let Some(ApplierConnection { conn, facts, .. }) = &mut self.connected else {
             return Err(ApplierOutcome::NotCommitted {
                 error: Error::Query { doing: "look at a table", source: closed() },
             });
         };
+
         let is_step = as_row_step(&sent.statement).is_some();
         let waiting = &self.waiting;
         let looked = async {
@@ -438,6 +454,7 @@ impl Applier {
                     });
                 }
             };
+
             let age = intent::age(conn, &self.target, sent).await?;
             notify(RunningDdl {
                 statement: sent.statement.clone(),
@@ -446,9 +463,11 @@ impl Applier {
                 is_adopted: true,
                 activity,
             });
+
             tokio::time::sleep(running_ddl::POLL).await;
             Ok::<_, Error>(Ok(DdlAnswer::Running))
         };
+
         match looked.await {
             Ok(answer) => answer,
             Err(error) => {
@@ -469,6 +488,7 @@ impl Applier {
             self.prune(finish),
         ];
         statements.extend_from_slice(also);
+
         let outcome = self.execute(finish, &statements).await;
         fail_point::pass("ddl-done");
         outcome
@@ -490,6 +510,7 @@ impl Applier {
                 }
             }
         }
+
         match refused {
             None => Ok(()),
             Some(number) => {
@@ -504,7 +525,9 @@ impl Applier {
         let Some(ApplierConnection { conn, facts, .. }) = &mut self.connected else {
             return;
         };
+
         let mut ok = true;
+
         // The session setup does not set these. If the session kept the DDL's time, all later rows
         // and events would have that time.
         for (name, _) in &settings.variables {
@@ -512,6 +535,7 @@ impl Applier {
             // If the target does not know a variable, it was not set either.
             ok = ok && matches!(reset, Ok(()) | Err(mysql_async::Error::Server(_)));
         }
+
         if !ok || self.target.connector().set_up(conn, facts.product()).await.is_err() {
             self.abandon();
         }
@@ -540,6 +564,7 @@ fn failed_job(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswe
     if piece.ignorable.contains(&number) {
         return Ok(DdlAnswer::Executed);
     }
+
     Err(refusal(piece, number, message))
 }
 
@@ -554,6 +579,7 @@ fn settings_sql(settings: &DdlSettings) -> Vec<String> {
     if let Some(schema) = &settings.default_schema {
         sql.push(format!("USE {}", quote_identifier(schema)));
     }
+
     sql.extend(
         settings.variables.iter().map(|(name, value)| format!("SET SESSION {name} = {value}")),
     );

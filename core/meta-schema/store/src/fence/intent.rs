@@ -109,6 +109,7 @@ pub(crate) async fn age(
     );
     let seconds: Option<Option<i64>> =
         conn.query_first(sql).await.map_err(Error::query("read a DDL intent"))?;
+
     Ok(Duration::from_secs(
         u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default(),
     ))
@@ -134,6 +135,7 @@ pub async fn running_in_task(
              uuid)) IS NOT NULL"
         )
     };
+
     let sql = format!(
         "SELECT sequence_number, target_schema, target_table, stmt, CONCAT('dm:', uuid) FROM {} \
          WHERE task = {} AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND \
@@ -142,6 +144,7 @@ pub async fn running_in_task(
         literal(target.subtask.task.as_str()),
         min_age.as_secs()
     );
+
     let rows: Vec<(u64, String, String, String, String)> =
         conn.query(sql).await.map_err(Error::query("read the DDL intents"))?;
     let mut running = Vec::new();
@@ -150,6 +153,7 @@ pub async fn running_in_task(
             running.push((SequenceNumber(number), TableName::new(schema, table), sql));
         }
     }
+
     Ok(running)
 }
 
@@ -157,6 +161,7 @@ pub async fn running_in_task(
 /// are sent, in order.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
     const TABLE: &str = tables::INTENT;
+
     let sql = format!(
         "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, \
          target_table, effect, pre_hash, pre_table_ids, pos_file, pos_off, job_floor, gtid \
@@ -169,10 +174,12 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
         target.condition()
     );
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the DDL intents"))?;
+
     rows.iter()
         .map(|row| {
             let state: String = column(row, TABLE, 5, "state")?;
             let effect: String = column(row, TABLE, 9, "effect")?;
+
             Ok(Intent {
                 transaction: SequenceNumber(column(row, TABLE, 0, "sequence_number")?),
                 piece: column(row, TABLE, 1, "piece")?,

@@ -28,6 +28,7 @@ pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> 
         target.table(PROGRESS),
         target.condition()
     );
+
     let rows: Vec<mysql_async::Row> = match conn.query(sql).await {
         Err(error) if schema::is_absent(&error) => return Ok(()),
         Err(error) if error_number::number(&error).is_some_and(|it| NOT_SET_UP.contains(&it)) => {
@@ -35,6 +36,7 @@ pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> 
         }
         rows => rows.map_err(Error::query("read the version of the meta tables"))?,
     };
+
     rows.iter().try_for_each(|row| {
         match super::row::column::<u32>(row, PROGRESS, 0, "meta_version")? {
             ..=META_VERSION => Ok(()),

@@ -51,6 +51,7 @@ pub const OWNERSHIP_ENDED: Code = Code::new(
     "The subtask takes the target over again by itself. If this repeats, look for a second process \
      with the same epoch or a target that loses commits.",
 );
+
 /// A DDL of unknown outcome.
 pub const UNDECIDED: Code = Code::new(
     60006,
@@ -127,6 +128,7 @@ impl ApplierOutcome {
                 ),
             ),
         };
+
         Some(report)
     }
 

@@ -39,12 +39,14 @@ async fn assign(target: &FenceTarget, owned: &str, owner: &ClusterId) -> Result<
     let table = target.table(PROGRESS);
     let rows = format!("{} AND {owned}", target.condition());
     let mut conn = target.connector().connect().await?;
+
     // Read first, because the UPDATE would wait for the row locks of another owner.
     let found = match conn.query_first::<u8, _>(format!("SELECT 1 FROM {table} WHERE {rows}")).await
     {
         Err(error) if schema::is_absent(&error) => None,
         found => found.map_err(Error::query("read the owner of the progress rows"))?,
     };
+
     if found.is_some() {
         let owner = literal(owner.as_str());
         let epoch = target.epoch;
@@ -55,6 +57,8 @@ async fn assign(target: &FenceTarget, owned: &str, owner: &ClusterId) -> Result<
             conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
         }
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(())
 }

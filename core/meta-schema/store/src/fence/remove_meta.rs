@@ -21,9 +21,11 @@ use crate::error::StoreError;
 pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
     let mut conn = target.connector().connect().await?;
     super::ensure_meta_tables(&mut conn, &target.meta_schema).await?;
+
     let facts = dm_mysql::facts(&mut conn).await?;
     let failed = Error::query("remove the subtask's meta data");
     conn.query_drop("BEGIN").await.map_err(failed)?;
+
     let rows = row::owners(&mut conn, target, row::Which::All).await?;
     if let Some(seen) = rows.iter().map(|row| row.epoch).max().filter(|seen| *seen > target.epoch) {
         return Err(Error::from(StoreError::Takeover(TakeoverError::Superseded { seen })));
@@ -33,6 +35,7 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
             owner: foreign.cluster_id.clone(),
         })));
     }
+
     for sent in intent::read(&mut conn, target)
         .await?
         .iter()
@@ -46,12 +49,15 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
             })));
         }
     }
+
     for table in ALL {
         let sql = format!("DELETE FROM {} WHERE {}", target.table(table), target.condition());
         conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
     }
+
     conn.query_drop("COMMIT").await.map_err(Error::query("remove the subtask's meta data"))?;
     tracing::info!(subtask = %target.subtask, table = tables::PROGRESS, "meta data removed");
     let _closed = conn.disconnect().await;
+
     Ok(())
 }

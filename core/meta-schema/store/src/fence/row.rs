@@ -59,6 +59,7 @@ pub(crate) async fn low_watermark(conn: &mut Conn, target: &FenceTarget) -> Resu
     );
     let largest: Option<Option<u64>> =
         conn.query_first(sql).await.map_err(Error::query("read the watermark"))?;
+
     Ok(SequenceNumber(largest.flatten().unwrap_or_default()))
 }
 
@@ -135,10 +136,12 @@ pub(crate) async fn read(
     if let Which::One(stream, applier) = which {
         sql.push_str(&format!(" AND stream = {stream} AND applier = {applier}"));
     }
+
     sql.push_str(" ORDER BY stream, applier");
     if lock == Lock::ForUpdate {
         sql.push_str(" FOR UPDATE");
     }
+
     let rows: Vec<Row> = conn.query(sql).await.map_err(ReadError::Server)?;
     let mut found = FoundRows::default();
     for row in &rows {
@@ -151,6 +154,7 @@ pub(crate) async fn read(
                     applier: found_row.applier,
                 })));
             }
+
             if row_crc.is_none() {
                 found.unsummed.push(Unsummed {
                     stream: found_row.stream,
@@ -158,10 +162,13 @@ pub(crate) async fn read(
                     row_crc: columns.checksum(),
                 });
             }
+
             fill(&mut found_row, columns, target.source_flavor).map_err(ReadError::Corrupt)?;
         }
+
         found.rows.push(found_row);
     }
+
     Ok(found)
 }
 
@@ -233,10 +240,12 @@ pub(crate) fn gtid(
 /// Only the owner of a row.
 fn owner(row: &Row) -> Result<ProgressRow> {
     const TABLE: &str = tables::PROGRESS;
+
     let stream = StreamId(column(row, TABLE, 0, "stream")?);
     let applier = column(row, TABLE, 1, "applier")?;
     let cluster_id = ClusterId(column(row, TABLE, 2, "cluster_id")?);
     let epoch = Epoch(column(row, TABLE, 3, "epoch")?);
+
     Ok(ProgressRow {
         row_version: column(row, TABLE, 4, "row_version")?,
         batch_crc: column(row, TABLE, 13, "batch_crc")?,
@@ -247,6 +256,7 @@ fn owner(row: &Row) -> Result<ProgressRow> {
 /// The contents of a row, and its checksum.
 fn columns(row: &Row) -> Result<(ProgressColumns, Option<u32>)> {
     const TABLE: &str = tables::PROGRESS;
+
     let columns = ProgressColumns {
         stream: StreamId(column(row, TABLE, 0, "stream")?),
         applier: column(row, TABLE, 1, "applier")?,
@@ -263,17 +273,20 @@ fn columns(row: &Row) -> Result<(ProgressColumns, Option<u32>)> {
         consistency: column(row, TABLE, 14, "consistency")?,
         slice_rows: column(row, TABLE, 15, "slice_rows")?,
     };
+
     Ok((columns, column(row, TABLE, 16, "row_crc")?))
 }
 
 /// Parses the columns into the row.
 fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Result<()> {
     const TABLE: &str = tables::PROGRESS;
+
     row.low_watermark = columns.low_watermark;
     row.low_watermark_location = Location::new(
         BinlogPosition::new(columns.low_watermark_file, columns.low_watermark_offset),
         gtid(columns.low_watermark_gtid, flavor, TABLE)?,
     );
+
     row.committed_above = CommittedAbove::decode(&columns.committed_above, columns.low_watermark)
         .map_err(|error| {
         Error::from(StoreError::CorruptMeta {
@@ -282,6 +295,7 @@ fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Resu
             text: error.to_string(),
         })
     })?;
+
     row.committed_above_gtid = gtid(columns.committed_above_gtid, flavor, TABLE)?;
     row.source_uuid = columns.source_uuid;
     row.src_ts = columns.src_ts;
@@ -295,6 +309,7 @@ fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Resu
         })?,
         slice_rows: columns.slice_rows,
     };
+
     Ok(())
 }
 
@@ -385,6 +400,7 @@ pub(crate) fn claim_sql(target: &FenceTarget, unsummed: &[Unsummed]) -> String {
         .collect();
     let sums =
         if cases.is_empty() { cases } else { format!(", row_crc = CASE{cases} ELSE row_crc END") };
+
     format!(
         "UPDATE {} SET cluster_id = {}, epoch = {}, row_version = row_version + 1, \
          batch_crc = NULL{sums} WHERE {}",

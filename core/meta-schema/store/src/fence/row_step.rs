@@ -38,11 +38,13 @@ pub(super) async fn settle(conn: &mut Conn, target: &FenceTarget, step: &Intent)
     let table = target.table(tables::INTENT);
     let row = row(target, step);
     let sql = format!("UPDATE {table} SET state = 'open' WHERE {row} AND state = 'sent'");
+
     // On TiDB, only a statement inside a transaction is sure to wait for the lock of a step that
     // commits.
     for sql in ["BEGIN", &sql, "COMMIT"] {
         conn.query_drop(sql).await.map_err(Error::query("revoke a step of a DDL"))?;
     }
+
     let sql = format!("SELECT 1 FROM {table} WHERE {row} AND state = 'done'");
     Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read a DDL intent"))?.is_some())
 }
@@ -51,12 +53,14 @@ pub(super) async fn settle(conn: &mut Conn, target: &FenceTarget, step: &Intent)
 /// not report it.
 pub(super) async fn connection_on_tidb(conn: &mut Conn, lock_name: &str) -> Option<u64> {
     let prefix = cluster_prefix(conn).await;
+
     // With CONCAT, the query does not find its own text.
     let sql = format!(
         "SELECT /*+ MAX_EXECUTION_TIME(500) */ id FROM information_schema.{prefix}processlist \
          WHERE info LIKE CONCAT('%/* ', {}, '%')",
         literal(lock_name)
     );
+
     conn.query_first(sql).await.ok()?
 }
 

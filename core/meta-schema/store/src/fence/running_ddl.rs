@@ -70,10 +70,13 @@ pub(super) async fn life(
     if facts.is_tidb {
         return life_on_tidb(conn, target, intent).await;
     }
+
     const DOING: &str = "ask whether a DDL runs";
+
     let sql = format!("SELECT IS_USED_LOCK({})", literal(&intent.lock_name()));
     let holder: Option<Option<u64>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
     let Some(connection) = holder.flatten() else { return Ok(StatementState::Over) };
+
     // The statement is over, but its client hangs and would keep the lock until the server's
     // timeout.
     let sql = format!(
@@ -84,6 +87,7 @@ pub(super) async fn life(
     if sleeps.is_some_and(|n| n > 0) {
         kill(conn, connection).await?;
     }
+
     Ok(StatementState::Runs { connection: Some(connection) })
 }
 
@@ -116,9 +120,11 @@ pub(super) async fn end(
             }
             StatementState::Runs { connection: None } | StatementState::Job(_) => {}
         }
+
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
         }
+
         tokio::time::sleep(POLL / 10).await;
     }
 }
@@ -147,6 +153,7 @@ pub(super) async fn executors(
             found.push(connection);
         }
     }
+
     Ok(found)
 }
 
@@ -164,6 +171,7 @@ async fn life_on_tidb(
     } else if let Some(life) = job(conn, intent).await? {
         return Ok(life);
     }
+
     // Older releases lack IS_USED_LOCK. If the sender's client hangs, `wait_timeout` frees the
     // lock.
     let name = literal(&intent.lock_name());
@@ -172,16 +180,20 @@ async fn life_on_tidb(
     if taken.flatten() != Some(1) {
         return Ok(StatementState::Runs { connection: None });
     }
+
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+
     if is_step {
         // If its server continues later, the intent stops it.
         return Ok(StatementState::Over);
     }
+
     // A frozen tidb-server loses the user lock, but may still submit the job when it wakes up.
     if let Some(sender) = tidb_server::pending(conn, target, intent).await? {
         return Ok(StatementState::Unsubmitted(sender));
     }
+
     // The sender may have submitted the job between our two questions.
     Ok(job(conn, intent).await?.unwrap_or(StatementState::Over))
 }
@@ -213,5 +225,6 @@ pub(super) async fn observe(
         DdlEffect::Identity => schema::table_ids(conn, facts, table).await?,
         DdlEffect::TableDef | DdlEffect::Repeatable => None,
     };
+
     Ok(Observed { hash, table_ids })
 }

@@ -35,6 +35,7 @@ pub(crate) async fn identify(
     let alias = format!("dm:{}", uuid::Uuid::new_v4());
     let has_alias = facts.is_tidb
         && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
+
     Ok(RegisteredSession {
         server: facts.run(),
         connection: facts.connection_id,
@@ -54,6 +55,7 @@ pub(crate) fn register_sql(target: &FenceTarget, session: &RegisteredSession) ->
     let start = session.server.start;
     let alias = literal_or_null(session.alias.as_deref());
     let instance = literal(&target.instance);
+
     format!(
         "INSERT INTO {} (task, source, server_uuid, conn_id, \
          server_start, epoch, instance, stream, applier, alias, opened_at) \
@@ -83,6 +85,7 @@ pub(crate) fn forget_sql(target: &FenceTarget, session: &RegisteredSession) -> S
 /// All registered connections of the subtask.
 pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
     const TABLE: &str = tables::SESSION;
+
     let sql = format!(
         "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} \
          ORDER BY epoch, conn_id",
@@ -91,6 +94,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Re
     );
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
+
     rows.iter()
         .map(|row| {
             Ok(RegisteredSession {
@@ -121,6 +125,7 @@ pub(crate) async fn gone(
     if sessions.is_empty() {
         return Ok(sessions);
     }
+
     let ids: Vec<String> = sessions.iter().map(|session| session.connection.to_string()).collect();
     let sql = format!(
         "SELECT id FROM information_schema.processlist WHERE id IN ({}) \
@@ -129,6 +134,7 @@ pub(crate) async fn gone(
     );
     let present: Vec<u64> = conn.query(sql).await.map_err(Error::query("read the processlist"))?;
     sessions.retain(|session| !present.contains(&session.connection));
+
     Ok(sessions)
 }
 
@@ -199,10 +205,12 @@ async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<(
          AND time > {APPLIER_WAIT_TIMEOUT}",
         literal(alias)
     );
+
     let killed = match conn.query_first::<u64, _>(sql).await {
         Ok(Some(id)) => conn.query_drop(format!("KILL {id}")).await,
         found => found.map(drop),
     };
+
     match killed {
         Err(mysql_async::Error::Server(error)) => {
             tracing::warn!(
@@ -232,6 +240,7 @@ pub(crate) async fn kill_and_wait(
     if !is_there(conn, session).await? {
         return Ok(true);
     }
+
     kill_by_id(conn, session).await?;
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
     while is_there(conn, session).await? {
@@ -240,5 +249,6 @@ pub(crate) async fn kill_and_wait(
         }
         tokio::time::sleep(GONE_POLL).await;
     }
+
     Ok(true)
 }

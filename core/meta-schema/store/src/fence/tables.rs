@@ -208,6 +208,7 @@ const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT 
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = quoting::quote_identifier(meta_schema);
+
     // A listing of the schema grows with the number of tasks, because each has a table with its
     // trailing copy there.
     let probe = COLUMNS
@@ -221,9 +222,11 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
         }
         Err(source) => return Err(Error::Query { doing: "look for the meta tables", source }),
     }
+
     for (table, column, data_type) in ADDED_COLUMNS {
         ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
     }
+
     Ok(())
 }
 
@@ -243,34 +246,41 @@ async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {
             Err(source) => return Err(Error::execute(&sql)(source)),
         }
     }
+
     let mut creates = Vec::new();
+
     // The server's default engine may not support transactions.
     for (table, columns) in COLUMNS {
         if present.iter().any(|name| name.eq_ignore_ascii_case(table)) {
             continue;
         }
+
         let sql = format!(
             "CREATE TABLE IF NOT EXISTS {schema}.`{table}` (\n  {columns}\n\
              ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
         );
         creates.push(vec![sql]);
     }
+
     let replies =
         pipeline::run(conn, &creates).await.map_err(Error::query("create the meta tables"))?;
     for (reply, request) in replies.into_iter().zip(&creates) {
         reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");
     }
+
     Ok(())
 }
 
 async fn ensure_column(conn: &mut Conn, table: &str, column: &str, data_type: &str) -> Result<()> {
     const ER_BAD_FIELD_ERROR: u16 = 1054;
     const ER_DUP_FIELDNAME: u16 = 1060;
+
     match conn.query_drop(format!("SELECT {column} FROM {table} LIMIT 0")).await {
         Err(error) if error_number::number(&error) == Some(ER_BAD_FIELD_ERROR) => {}
         found => return found.map_err(Error::query("read the columns of a meta table")),
     }
+
     let sql = format!("ALTER TABLE {table} ADD COLUMN {column} {data_type}");
     match conn.query_drop(&sql).await {
         // Another worker has added it meanwhile.

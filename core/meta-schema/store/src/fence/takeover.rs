@@ -66,6 +66,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         has_tables: false,
         last_error: None,
     };
+
     let mut takeover = Takeover::new(Claim {
         cluster_id: target.cluster_id.clone(),
         epoch: target.epoch,
@@ -73,6 +74,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         slicing: options.slicing,
         from_foreign_cluster: options.from_foreign_cluster,
     });
+
     let mut pauses = CONFLICT_PAUSES;
     let mut has_conflicted = false;
     loop {
@@ -80,6 +82,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         if step == TakeoverStep::LockRows && std::mem::take(&mut has_conflicted) {
             tokio::time::sleep(pauses.after_failure()).await;
         }
+
         let point = point(&step);
         tracing::debug!(
             subtask = %target.subtask,
@@ -87,6 +90,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
             step = point,
             "takeover"
         );
+
         let answer = match step {
             TakeoverStep::Finished(taken) => {
                 let report = run.finish(*taken).await;
@@ -101,6 +105,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
             TakeoverStep::Stopped(stop) => return Err(Error::from(StoreError::Takeover(stop))),
             step => run.execute(step).await?,
         };
+
         fail_point::pass(point);
         has_conflicted |= answer == TakeoverAnswer::Conflict;
         takeover.answer(answer);
@@ -158,6 +163,7 @@ impl TakeoverRun<'_> {
         let Some(at) = &mut self.connected else {
             return Ok(TakeoverAnswer::Lost);
         };
+
         let done = match step {
             TakeoverStep::ReadSessions => {
                 at.sessions(self.target).await.map(TakeoverAnswer::Sessions)
@@ -216,6 +222,7 @@ impl TakeoverRun<'_> {
                 return Ok(TakeoverAnswer::Lost);
             }
         };
+
         done.or_else(|error| match error.retry() {
             Retry::Backoff => {
                 tracing::info!(
@@ -234,10 +241,12 @@ impl TakeoverRun<'_> {
         // When the connection is dropped, the server rolls back and releases its locks.
         self.connected = None;
         self.last_error = None;
+
         match &mut self.reconnects {
             Some(pauses) => tokio::time::sleep(pauses.after_failure()).await,
             first => *first = Some(Pauses::new(Duration::from_millis(100), Duration::from_secs(1))),
         }
+
         let connected = async {
             let mut conn = self.target.connector().connect().await?;
             if !self.has_tables {
@@ -245,10 +254,12 @@ impl TakeoverRun<'_> {
                 ensure_meta_tables(&mut conn, &self.target.meta_schema).await?;
                 self.has_tables = true;
             }
+
             let facts = facts(&mut conn).await?;
             let session = session::identify(&mut conn, &facts, self.target.epoch, None).await?;
             Ok::<_, Error>((conn, facts, session))
         };
+
         match connected.await {
             Ok((conn, facts, session)) => {
                 self.connected = Some(TakeoverConnection {
@@ -277,6 +288,7 @@ impl TakeoverRun<'_> {
                 n_tries: 0,
             })));
         };
+
         // This connection has no open transaction any more. If it stayed registered, a successor
         // would have to kill it.
         let forgotten = query(&mut conn, &session::forget_sql(self.target, &session)).await;
@@ -286,12 +298,15 @@ impl TakeoverRun<'_> {
                 "the takeover's registration stays"
             );
         }
+
         if facts.is_tidb {
             // Gives each new progress row its own TiKV region, so that the appliers' commits spread
             // over the stores.
             regions::spread(&mut conn, self.target, &taken.rows).await;
         }
+
         let _closed = conn.disconnect().await;
+
         Ok(TakeoverReport { taken, facts })
     }
 }
@@ -306,6 +321,7 @@ impl TakeoverConnection {
             // There, `session::kill` itself spares a connection that executes a DDL.
             return Ok(sessions);
         }
+
         let is_unknown = |it: &RegisteredSession| {
             it.connection != self.session.connection && !self.gone.contains(it)
         };
@@ -313,11 +329,13 @@ impl TakeoverConnection {
             sessions.iter().filter(|it| is_unknown(it)).cloned().collect();
         let gone = session::gone(&mut self.conn, unknown).await?;
         self.gone.extend(gone);
+
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| {
             intent.state == IntentState::Sent && intent.is_continued(low_watermark)
         });
+
         let executors = running_ddl::executors(&mut self.conn, target, &self.facts, &sent).await?;
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
@@ -363,6 +381,7 @@ impl TakeoverConnection {
         insert: &[u16],
     ) -> Result<TakeoverAnswer> {
         const DOING: &str = "claim the progress rows";
+
         if n_rows > 0 {
             if let Err(error) = self.conn.query_drop(row::claim_sql(target, &self.unsummed)).await {
                 return contention(error, DOING);
@@ -371,6 +390,7 @@ impl TakeoverConnection {
                 return Ok(TakeoverAnswer::Conflict);
             }
         }
+
         let first = |it: &u16| {
             ProgressRow::first(
                 StreamId::MAIN,
@@ -380,13 +400,16 @@ impl TakeoverConnection {
                 slicing,
             )
         };
+
         let mut writes: Vec<String> =
             insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
         writes.push(session::register_sql(target, &self.session));
+
         // The server stops at the first error.
         if let Err(error) = self.conn.query_drop(writes.join(";")).await {
             return contention(error, DOING);
         }
+
         fail_point::pass("c4-sent");
         match fail_point::sent("c4-commit", self.conn.query_drop("COMMIT")).await {
             Ok(()) => Ok(TakeoverAnswer::Claimed),

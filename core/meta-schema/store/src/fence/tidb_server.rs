@@ -43,6 +43,7 @@ pub(super) async fn pending(
     if confirms(conn, &server, sent).await? {
         return Ok(None);
     }
+
     // Behind a load balancer, a new connection may reach that server.
     let elsewhere = Box::pin(async {
         let mut other = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -53,6 +54,7 @@ pub(super) async fn pending(
     if matches!(tokio::time::timeout(ANSWER_WAIT, elsewhere).await, Ok(Ok(true))) {
         return Ok(None);
     }
+
     Ok(Some(Sender {
         server,
         release_sql: format!("UPDATE {table} SET sender = NULL WHERE {row}"),
@@ -69,5 +71,6 @@ async fn confirms(conn: &mut Conn, server: &str, sent: &Intent) -> Result<bool> 
     );
     let found: Option<(String, u64)> =
         conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
+
     Ok(found.is_some_and(|(name, n_connections)| name == server && n_connections == 0))
 }

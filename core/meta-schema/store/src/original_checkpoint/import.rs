@@ -57,9 +57,11 @@ pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
         }
         ImportPlan::Accept { replay, .. } => vec![Fact::Replay(Some(replay.clone()))],
     };
+
     for fact in &facts {
         store(&mut conn, target, fact).await?;
     }
+
     commit(conn).await
 }
 
@@ -84,7 +86,9 @@ pub async fn write_start(target: &FenceTarget, location: &Location, server: &str
         };
         execute(&mut conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     }
+
     commit(conn).await?;
+
     Ok(is_new)
 }
 
@@ -100,10 +104,12 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
             Slicing::FIRST,
         )
     };
+
     execute(conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     if conn.affected_rows() != 1 {
         return Err(Error::from(StoreError::Takeover(TakeoverError::Lost { n_tries: 1 })));
     }
+
     for (table, table_def) in &import.table_defs {
         // DM does not store checks.
         let create_sql = Table { checks: Checks::Any, ..table_def.clone() }.to_create_sql(table);
@@ -114,10 +120,12 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
             existence: dm_fence::Existence::Exists,
             copied: None,
         };
+
         conn.query_drop(table_def::put(target, &row).sql)
             .await
             .map_err(Error::query("store DM's definitions"))?;
     }
+
     Ok(())
 }
 
@@ -125,6 +133,7 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
 async fn begin(target: &FenceTarget) -> Result<Conn> {
     let mut conn = target.connector().connect().await?;
     execute(&mut conn, "BEGIN").await?;
+
     let rows =
         row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Ignored).await?.rows;
     match rows.iter().find(|row| row.epoch != target.epoch) {

@@ -77,6 +77,7 @@ pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
     if table.table.chars().any(|character| character.len_utf8() > 3) {
         return Ok(false);
     }
+
     let same = |column: &str, name: &str| {
         let name = literal(name);
         format!(
@@ -86,6 +87,7 @@ pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
     };
     let schema = same("table_schema", &table.schema);
     let name = same("table_name", &table.table);
+
     Ok(!select(conn, format!("SELECT 1 FROM information_schema.tables WHERE {schema} AND {name}"))
         .await?
         .is_empty())
@@ -97,8 +99,10 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpo
         global: read_global(conn, target).await?,
         ..StoredCheckpoint::default()
     };
+
     if stored.global.as_ref().is_some_and(|global| global.writer == LastWriter::Dm) {
         stored.tables = table_points(conn, target, "table_info").await?;
+
         let ages = SYNCER
             .texts(
                 conn,
@@ -111,11 +115,13 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpo
         stored.ghost_tables =
             ONLINE_DDL.texts(conn, target, "CONCAT(ghost_schema, '.', ghost_table)").await?;
     }
+
     let mut states = LOAD.texts(conn, target, "status").await?;
     states.extend(
         OLD_LOAD.texts(conn, target, "IF(`offset` = end_pos, 'finished', 'running')").await?,
     );
     states.retain(|state| state != "init");
+
     if !states.is_empty() {
         stored.load = Some(if states.iter().all(|state| state == "finished") {
             LoadProgress::Finished
@@ -123,6 +129,7 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpo
             LoadProgress::Running
         });
     }
+
     Ok(stored)
 }
 
@@ -147,12 +154,14 @@ pub(super) async fn global_point(
         if lock == Lock::ForUpdate { " FOR UPDATE" } else { "" }
     );
     let Some(row) = select(conn, sql).await?.pop() else { return Ok(None) };
+
     let exit = Some(location(&row, 3, target)?).filter(|exit| !exit.is_empty());
     let global = GlobalPoint {
         location: location(&row, 0, target)?,
         exit,
         writer: LastWriter::parse(&text(&row, 6)?),
     };
+
     Ok(Some(global).filter(|global| !global.location.is_empty()))
 }
 
@@ -171,6 +180,7 @@ pub(super) async fn table_points(
         let table = TableName::new(text(row, 3)?, text(row, 4)?);
         Ok(TablePoint { table, location: location(row, 0, target)?, table_info: text(row, 5)? })
     };
+
     select(conn, sql).await?.iter().map(point).collect()
 }
 
@@ -182,6 +192,7 @@ pub async fn remove(target: &FenceTarget) -> Result<()> {
     for statement in removal(&mut conn, target).await? {
         conn.query_drop(statement.sql).await.map_err(Error::query("delete DM's checkpoint"))?;
     }
+
     execute(&mut conn, "COMMIT").await?;
     let _closed = conn.disconnect().await;
     Ok(())
@@ -195,6 +206,7 @@ pub async fn removal(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SqlWri
             statements.push(SqlWrite::new(format!("DELETE {}", table.rows(target))));
         }
     }
+
     Ok(statements)
 }
 
@@ -203,9 +215,11 @@ fn location(row: &Row, first: usize, target: &FenceTarget) -> Result<Location> {
     let file = text(row, first)?;
     let offset =
         column::<Option<u64>>(row, SYNCER.ending, first + 1, "binlog_pos")?.unwrap_or_default();
+
     // With a relay log, DM adds the number of its folder to the file's name.
     let position = BinlogPosition::parse_given(&format!("{file}:{offset}"))
         .unwrap_or(BinlogPosition { file, offset });
+
     // DM has these two spellings for an empty set.
     let is_empty = |text: &String| {
         ["0-0-0", "00000000-0000-0000-0000-000000000000:0"].contains(&text.as_str())
@@ -215,6 +229,7 @@ fn location(row: &Row, first: usize, target: &FenceTarget) -> Result<Location> {
         target.source_flavor,
         SYNCER.ending,
     )?;
+
     Ok(Location::new(position, gtid.filter(|set| !set.is_empty())))
 }
 

@@ -65,6 +65,7 @@ pub async fn write(
 ) -> Result<TrailingCopyOutcome> {
     let mut conn = target.connector().connect().await?;
     let table = SYNCER.name(target);
+
     // Asking the catalog takes longer the more databases and tasks the target has.
     let is_readable = execute(&mut conn, &format!("SELECT 1 FROM {table} LIMIT 0")).await.is_ok();
     if !is_readable && !exists(&mut conn, &table).await? {
@@ -72,11 +73,13 @@ pub async fn write(
         execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}"))
             .await?;
     }
+
     execute(&mut conn, "BEGIN").await?;
     let outcome = write_rows(&mut conn, target, appliers, is_ghost).await?;
     execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" })
         .await?;
     let _closed = conn.disconnect().await;
+
     Ok(outcome)
 }
 
@@ -95,6 +98,7 @@ async fn write_rows(
         literal(target.subtask.source.as_str())
     );
     execute(conn, &reserve).await?;
+
     let before = global_point(conn, target, Lock::ForUpdate).await?;
     let handover = task_fact::handover(conn, target).await?;
     match (&handover, before.as_ref().map(|global| global.writer)) {
@@ -105,24 +109,29 @@ async fn write_rows(
         }
         (None, Some(LastWriter::Ours(_)) | None) => {}
     }
+
     let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
     let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else {
         return Ok(TrailingCopyOutcome::Skipped);
     };
+
     if handover.is_some() {
         store(conn, target, &Fact::Handover(None)).await?;
     }
 
     let mut is_ready = u32::try_from(resume.location.position.offset).is_ok();
+
     // DM would resume after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
+
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction,
     // or the DDL of a ghost table.
     let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
     is_ready &=
         !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
+
     match task_fact::replay(conn, target).await? {
         Some(replay)
             if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) =>
@@ -132,6 +141,7 @@ async fn write_rows(
         Some(_) => is_ready = false,
         None => {}
     }
+
     let global = TableName::new("", "");
     let writer = LastWriter::Ours(target.epoch).to_table_info();
     if !is_ready {
@@ -140,7 +150,9 @@ async fn write_rows(
         execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
         return Ok(TrailingCopyOutcome::Written);
     }
+
     write_tables(conn, target, &resume, table_defs).await?;
+
     // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL
     // that was sent.
     let is_exact = appliers == ApplierActivity::Closed
@@ -148,12 +160,14 @@ async fn write_rows(
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
     let exit = is_exact.then_some(&resume.location);
     execute(conn, &upsert_sql(target, &global, &resume.location, exit, &writer)).await?;
+
     Ok(TrailingCopyOutcome::Written)
 }
 
 async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
     let table = target.table(PREPARED);
     let condition = target.condition();
+
     Ok(!select(
         conn,
         format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"),
@@ -178,6 +192,7 @@ async fn write_tables(
     .await?;
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
+
     for (table, create_sql) in table_def::only_tables(table_defs) {
         let digest = hex::encode(Sha256::digest(&create_sql));
         // After `--start-time` a table's location may be ahead, and DM would leave out the changes
@@ -190,6 +205,7 @@ async fn write_tables(
             changed.push((table, create_sql, digest));
         }
     }
+
     let mut statements = Vec::new();
     for table in outdated.into_keys() {
         let schema = literal(&table.schema);
@@ -199,6 +215,7 @@ async fn write_tables(
             SYNCER.rows(target)
         ));
     }
+
     for (table, create_sql, digest) in changed {
         let table_def = parse_create(&create_sql, SqlMode::default()).ok();
         if let Some(info) = table_def
@@ -207,6 +224,7 @@ async fn write_tables(
             statements.push(upsert_sql(target, &table, &resume.location, None, &info));
         }
     }
+
     execute_all(conn, statements).await
 }
 
@@ -215,6 +233,7 @@ async fn write_tables(
 async fn execute_all(conn: &mut Conn, statements: Vec<String>) -> Result<()> {
     const PACKET_BYTES: usize = 256 << 10;
     const DOING: &str = "write the checkpoints of tables";
+
     let mut statements = statements.into_iter().peekable();
     while let Some(first) = statements.next() {
         let mut n_bytes = first.len();
@@ -223,10 +242,12 @@ async fn execute_all(conn: &mut Conn, statements: Vec<String>) -> Result<()> {
             n_bytes += sql.len();
             request.push(sql);
         }
+
         for reply in pipeline::run(conn, &[request]).await.map_err(Error::query(DOING))? {
             reply.map_err(|refusal| Error::query(DOING)(refusal.into()))?;
         }
     }
+
     Ok(())
 }
 
@@ -247,6 +268,7 @@ fn upsert_sql(
         "table_info",
         "is_global",
     ];
+
     let values = |location: &Location| {
         let gtid = location.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
         format!(
@@ -256,6 +278,7 @@ fn upsert_sql(
             literal(&gtid)
         )
     };
+
     format!(
         "INSERT INTO {} (id, cp_schema, cp_table, {}) VALUES ({}, {}, {}, {}, {}) \
          ON DUPLICATE KEY UPDATE {}",

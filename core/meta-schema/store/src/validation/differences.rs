@@ -38,6 +38,7 @@ impl ValidationStore {
                 difference,
             })
         };
+
         rows.into_iter().map(read).collect()
     }
 
@@ -59,6 +60,7 @@ impl ValidationStore {
         {
             counts.count(parse_state(state)?, count);
         }
+
         Ok(counts)
     }
 
@@ -105,6 +107,7 @@ impl Selection<'_> {
                 format!(" AND {column} IN ({})", values.join(","))
             }
         };
+
         let mut sql = format!("AND id > {}", self.after_id);
         sql.extend(self.ids.map(|ids| one_of("id", ids.iter().map(u64::to_string).collect())));
         sql.extend(
@@ -112,6 +115,7 @@ impl Selection<'_> {
                 one_of("state", states.iter().map(|it| literal(it.as_str())).collect())
             }),
         );
+
         sql.extend(self.table.map(|it| {
             format!(
                 " AND src_schema = {} AND src_table = {}",
@@ -119,6 +123,7 @@ impl Selection<'_> {
                 literal(&it.table)
             )
         }));
+
         sql
     }
 }

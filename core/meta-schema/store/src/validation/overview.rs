@@ -36,6 +36,7 @@ impl ValidationStore {
     pub async fn overview(&mut self) -> Result<Overview> {
         type Row =
             (String, String, Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
+
         let mut overview = Overview::default();
         let sql = format!(
             "SELECT task, source, {SETTINGS} FROM {} WHERE mode IS NOT NULL OR budget IS NOT NULL \
@@ -43,6 +44,7 @@ impl ValidationStore {
              OR cutover IS NOT NULL OR is_cut_over",
             self.scope.table(VALIDATION)
         );
+
         for row in self.rows::<Row>(&sql).await? {
             let (task, source, mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) =
                 row;
@@ -57,10 +59,12 @@ impl ValidationStore {
             ))?;
             overview.settings.insert((task, source), settings);
         }
+
         let table = self.scope.table(DIFFERENCE);
         let sql = format!(
             "SELECT task, source, state, COUNT(*) FROM {table} GROUP BY task, source, state"
         );
+
         for (task, source, state, count) in self.rows::<(String, String, String, u64)>(&sql).await?
         {
             overview
@@ -69,6 +73,7 @@ impl ValidationStore {
                 .or_default()
                 .count(parse_state(state)?, count);
         }
+
         Ok(overview)
     }
 }

@@ -29,12 +29,14 @@ impl ValidationStore {
         {
             return Ok(());
         }
+
         let table = self.scope.table(VALIDATION);
         let key = self.scope.key();
         let sql = format!(
             "INSERT INTO {table} (task, source, epoch) VALUES ({key}, {epoch}) ON DUPLICATE KEY \
              UPDATE epoch = IF(epoch = {former}, {epoch}, GREATEST(epoch, {epoch}))"
         );
+
         self.write(&sql).await.map(drop)
     }
 
@@ -78,20 +80,24 @@ impl ValidationStore {
     pub async fn report(&mut self, epoch: Epoch, differences: &[Difference]) -> Result<()> {
         const REOPENS: &str =
             "state IN ('resolved', 'repaired') AND changed_at <= VALUES(changed_at)";
+
         let row = |it: &Difference| {
             let hash = key_hash(it);
             let name = name_columns(&it.source);
             let detail = literal(&encode(it));
             format!("{name}, '{hash}' c, 'open' d, {} e, '' f, {detail} g", it.found_at)
         };
+
         let update = format!(
             "detail = IF(state = 'ignored', detail, VALUES(detail)), note = IF({REOPENS}, \
              CONCAT('found again after it was ', state), note), changed_at = IF({REOPENS}, \
              VALUES(changed_at), changed_at), state = IF({REOPENS}, 'open', state)"
         );
+
         for of_table in differences.chunk_by(|a, b| a.source == b.source) {
             self.archive_superseded(epoch, of_table).await?;
         }
+
         let rows = differences.iter().map(row).collect();
         self.upsert(epoch, DIFFERENCE, "key_hash, state, changed_at, note, detail", rows, &update)
             .await
@@ -108,6 +114,7 @@ impl ValidationStore {
             states: Some(&[DifferenceState::Ignored]),
             ..Selection::default()
         };
+
         let rest = format!("{} AND key_hash IN ({hashes})", ignored.to_sql());
         for (id, hash, detail) in
             self.select::<(u64, String, String)>("id, key_hash, detail", DIFFERENCE, &rest).await?
@@ -122,6 +129,7 @@ impl ValidationStore {
                 .await?;
             }
         }
+
         Ok(())
     }
 
@@ -139,6 +147,7 @@ impl ValidationStore {
             self.scope.mark_sql(open, DifferenceState::Resolved, note),
             self.is_owner(epoch)
         );
+
         self.write(&sql).await.map(drop)
     }
 
@@ -158,6 +167,7 @@ impl ValidationStore {
             {
                 union.extend([" UNION ALL SELECT ", &row]);
             }
+
             let sql = format!(
                 "INSERT INTO {} (task, source, src_schema, src_table, {columns}) SELECT {}, \
                  given.* FROM (SELECT {union}) given WHERE {} ON DUPLICATE KEY UPDATE {update}",
@@ -167,6 +177,7 @@ impl ValidationStore {
             );
             self.write(&sql).await?;
         }
+
         Ok(())
     }
 

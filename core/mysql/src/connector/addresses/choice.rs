@@ -44,6 +44,7 @@ pub(super) fn choose(members: &[Option<&Member>], in_use: Option<usize>) -> Choi
     let mut answered: Vec<_> =
         members.iter().enumerate().filter_map(|(idx, it)| Some((idx, (*it)?))).collect();
     answered.sort_by_key(|(idx, _)| Some(*idx) != in_use);
+
     if let Some((idx, cluster)) =
         answered.iter().find_map(|(idx, it)| Some((*idx, it.tidb_servers.as_ref()?)))
     {
@@ -55,23 +56,27 @@ pub(super) fn choose(members: &[Option<&Member>], in_use: Option<usize>) -> Choi
             Choice::SeveralClusters
         };
     }
+
     // The first address of the only server with a property.
     let only = |has: &dyn Fn(&Member) -> bool| {
         let mut found = answered.iter().filter(|(_, it)| has(it));
         found.next().filter(|(_, first)| found.all(|(_, it)| it.identity == first.identity))
     };
+
     // GTIDs cannot rank two of these: a former primary that returns may have more than its
     // successor.
     if answered.iter().any(|(_, it)| it.may_be_primary()) {
         return only(&Member::may_be_primary)
             .map_or(Choice::SeveralPrimaries, |(idx, _)| Choice::Use(*idx));
     }
+
     // Weaker evidence counts only if no silent server can be the primary: a primary that a cutover
     // has made read-only, or the active one of two servers that replicate from each other.
     let root = only(&|it| it.replication != Replication::Running)
         .filter(|(_, it)| it.replication == Replication::None);
     let primary =
         root.or_else(|| only(&|it| it.is_writable)).filter(|_| answered.len() == members.len());
+
     primary.map_or(Choice::NoPrimary, |(idx, _)| Choice::Use(*idx))
 }
 

@@ -43,6 +43,7 @@ impl Coded for AddressError {
                  Then repeat the command.",
             ),
         };
+
         Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
     }
 }

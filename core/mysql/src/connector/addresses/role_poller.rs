@@ -73,18 +73,22 @@ impl RolePoller {
         if !self.db.has_several_addresses() {
             return Ok(());
         }
+
         self.poll().await;
         self.wait_for_slow_servers().await;
+
         let is_harmless = |server: &Server, primary: &Member| match &server.state {
             State::Answered(it) => !it.member.rivals(primary),
             State::Failed(error, _) => is_refusal(error),
             State::New | State::Asked(_) => false,
         };
+
         let primary =
             self.servers.iter().find(|it| it.config.address() == address).and_then(Server::member);
         if primary.is_some_and(|primary| self.servers.iter().all(|it| is_harmless(it, primary))) {
             return Ok(());
         }
+
         Err(AddressError::Unconfirmed { address: address.to_owned(), servers: self.describe() }
             .into())
     }
@@ -106,12 +110,14 @@ impl RolePoller {
                     continue;
                 }
             };
+
             let asked = Box::pin(ask(server.config.clone(), kept));
             let limit = Connector::CONNECT_TIMEOUT;
             let silent = Error::Timeout { seconds: limit.as_secs() };
             self.requests
                 .spawn(async move { (idx, timeout(limit, asked).await.unwrap_or(Err(silent))) });
         }
+
         self.collect(PATIENCE).await;
     }
 
@@ -177,6 +183,7 @@ impl RolePoller {
                 }
             }
         };
+
         self.servers
             .iter()
             .map(|it| format!("{} {}", it.config.address(), state(it)))
@@ -206,6 +213,7 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
     {
         return Ok(session);
     }
+
     let mut conn = Connector::new(&server, Purpose::Check)
         .without_function_check()
         .connect_and_set_up()
@@ -218,12 +226,14 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
         tidb_servers =
             Some(ids.map_err(Error::query(DOING))?.into_iter().collect::<BTreeSet<String>>());
     }
+
     let member = Member {
         identity: facts.identity(),
         is_writable: false,
         replication: Replication::None,
         tidb_servers,
     };
+
     ProbedServer { conn, facts, member }.refresh().await
 }
 
@@ -236,6 +246,7 @@ impl ProbedServer {
             typed::first(&mut self.conn, if self.facts.is_tidb { "SELECT 1" } else { sql }).await;
         self.member.is_writable = answer.map_err(Error::query(DOING))? == Some(1_u8);
         self.member.replication = replica_status::replication(&mut self.conn, &self.facts).await?;
+
         Ok(self)
     }
 }

@@ -30,16 +30,19 @@ pub(super) fn read(path: &Path, allowed: &[String]) -> io::Result<String> {
     let contains = |root: &Path| {
         root == path || root.canonicalize().is_ok_and(|root| resolved.starts_with(root))
     };
+
     if !allowed.iter().map(Path::new).any(contains) {
         return Err(io::Error::other("a symbolic link leads out of `allowed-password-paths`"));
     }
     if !handle.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
+
     let text = io::read_to_string(File::open(&descriptor)?.take(MAX_BYTES + 1))?;
     if text.len() as u64 > MAX_BYTES {
         return Err(io::Error::other(format!("it is larger than {MAX_BYTES} bytes")));
     }
+
     Ok(text)
 }
 
@@ -54,12 +57,14 @@ mod tests {
         let folder = tempfile::tempdir()?;
         let at = |name: &str| folder.path().join(name);
         fs::create_dir_all(at("real/..1"))?;
+
         // The allowed directory may itself be a link, as /var/run is.
         symlink("real", at("db"))?;
         fs::write(at("db/..1/password"), "inside")?;
         fs::write(at("db/large"), "x".repeat(20_000))?;
         fs::write(at("real-not"), "outside")?;
         nix::unistd::mkfifo(&at("db/fifo"), Mode::S_IRWXU)?;
+
         for (link, to) in [
             ("..data", "..1"),
             ("password", "..data/password"),
@@ -68,10 +73,12 @@ mod tests {
         ] {
             symlink(to, at("db").join(link))?;
         }
+
         let read =
             |name: &str, allowed: &str| read(&at(name), &[at(allowed).display().to_string()]);
         assert_eq!(read("db/password", "db")?, "inside");
         assert_eq!(read("db/password", "db/password")?, "inside");
+
         for (name, reason) in [
             ("db/out", "leads out"),
             ("db/up/real-not", "leads out"),
@@ -81,6 +88,7 @@ mod tests {
         ] {
             assert!(read(name, "db").unwrap_err().to_string().contains(reason), "{name}");
         }
+
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ pub fn shape(sql: &[u8]) -> String {
     let mut shape = String::new();
     let mut rest = sql;
     let mut n_chars = 0;
+
     while let Some((first, after)) = rest.split_first() {
         let (n_bytes, shown) = match first {
             b'\'' | b'"' => (quoted(rest, *first, true), false),
@@ -26,6 +27,7 @@ pub fn shape(sql: &[u8]) -> String {
             }
             _ => (1, true),
         };
+
         let (token, after) = rest.split_at(n_bytes.min(rest.len()));
         if shown {
             shape.push_str(&String::from_utf8_lossy(token));
@@ -38,11 +40,13 @@ pub fn shape(sql: &[u8]) -> String {
             shape.push('?');
             n_chars += 1;
         }
+
         rest = after;
         if n_chars > MAX_CHARS {
             break;
         }
     }
+
     match shape.char_indices().nth(MAX_CHARS) {
         Some((at, _)) => format!("{}… ({} bytes)", &shape[..at], sql.len()),
         None => shape,
@@ -60,6 +64,7 @@ fn quoted(text: &[u8], quote: u8, escapes: bool) -> usize {
             _ => 1,
         };
     }
+
     text.len()
 }
 
@@ -74,6 +79,7 @@ fn number(text: &[u8]) -> usize {
         }
         at += 1;
     }
+
     at
 }
 
@@ -111,6 +117,7 @@ mod tests {
             shape(b"INSERT INTO `t` VALUES (_binary'\xff\xfe')"),
             "INSERT INTO `t` VALUES (_binary?)"
         );
+
         let long = format!("DELETE FROM `t` WHERE {}", "`k`='secret' OR ".repeat(1000));
         let shown = shape(long.as_bytes());
         assert!(shown.contains("… (") && !shown.contains("secret") && shown.chars().count() < 600);

@@ -84,6 +84,7 @@ impl QuietSource {
             if let Ok(arrived) = timeout(silence, packets.readable()).await {
                 return arrived;
             }
+
             tokio::select! {
                 biased;
                 arrived = packets.readable() => return arrived,
@@ -110,6 +111,7 @@ impl QuietSource {
         if !is_at_end {
             sleep(silence / 3).await;
         }
+
         !is_at_end
     }
 

@@ -38,28 +38,35 @@ impl Skip {
         let Some((head, _)) = event.split_first_chunk::<HEADER_BYTES>() else {
             return Err(invalid("a binlog event is shorter than its header"));
         };
+
         let [_, _, _, _, kind, _, _, _, _, _, _, _, _, end @ .., flags_low, flags_high] = *head;
         if HEARTBEATS.contains(&kind) {
             return Ok(None);
         }
+
         let has_no_end = end == [0; 4] && [ROTATE, FORMAT_DESCRIPTION].contains(&kind);
         if has_no_end || u16::from_le_bytes([flags_low, flags_high]) & ARTIFICIAL != 0 {
             return Ok(Some(event));
         }
+
         // Sizes cannot be added up, because MariaDB does not send all events. The header has the
         // low 32 bits of the end.
         self.at += u64::from(u32::from_le_bytes(end).wrapping_sub(self.at as u32));
+
         // A rotation is the last event of the file.
         if kind == ROTATE && self.is_over() {
             return Ok(Some(event));
         }
+
         if self.at > self.until || kind == ROTATE {
             return Err(invalid("no event of the binlog ends at the offset to resume from"));
         }
         if kind != FORMAT_DESCRIPTION {
             return Ok(None);
         }
+
         without_end(&mut event);
+
         Ok(Some(event))
     }
 }
@@ -67,6 +74,7 @@ impl Skip {
 /// A format event that is sent for another position in the file has no position of its own.
 fn without_end(event: &mut [u8]) {
     let Some((bytes, checksum)) = event.split_last_chunk_mut::<4>() else { return };
+
     // servers before 5.6 have none
     let has_checksum = crc(bytes) == Some(u32::from_le_bytes(*checksum));
     if let Some(end) = bytes.get_mut(13..17) {

@@ -16,6 +16,7 @@ fn part(number: u8, bytes: &[u8]) -> Vec<u8> {
 async fn sent(bytes: Vec<u8>) -> Events {
     let (mut server, client): (DuplexStream, DuplexStream) = tokio::io::duplex(64 << 20);
     server.write_all(&bytes).await.unwrap();
+
     Events {
         packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20),
         skip: None,
@@ -31,6 +32,7 @@ async fn an_event_is_joined_from_its_parts() {
     )
     .await;
     assert_eq!(events.next().await.unwrap(), Some(vec![7, 8]));
+
     let large = events.next().await.unwrap().unwrap();
     assert_eq!((large.len(), large.last()), (0xff_ffff, Some(&9)));
     assert_eq!(events.next().await.unwrap(), None);
@@ -89,6 +91,7 @@ fn the_same_offset_in_another_file_or_server_is_not_the_end_of_a_stream() {
         event.extend(body);
         event
     };
+
     let source = Connector::new(&dm_config::db::DbConfig::default(), crate::Purpose::Check);
     let at = |file: &str, offset: u64| dm_model::BinlogPosition::new(file, offset);
     for rotate in ["positionbin.000001", "positionbin.000001CRC!"] {
@@ -108,6 +111,7 @@ fn refusals_are_read_with_and_without_a_state() {
         Some(mysql_async::Error::Server(said)) => Some((said.code, said.state, said.message)),
         _ => None,
     };
+
     let refused =
         |code, state: &str, message: &str| Some((code, state.to_owned(), message.to_owned()));
     assert_eq!(said(b"\xff\xd4\x04#HY000gone"), refused(1236, "HY000", "gone"));
@@ -121,6 +125,7 @@ fn event(kind: u8, end: u32, flags: u8, n_bytes: usize) -> Vec<u8> {
     event.extend(end.to_le_bytes());
     event.extend([flags, 0]);
     event.resize(n_bytes, 7);
+
     let checksum = crc32fast::hash(&event[..n_bytes - 4]);
     event[n_bytes - 4..].copy_from_slice(&checksum.to_le_bytes());
     event
@@ -134,6 +139,7 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     let last = event(2, 214, 0, 60);
     let wanted = event(2, 264, 0, 50);
     let all = [&rotate, &format, &before, &event(27, 154, 0, 30), &last, &wanted];
+
     let sent_by_server = |events: &[&Vec<u8>]| {
         let parts = events
             .iter()
@@ -141,13 +147,16 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
             .map(|(n, event)| part(n as u8, &[&[0], event.as_slice()].concat()));
         parts.collect::<Vec<_>>().concat()
     };
+
     let mut events = sent(sent_by_server(&all)).await;
     events.skip = Some(Skip::to(214));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&rotate));
+
     // as the server sends it ahead of a position in the middle: with no end of its own, and a
     // checksum that fits
     assert_eq!(events.next().await.unwrap(), Some(event(15, 0, 0, 100)));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&wanted));
+
     let mut events = sent(sent_by_server(&all)).await;
     events.skip = Some(Skip::to(200));
     assert!(events.next().await.is_ok() && events.next().await.is_ok());
@@ -159,6 +168,7 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
 #[test]
 fn an_offset_beyond_4_gib_is_not_taken_for_its_low_bits() {
     const STEP: u64 = 1 << 24;
+
     let mut skip = Skip::to((1 << 32) + STEP);
     for n in 1..=257 {
         assert!(!skip.is_over(), "before event {n}");

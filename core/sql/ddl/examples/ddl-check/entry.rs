@@ -37,16 +37,19 @@ impl Entry {
             flavor,
             ..ParseContext::default()
         };
+
         let statement = dm_ddl::parse(&self.sql, &context).map_err(|error| error.to_string())?;
         if !kinds_of(&self.class).contains(&statement.kind) {
             return Err(format!("it is read as {:?}", statement.kind));
         }
+
         if let Body::AlterTable(alter) = &statement.body
             && self.class != "alter_table_empty"
             && !alter.clauses.iter().any(|clause| is_of_class(&clause.change, &self.class))
         {
             return Err("no clause is of this class".to_owned());
         }
+
         let mut tables = Vec::new();
         let mut parents = Vec::new();
         for table in &statement.tables {
@@ -58,6 +61,7 @@ impl Entry {
                 if table.role == TableRole::ForeignKeyParent { &mut parents } else { &mut tables };
             names.push((table.schema.clone(), table.table.clone()));
         }
+
         // The corpus lists no names for these classes.
         let is_listed =
             !self.tables.is_empty() || !matches!(self.class.as_str(), "sequence" | "flashback");
@@ -70,12 +74,14 @@ impl Entry {
                 statement.database()
             ));
         }
+
         Ok(())
     }
 }
 
 fn kinds_of(class: &str) -> &'static [StatementKind] {
     use StatementKind as K;
+
     match class {
         "create_database" => &[K::CreateDatabase],
         "alter_database" => &[K::AlterDatabase],

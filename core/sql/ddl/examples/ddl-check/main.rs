@@ -15,6 +15,7 @@ fn main() -> ExitCode {
     let corpus = path.and_then(|path| {
         std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))
     });
+
     match corpus.and_then(|corpus| report(&corpus)) {
         Ok(report) => {
             println!("{report}");
@@ -32,21 +33,26 @@ fn report(corpus: &str) -> Result<String, String> {
     let mut groups: BTreeMap<String, Vec<bool>> = BTreeMap::new();
     let mut all = Vec::new();
     let mut refused = Vec::new();
+
     for (number, line) in (1..).zip(corpus.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let entry: Entry =
             serde_json::from_str(line).map_err(|error| format!("line {number}: {error}"))?;
         let checked = entry.check();
         all.push(checked.is_ok());
+
         for group in [format!("class {}", entry.class), format!("dialect {}", entry.dialect)] {
             groups.entry(group).or_default().push(checked.is_ok());
         }
+
         refused.extend(
             checked.err().map(|why| format!("failed {} [{}]: {why}", entry.id, entry.class)),
         );
     }
+
     if all.is_empty() {
         return Err("the file has no statements".to_owned());
     }
+
     let groups = groups.iter().map(|(name, results)| format!("  {name:<32} {}", share(results)));
     Ok(std::iter::once(share(&all)).chain(groups).chain(refused).collect::<Vec<_>>().join("\n"))
 }
@@ -86,6 +92,7 @@ mod tests {
             })
             .to_string()
         });
+
         let text = report(&lines.join("\n")).unwrap();
         assert!(text.starts_with("accepted: 25.0 %") && text.contains("failed u "), "{text}");
         assert!(report("").is_err() && report("{").is_err());

@@ -51,6 +51,7 @@ impl ChunkKey {
             IndexOn::Column(name) => table.column(name),
             IndexOn::Expression(_) => None,
         });
+
         let columns = columns
             .collect::<Option<Vec<(usize, &Column)>>>()
             .filter(|columns| !columns.is_empty())?;
@@ -59,6 +60,7 @@ impl ChunkKey {
         if is_nullable || columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
             return None;
         }
+
         let prefixes = Vec::from_iter(index.parts.iter().map(|part| part.prefix));
         let order = match columns.as_slice() {
             _ if prefixes.iter().any(Option::is_some) => Order::Server,
@@ -68,14 +70,17 @@ impl ChunkKey {
             }
             _ => Order::Server,
         };
+
         let name = if index.kind == IndexKind::Primary {
             "PRIMARY".to_owned()
         } else {
             index.name.clone()
         };
+
         let is_mixed = index.parts.iter().any(|part| !part.descending);
         let descending =
             (0..index.parts.len()).filter(|at| is_mixed && index.parts[*at].descending).collect();
+
         Some(Self {
             columns: columns.iter().map(|(at, _)| *at).collect(),
             order,
@@ -95,6 +100,7 @@ fn orders_rows_by_prefix(table: &Table, primary: &Index) -> bool {
             is_variable_text(&column.data_type) || is_variable_binary(&column.data_type)
         })
     };
+
     primary.parts.iter().any(|part| part.prefix.is_some())
         && primary.parts.iter().all(|part| {
             !part.descending
@@ -197,6 +203,7 @@ fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, O
         // FLOAT(M,D) is compared with a tolerance, and TEXT is sorted by a prefix.
         _ => return None,
     };
+
     Some((at, cast))
 }
 
@@ -208,6 +215,7 @@ fn text_cast(table: &Table, at: usize, prefix: Option<u32>) -> Option<Cast> {
     if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
         return None;
     }
+
     // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the
     // bound.
     let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();

@@ -27,6 +27,7 @@ pub(super) fn filtered_tables<'a>(
 ) -> BTreeMap<TableName, FilteredChanges> {
     let mut by_parent: BTreeMap<&TableName, Vec<&Link>> = BTreeMap::new();
     links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
+
     let names = tables.chain(links.iter().map(|link| &link.parent));
     let mut found = BTreeMap::from_iter(names.map(|name| (name.clone(), filters(name))));
     let mut next =
@@ -44,6 +45,7 @@ pub(super) fn filtered_tables<'a>(
             }
         }
     }
+
     found.retain(|_, changes| *changes != FilteredChanges::default());
     found
 }

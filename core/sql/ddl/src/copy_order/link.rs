@@ -46,6 +46,7 @@ impl Link {
         if !table_def.has_cascades() {
             return Vec::new();
         }
+
         let table_def = Arc::new(table_def.clone());
         let link = |key: &ForeignKey| Self {
             parent: key.parent(child),
@@ -58,6 +59,7 @@ impl Link {
             deletes: true,
             updates: true,
         };
+
         table_def.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
     }
 
@@ -73,14 +75,17 @@ impl Link {
                         changed.iter().find(|(name, _)| name.eq_ignore_ascii_case(referred))?;
                     Some((column.clone(), value.clone()))
                 };
+
                 let values: Vec<_> =
                     key.columns.iter().zip(&key.parent_columns).filter_map(new_value).collect();
                 if values.is_empty() {
                     return None;
                 }
+
                 (key.on_update, CascadeAction::Set(values))
             }
         };
+
         let action = match rule {
             // InnoDB treats SET DEFAULT as RESTRICT: the source has refused the change if there
             // were children.
@@ -90,6 +95,7 @@ impl Link {
             }
             ReferentialAction::Cascade => cascaded,
         };
+
         let is_replicated =
             if action == CascadeAction::Delete { self.deletes } else { self.updates };
         is_replicated.then_some(action)
@@ -117,6 +123,7 @@ impl Link {
                 IndexOn::Expression(_) => true,
             })
         };
+
         match action {
             CascadeAction::Delete => true,
             CascadeAction::Set(values) => {

@@ -23,26 +23,31 @@ pub(super) fn kind(
     before: Option<&Table>,
 ) -> EventKind {
     use EventKind as E;
+
     // Without the old definition, the change cannot be shown to be harmless.
     let Some(table) = before else { return E::ModifyColumn };
     let Some((_, old)) = table.column(name) else { return E::AlterTable };
+
     // TiDB does not support key attributes in MODIFY, so DM does not classify such a clause
     // further.
     if def.primary || def.unique || def.references.is_some() {
         return E::AlterTable;
     }
+
     // `resolve` applies the table's charset, which decides, for example, the actual type of
     // `TEXT(100)`.
     let Ok(new) = table.resolve(def) else { return E::ModifyColumn };
     if let Some(kind) = type_change::kind(old, &new) {
         return kind;
     }
+
     let is_in = |index: &Index| {
         index
             .parts
             .iter()
             .any(|part| matches!(&part.on, IndexOn::Column(it) if it.eq_ignore_ascii_case(name)))
     };
+
     let is_in_own_unique =
         |index: &Index| index.kind == IndexKind::Unique && index.parts.len() == 1 && is_in(index);
     let by_gravity = [
@@ -55,6 +60,7 @@ pub(super) fn kind(
         (*position != ColumnPosition::Same, E::ModifyColumnsOrder),
         (!new.name.eq_ignore_ascii_case(name), E::RenameColumn),
     ];
+
     by_gravity.into_iter().find_map(|(is_so, kind)| is_so.then_some(kind)).unwrap_or(E::AlterTable)
 }
 
@@ -73,11 +79,13 @@ fn default_value(column: &Column) -> Option<Cow<'_, str>> {
             _ => text.into(),
         });
     }
+
     let lower = text.to_ascii_lowercase();
     let bits = lower.strip_prefix("b'").and_then(|rest| rest.strip_suffix('\''));
     if let Some(number) = bits.and_then(|bits| u64::from_str_radix(bits, 2).ok()) {
         return Some(number.to_string().into());
     }
+
     Some(match lower.split('(').next().unwrap_or_default().trim_end() {
         "true" => "1".into(),
         "false" => "0".into(),
@@ -90,6 +98,7 @@ fn charset<'a>(column: &'a Column, table: &'a Table) -> &'a str {
     if !column.data_type.has_charset() {
         return "binary";
     }
+
     let own =
         column.charset.as_deref().or_else(|| column.collation.as_deref().and_then(of_collation));
     match own.or_else(|| table.default_charset()) {
@@ -107,6 +116,7 @@ fn collation<'a>(column: &'a Column, table: &'a Table) -> Cow<'a, str> {
         (None, Some(_)) => None,
         (None, None) => table.collation.as_ref(),
     };
+
     match (given, charset(column, table)) {
         (Some(collation), _) => match collation.strip_prefix("utf8_") {
             Some(rest) => format!("utf8mb3_{rest}").into(),

@@ -16,6 +16,7 @@ fn check(create: &str, sqls: &[&str], expected: &Expect) {
         });
         out += &format!("{sql}: {}\n", kinds.collect::<Vec<_>>().join("; "));
     }
+
     expected.assert_eq(&out);
 }
 

@@ -20,6 +20,7 @@ enum Store {
 /// `None` if the type is unchanged, or if its change has no event kind of its own.
 pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     use EventKind as E;
+
     let changes_sign = old.unsigned != new.unsigned;
     let old = &old.data_type;
     let new = &new.data_type;
@@ -27,6 +28,7 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
         let changed = if a == b { E::PrecisionDecrease } else { E::ValueRangeDecrease };
         return (b < a || changes_sign).then_some(changed);
     }
+
     if let (Some((from, a)), Some((to, b))) = (string(old), string(new)) {
         return match (from, to) {
             // BINARY values are padded to the column length, so a new length changes every value.
@@ -40,6 +42,7 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
             (Store::Long, _) | (_, Store::Long) => (b < a).then_some(E::ModifyColumn),
         };
     }
+
     match (old, new) {
         (DataType::Decimal { .. }, DataType::Decimal { .. }) => {
             (old != new || changes_sign).then_some(E::PrecisionDecrease)

@@ -51,6 +51,7 @@ pub(super) fn find(collation: &str) -> Option<Id> {
             return u8::try_from(table).ok().map(Id);
         }
     }
+
     None
 }
 
@@ -68,6 +69,7 @@ pub(super) fn push(id: Id, text: impl Iterator<Item = char>, out: &mut Vec<u8>) 
             list => classes.list(list).iter().copied().for_each(&mut push),
         }
     }
+
     while out.len() > start && out.ends_with(&[b' ', 0, 0]) {
         out.truncate(out.len() - 3);
     }
@@ -107,6 +109,7 @@ impl Classes {
                 LIST | offset << 5 | tokens.len() as u32
             }
         };
+
         let index = c as usize / PAGE;
         let outside = self.outside;
         if let Some(page) = self.pages.get_mut(index) {
@@ -127,10 +130,12 @@ impl Classes {
         if index >= n_tables {
             return None;
         }
+
         for _ in 0..index {
             let length = bytes.number()? as usize;
             bytes.take(length)?;
         }
+
         let length = bytes.number()? as usize;
         let mut bytes = ClassFileReader(bytes.take(length)?);
         let base = bytes.number()? as usize;
@@ -141,10 +146,12 @@ impl Classes {
             Some(_) => return None,
             None => Self { pages: vec![None; N_PAGES], lists: Vec::new(), outside },
         };
+
         let mut at = 0;
         while !bytes.0.is_empty() {
             at = classes.unpack_run(at, &mut bytes)?;
         }
+
         Some(classes)
     }
 
@@ -154,6 +161,7 @@ impl Classes {
         let first = at + bytes.number()?;
         let head = bytes.number()?;
         let end = first + (head >> 2) + 1;
+
         // Each code point maps to: 0, itself; 1, itself plus a constant; 2, one shared token list;
         // 3, its jamo.
         match head & 3 {
@@ -173,6 +181,7 @@ impl Classes {
             }
             _ => (first..end).for_each(|c| self.set(c, &jamo(c))),
         }
+
         Some(end)
     }
 }
@@ -216,6 +225,7 @@ impl<'a> ClassFileReader<'a> {
                 return Some(number);
             }
         }
+
         None
     }
 

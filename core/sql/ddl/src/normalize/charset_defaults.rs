@@ -53,6 +53,7 @@ impl Piece {
         let clauses = CharsetClauses::of(self);
         let options = clauses.charset_options();
         let kept = clauses.kept_collation().filter(|_| !self.names_schema_charset());
+
         // Add the source's default collation to each `CHARSET utf8mb4` without one, except to a
         // table option that gets its collation from another clause.
         if let Some(collation) = &defaults.utf8mb4 {
@@ -62,16 +63,20 @@ impl Piece {
             let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !is_option(token));
             edits.extend(bare.map(|token| added(source, token, &format!(" COLLATE {collation}"))));
         }
+
         if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last())
         {
             edits.push(added(source, token, &format!(" COLLATE {collation}")));
         }
+
         edits.extend(clauses.missing_default(defaults, schema));
         edits.extend(schema.into_iter().flat_map(|schema| clauses.named_default(schema)));
         if edits.is_empty() {
             return Ok(self.clone());
         }
+
         edits.sort_by_key(|(span, _)| span.start);
+
         Ok(Self { statement: parse(&self.edited(&edits), &source.context)? })
     }
 
@@ -115,6 +120,7 @@ impl<'a> CharsetClauses<'a> {
                 options.map(|it| it.run.clone()).collect()
             }
         };
+
         let names = runs.into_iter().flatten().filter(|at| follows_charset(source, *at));
         names.map(|at| &tokens[at]).collect()
     }
@@ -127,6 +133,7 @@ impl<'a> CharsetClauses<'a> {
         if is_mysql && context.version.is_some_and(|version| version < 80_000) {
             return None;
         }
+
         let has_collation = |options: &[TableOption]| {
             options.iter().any(|it| matches!(it, TableOption::Collation(_)))
         };
@@ -139,11 +146,13 @@ impl<'a> CharsetClauses<'a> {
         {
             return Some(KeptCollation::OfOption);
         }
+
         let mut conversions =
             self.clauses.iter().map(|it| &it.change).filter_map(|change| match change {
                 Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
                 _ => None,
             });
+
         conversions.next_back().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
     }
 
@@ -167,6 +176,7 @@ impl<'a> CharsetClauses<'a> {
                 _ => false,
             }
         };
+
         (0..tokens.len())
             .filter(move |at| source.raw(&tokens[*at]).eq_ignore_ascii_case("DEFAULT"))
             .filter(is_it)
@@ -180,6 +190,7 @@ impl<'a> CharsetClauses<'a> {
         let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else {
             return Vec::new();
         };
+
         let edit = |at: usize| {
             let tokens = &source.lexed.tokens;
             let goes_on =
@@ -188,6 +199,7 @@ impl<'a> CharsetClauses<'a> {
                 .iter()
                 .take_while(goes_on)
                 .chain(tokens[..at].iter().rev().take_while(goes_on));
+
             let text = match collation {
                 Some(collation)
                     if !clause.any(|token| source.raw(token).eq_ignore_ascii_case("COLLATE")) =>
@@ -196,8 +208,10 @@ impl<'a> CharsetClauses<'a> {
                 }
                 Some(_) | None => charset.to_owned(),
             };
+
             (tokens[at].span, text)
         };
+
         self.default_words().map(edit).collect()
     }
 
@@ -226,12 +240,14 @@ impl<'a> CharsetClauses<'a> {
                 if create.options.iter().any(is_charset) {
                     return None;
                 }
+
                 let schema = schema?;
                 let text = match (&schema.charset, &schema.collation) {
                     (_, Some(collation)) => format!(" COLLATE={collation}"),
                     (Some(charset), None) => format!(" DEFAULT CHARSET={charset}"),
                     (None, None) => return None,
                 };
+
                 Some(added(source, end_of_list(source)?, &text))
             }
             _ => None,
@@ -279,12 +295,14 @@ fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     };
     let ends_item = |token: &Token| matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
     let names_collation = move |token: &Token| is(token, "COLLATE") || is(token, "BINARY");
+
     tokens.iter().enumerate().filter_map(move |(at, token)| {
         let name = unquote_name(source.raw(token));
         if !follows_charset(source, at) || !name.trim_matches('\'').eq_ignore_ascii_case("utf8mb4")
         {
             return None;
         }
+
         let mut rest = tokens[at + 1..].iter().take_while(|token| !ends_item(token));
         let mut earlier = tokens[..at].iter().rev().take_while(|token| !ends_item(token));
         (!rest.any(names_collation) && !earlier.any(names_collation)).then_some(token)
@@ -303,6 +321,7 @@ mod tests {
             server: Some("latin1_bin".to_owned()),
             utf8mb4: Some("utf8mb4_0900_ai_ci".to_owned()),
         };
+
         let schema = SchemaDefaults { charset: None, collation: Some("gbk_bin".to_owned()) };
         let pieces =
             sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "d").unwrap());

@@ -22,12 +22,14 @@ pub fn alter_for_index(piece: &Piece) -> (String, bool) {
     let Body::CreateIndex { or_replace, def } = &piece.statement.body else {
         return (editor.text(all), true);
     };
+
     let kind = editor
         .find(all.clone(), &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "INDEX"])
         .unwrap_or(1);
     let on = editor.find(all.clone(), &["ON"]).unwrap_or(all.end);
     let open = editor.find(on..all.end, &["("]).unwrap_or(all.end);
     editor.remove(on..open);
+
     let mut is_portable = !or_replace;
     for at in editor.group_end(open)..all.end {
         if editor.is(at, &["ALGORITHM", "LOCK", "WAIT", "NOWAIT"]) {
@@ -37,6 +39,7 @@ pub fn alter_for_index(piece: &Piece) -> (String, bool) {
             is_portable = false;
         }
     }
+
     let drop = if *or_replace {
         format!("DROP INDEX IF EXISTS {}, ", quote_identifier(&def.index.name))
     } else {

@@ -83,11 +83,13 @@ impl Piece {
                     if names.iter().any(|it| it.eq_ignore_ascii_case(name))
             )
         };
+
         let edits =
             self.removals(self.clauses().iter().filter(goes).map(|clause| clause.run.clone()));
         if edits.is_empty() {
             return Ok(Some(self));
         }
+
         Ok(pieces(&self.edited(&edits), &self.statement.source.context, "")?.pop())
     }
 
@@ -101,9 +103,11 @@ impl Piece {
             else {
                 return None;
             };
+
             let dropped = own.foreign_key(name)?;
             let columns = dropped.columns.join(",");
             let is_alike = |key: &&ForeignKey| key.columns.join(",").eq_ignore_ascii_case(&columns);
+
             // Several foreign keys on the same columns are matched in order.
             let number = own.foreign_keys.iter().filter(is_alike).position(|key| key == dropped)?;
             let namesake = other.foreign_key(name).filter(is_alike);
@@ -116,6 +120,7 @@ impl Piece {
             let span = self.statement.source.lexed.tokens.get(clause.run.end - 1)?.span;
             Some((span, quote_identifier(there.name.as_deref()?)))
         };
+
         let edits: Vec<_> = self.clauses().iter().filter_map(edit).collect();
         (!edits.is_empty()).then(|| self.edited(&edits))
     }
@@ -147,10 +152,12 @@ impl Piece {
         let is = |at: usize, word: &str| {
             source.lexed.tokens.get(at).is_some_and(|it| source.raw(it).eq_ignore_ascii_case(word))
         };
+
         // Token by token, because a clause may begin or end inside `/*! … */`.
         let mut new: BTreeMap<usize, String> = BTreeMap::new();
         let mut removed = Vec::new();
         let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
+
         if found.engine.map_or(unnamed, ForeignKeyFate::in_engine) == ForeignKeyFate::Kept {
             // InnoDB keeps the foreign key. Only remove `b` from `CONSTRAINT a FOREIGN KEY b (…)`.
             for (_, run, _) in
@@ -172,6 +179,7 @@ impl Piece {
                     .cloned()
                     .flat_map(nothing),
             );
+
             for (key, run, may_go) in &found.keys {
                 let has_index = found.has_index(key);
                 if has_index && *may_go {
@@ -187,15 +195,18 @@ impl Piece {
                 }
             }
         }
+
         if new.is_empty() && removed.is_empty() {
             return Ok(Some(self));
         }
+
         let mut edits: Vec<_> = new
             .into_iter()
             .filter_map(|(at, text)| Some((source.lexed.tokens.get(at)?.span, text)))
             .collect();
         edits.extend(self.removals(removed.into_iter()));
         edits.sort_by_key(|(span, _)| span.start);
+
         Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
     }
 }
@@ -211,6 +222,7 @@ impl<'a> Definitions<'a> {
         } else if let Body::AlterTable(alter) = body {
             found.engine = before.and_then(|table| table.engine.as_deref());
             found.indexed.extend(before.iter().flat_map(|table| &table.indexes).map(first_columns));
+
             for clause in &alter.clauses {
                 match &clause.change {
                     Change::Options(options) => found.add_options(options),
@@ -229,6 +241,7 @@ impl<'a> Definitions<'a> {
                 }
             }
         }
+
         found
     }
 
@@ -291,6 +304,7 @@ mod tests {
         let left =
             piece.without_ignored_keys(Some(&before.unwrap().2), ForeignKeyFate::Kept).unwrap();
         let text = left.map(|it| it.text().replace('`', "")).unwrap_or_default();
+
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     }
 

@@ -39,6 +39,7 @@ impl Piece {
             Change::AddColumn { .. } | Change::AddList { .. } => false,
             change => !takes_effect(change, before),
         };
+
         self.clauses()
             .iter()
             .filter(|clause| !is_idle(clause))
@@ -57,6 +58,7 @@ impl Piece {
         if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) {
             return Ok(Some(self.clone()));
         }
+
         let did_something = |clause: &&AlterClause| {
             self.guard(clause).is_none()
                 || before.is_none_or(|table| takes_effect(&clause.change, table))
@@ -64,6 +66,7 @@ impl Piece {
         let kept: Vec<&AlterClause> = alter.clauses.iter().filter(did_something).collect();
         let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
         let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
+
         // The names of CHECK constraints are not tracked, so only the target can evaluate this
         // guard.
         let may_drop_check = |clause: &&AlterClause| {
@@ -75,12 +78,14 @@ impl Piece {
                     )
             )
         };
+
         let guards = alter
             .clauses
             .iter()
             .filter(|it| !may_drop_check(it))
             .filter_map(|clause| rest.guard(clause));
         let mut edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+
         // In `ADD IF NOT EXISTS (a INT, b INT)`, remove the columns that already exist.
         let listed = alter.clauses.iter().flat_map(|clause| match &clause.change {
             Change::AddList { if_not_exists: true, elements } => elements.as_slice(),
@@ -89,6 +94,7 @@ impl Piece {
         let found = listed.filter(|it| before.is_some_and(|table| is_there(&it.element, table)));
         edits.extend(rest.removals(found.map(|it| it.run.clone())));
         edits.sort_by_key(|(span, _)| span.start);
+
         Ok(Some(Self { statement: parse(&rest.edited(&edits), &rest.statement.source.context)? }))
     }
 

@@ -40,6 +40,7 @@ impl Piece {
                     Element::Column(def) => Some(def.as_ref()),
                     Element::Constraint(_) => None,
                 });
+
                 // Charsets have no influence on TIMESTAMP columns, so the schema's charset need not
                 // be known.
                 let mut any = create.as_ref().clone();
@@ -54,6 +55,7 @@ impl Piece {
                     flavor: self.statement.source.context.flavor,
                     schema: None,
                 };
+
                 let altered = before.and_then(|table| table.altered(&changes, setting).ok());
                 let columns = alter.clauses.iter().filter_map(|clause| match &clause.change {
                     Change::AddColumn { def, .. } => Some(def.as_ref()),
@@ -64,10 +66,12 @@ impl Piece {
                     }
                     _ => None,
                 });
+
                 (columns.collect(), altered)
             }
             _ => return Ok(self.clone()),
         };
+
         let source = &self.statement.source;
         let edits: Vec<(Span, String)> = defs
             .into_iter()
@@ -80,6 +84,7 @@ impl Piece {
         if edits.is_empty() {
             return Ok(self.clone());
         }
+
         Ok(Self { statement: parse(&self.edited(&edits), &source.context)? })
     }
 }
@@ -89,10 +94,12 @@ impl Piece {
 fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Option<String> {
     let column = &def.column;
     let DataType::Timestamp { fsp } = column.data_type else { return None };
+
     // Servers reject NULL before a generation expression.
     if column.generated.is_some() || def.explicit_null {
         return None;
     }
+
     match rule {
         // A column of the primary key is always NOT NULL.
         Timestamps::Plain => (column.nullable
@@ -114,6 +121,7 @@ fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Optio
                     more += " DEFAULT '0000-00-00 00:00:00'";
                 }
             }
+
             (!more.is_empty()).then_some(more)
         }
     }
@@ -153,6 +161,7 @@ mod tests {
                 all.push('\n');
             }
         }
+
         expected.assert_eq(&all);
     }
 
@@ -200,6 +209,7 @@ mod tests {
                 ALTER TABLE `d`.`t` ADD a TIMESTAMP NOT NULL
             "]],
         );
+
         check(
             Timestamps::Automatic,
             Some("CREATE TABLE t (id INT, x TIMESTAMP NULL)"),

@@ -100,6 +100,7 @@ impl<'a> Editor<'a> {
             if text.is_empty() {
                 continue;
             }
+
             if let Some(last) = last.replace(at) {
                 let is_edited =
                     last + 1 != at || [last, at].iter().any(|at| self.replaced.contains_key(at));
@@ -110,8 +111,10 @@ impl<'a> Editor<'a> {
                     gap => gap,
                 });
             }
+
             out.push_str(text);
         }
+
         out
     }
 
@@ -151,6 +154,7 @@ impl<'a> Editor<'a> {
         let Some([before, token]) = self.source.lexed.tokens.get(at.saturating_sub(1)..=at) else {
             return "";
         };
+
         let gap = self.source.text.get(before.span.end..token.span.start).unwrap_or_default();
         let has_marks = before.comment != token.comment
             || ["/*!", "/*M!", "/*T!"].iter().any(|it| gap.contains(it));

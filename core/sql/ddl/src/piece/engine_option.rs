@@ -31,6 +31,7 @@ pub fn is_not_transactional(engine: &str) -> bool {
         "FEDERATED",
         "Columnstore",
     ];
+
     NOT_TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine))
 }
 
@@ -65,6 +66,7 @@ pub fn named_engines(statement: &Statement) -> Vec<String> {
             }
             _ => None,
         };
+
     options(statement).into_iter().filter_map(engine).collect()
 }
 
@@ -74,10 +76,12 @@ fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
     if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
         return Vec::new();
     }
+
     let mut options = Vec::new();
     let mut depth = 0_u32;
     let mut is_partitioned = false;
     let mut is_column = false;
+
     let source = &statement.source;
     let tokens = &source.lexed.tokens;
     for (at, token) in tokens.iter().enumerate() {
@@ -86,15 +90,19 @@ fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
             TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
             _ => {}
         }
+
         is_partitioned |= depth == 0 && is_word(source, token, "PARTITION");
+
         // Inside parentheses, `ENGINE` is a column name unless it is in a partition definition.
         if !is_column && (depth == 0 || is_partitioned) {
             options.extend(option_value(tokens, at).map(|value| (token, value, depth)));
         }
+
         // After a dot, a reserved word is a name.
         is_column = ["CHANGE", "COLUMN"].iter().any(|keyword| is_word(source, token, keyword))
             && tokens[..at].last().is_some_and(|previous| previous.kind != TokenKind::Symbol('.'));
     }
+
     options
 }
 
@@ -103,15 +111,18 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     let source = &statement.source;
     let mut edits = Vec::new();
     let mut is_replaced = false;
+
     for (token, value, depth) in options(statement) {
         if matches!(value.kind, TokenKind::Symbol(_)) {
             continue;
         }
+
         let text = word(source, value);
         if is_word(source, token, "ENGINE") && REPLACED.contains(&text.as_str()) {
             edits.push((value.span, "InnoDB".to_owned()));
             is_replaced = true;
         }
+
         // Options of MyISAM and Aria. They are overwritten instead of removed, so that no comma is
         // left dangling.
         let is_theirs = match word(source, token).as_str() {
@@ -123,9 +134,11 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
             edits.push((Span { start: token.span.start, end: value.span.end }, NOTHING.to_owned()));
         }
     }
+
     if !is_replaced {
         return Vec::new();
     }
+
     edits.extend(key_of_automatic_column(source));
     edits.sort_by_key(|(span, _)| span.start);
     edits
@@ -143,6 +156,7 @@ fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
     if table.indexes.iter().any(is_first) {
         return None;
     }
+
     let end = end_of_definitions(source)?;
     Some((Span { start: end, end }, format!(", KEY ({})", quote_identifier(&column.name))))
 }
@@ -158,6 +172,7 @@ fn end_of_definitions(source: &TokenizedText) -> Option<usize> {
             _ => {}
         }
     }
+
     None
 }
 

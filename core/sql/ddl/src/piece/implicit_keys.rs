@@ -36,6 +36,7 @@ impl Table {
                 if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
             variants.splice(position..position, implicit);
         }
+
         variants
     }
 
@@ -80,6 +81,7 @@ impl Piece {
             flavor: self.statement.source.context.flavor,
             schema: None,
         };
+
         before.altered_with_keys(&changes, setting).ok().filter(|_| !changes.is_empty())
     }
 }

@@ -88,11 +88,13 @@ impl Piece {
         if matches!(statement.body, Body::Database(_) | Body::Head) {
             return Vec::new();
         }
+
         let source = &statement.source;
         let is_table = |name: Span| {
             let next = statement.tables.partition_point(|t| t.span.end < name.end);
             statement.tables.get(next).is_some_and(|t| t.span.start <= name.start)
         };
+
         let names = source
             .lexed
             .tokens
@@ -109,10 +111,12 @@ impl TokenizedText {
         if token.kind != TokenKind::Word {
             return false;
         }
+
         let word = self.raw(token).to_ascii_uppercase();
         if WORDS.binary_search(&word.as_str()).is_err() {
             return false;
         }
+
         let tokens = &self.lexed.tokens;
         let before = at.checked_sub(1).and_then(|at| tokens.get(at));
         let after = tokens.get(at + 1);
@@ -127,6 +131,7 @@ impl TokenizedText {
                 words.iter().any(|word| self.raw(token).eq_ignore_ascii_case(word))
             })
         };
+
         match word {
             "ARRAY" => is(after, &[")"]) && !is(before, &["(", ","]),
             "EXTERNAL" => is(after, &["TABLE"]),

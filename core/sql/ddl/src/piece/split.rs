@@ -45,6 +45,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
     if statement.treatment() != Treatment::Ddl {
         return Ok(vec![Piece { statement: statement.clone() }]);
     }
+
     let names = qualify(statement, default_schema)?;
     let split = Split { statement, names, default_schema };
     let texts = match &statement.body {
@@ -67,6 +68,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
         Body::DropIndex { name, .. } => split.drop_index(name),
         Body::CreateIndex { .. } | Body::Head => vec![split.whole(&[])],
     };
+
     texts
         .iter()
         .map(|text| Ok(Piece { statement: parse(text, &statement.source.context)? }))
@@ -89,14 +91,17 @@ pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Er
 /// other statements.
 pub fn renames_together(texts: &[&str]) -> Option<String> {
     const RENAME: &str = "RENAME TABLE ";
+
     let (first, others) = texts.split_first()?;
     first.strip_prefix(RENAME)?;
+
     let mut all = (*first).to_owned();
     for text in others {
         let pair = text.strip_prefix(RENAME)?;
         all.push_str(", ");
         all.push_str(pair.strip_prefix(guard(true)).unwrap_or(pair));
     }
+
     Some(all)
 }
 
@@ -108,6 +113,7 @@ fn guard(if_exists: bool) -> &'static str {
 
 fn qualify(statement: &Statement, default_schema: &str) -> Result<Vec<TableName>, Error> {
     let own = |t: &TableRef| t.schema.clone().filter(|s| !s.is_empty());
+
     // The parent of a foreign key without a schema is in the child's schema.
     let child = statement.tables.first().and_then(own);
     statement
@@ -154,6 +160,7 @@ impl Piece {
         let Body::AlterTable(alter) = &self.statement.body else {
             return Ok(keeps(&self.event_kinds(before))?.then(|| self.clone()));
         };
+
         let clauses = what(alter);
         let mut kept: Vec<&AlterClause> = Vec::new();
         for run in names::runs(&clauses) {
@@ -161,9 +168,11 @@ impl Piece {
                 kept.extend(run);
             }
         }
+
         if kept.len() == clauses.len() {
             return Ok(Some(self.clone()));
         }
+
         Ok(self.with_clauses(&kept)?)
     }
 
@@ -179,6 +188,7 @@ impl Piece {
             default_schema: "",
         };
         let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };
+
         Ok(Some(Self { statement: parse(&text, &self.statement.source.context)? }))
     }
 }
@@ -197,6 +207,7 @@ impl Split<'_> {
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
+
         // SQL printed from a table definition has no default database, so the table's database is
         // used.
         let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
@@ -204,11 +215,13 @@ impl Split<'_> {
         edits.extend(
             self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())),
         );
+
         for (position, name) in self.statement.tables.iter().zip(&self.names) {
             if !more.iter().any(|(span, _)| *span == position.span) {
                 edits.push((position.span, name.to_string()));
             }
         }
+
         edits.sort_by_key(|(span, _)| (span.start, span.end));
         edits
     }
@@ -244,9 +257,11 @@ impl Split<'_> {
         if name.is_empty() {
             return Err(Error::NoSchema { name: "DATABASE".to_owned() });
         }
+
         let quoted = quote_identifier(&name);
         // ALTER DATABASE may omit the name. It is then inserted directly before the first option.
         let space = if database.name.is_none() { " " } else { "" };
+
         Ok(match self.statement.kind {
             StatementKind::DropDatabase => vec![format!("DROP DATABASE IF EXISTS {quoted}")],
             StatementKind::CreateDatabase if database.or_replace => {
@@ -268,16 +283,20 @@ impl Split<'_> {
         {
             edits.push((position.span, format!("IF NOT EXISTS {name}")));
         }
+
         let tokens = &self.statement.source.lexed.tokens;
+
         // Remove the START TRANSACTION that MySQL appends when it logs CREATE TABLE … SELECT.
         if let Some([first, .., last]) =
             create.start_transaction.clone().and_then(|run| tokens.get(run))
         {
             edits.push((Span { start: first.span.start, end: last.span.end }, String::new()));
         }
+
         if create.or_replace {
             edits.extend(self.or_replace());
         }
+
         let text = self.whole(&edits).trim_end().to_owned();
         match self.names.first() {
             Some(name) if create.or_replace => {
@@ -309,6 +328,7 @@ impl Split<'_> {
             clauses.sort_by_key(|clause| clause.run.start);
             clauses.dedup();
         }
+
         // Servers accept an ALTER without clauses and do nothing.
         self.alter_table_with(alter, &clauses)
     }
@@ -325,12 +345,14 @@ impl Split<'_> {
     fn alter_table_with(&self, alter: &AlterTable, clauses: &[&AlterClause]) -> Option<String> {
         let subject = self.names.first()?;
         clauses.first()?;
+
         let mut text = head(alter, subject);
         let edits = self.edits(&[]);
         for (at, clause) in clauses.iter().enumerate() {
             text.push_str(if at == 0 { " " } else { self.separator(clause) });
             text.push_str(&self.whole_clause(clause, &edits));
         }
+
         Some(text)
     }
 

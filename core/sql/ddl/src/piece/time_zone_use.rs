@@ -112,10 +112,12 @@ fn of_index(index: &Index) -> ZoneUse {
 /// Existing rows are filled with the new column's default.
 fn of_new_column(def: &ColumnDef) -> ZoneUse {
     const CLOCKS: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
+
     let default = def.column.default.as_deref().unwrap_or("NULL");
     let word =
         default.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
     let is_clock = CLOCKS.iter().any(|clock| clock.eq_ignore_ascii_case(word));
+
     let is_timestamp_literal =
         matches!(def.column.data_type, DataType::Timestamp { .. }) && def.column.default.is_some();
     if def.column.generated.is_some()
@@ -146,6 +148,7 @@ mod tests {
         ] {
             assert_eq!(of(sql), ZoneUse::Nothing, "{sql}");
         }
+
         for sql in [
             "ALTER TABLE t ADD a DATETIME DEFAULT NOW()",
             "ALTER TABLE t ADD a TIMESTAMP(3) DEFAULT current_timestamp(3)",
@@ -154,6 +157,7 @@ mod tests {
         ] {
             assert_eq!(of(sql), ZoneUse::Now, "{sql}");
         }
+
         for sql in [
             "ALTER TABLE t MODIFY a TIMESTAMP",
             "ALTER TABLE t ADD a TIMESTAMP DEFAULT '2020-01-01'",

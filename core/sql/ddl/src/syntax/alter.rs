@@ -175,12 +175,15 @@ impl Parser<'_> {
             ignore |= self.is_word(0, "IGNORE");
             self.at += 1;
         }
+
         if !self.take(&["TABLE"]) {
             return self.expected("TABLE");
         }
+
         let if_exists = self.if_exists();
         self.table(TableRole::Target)?;
         self.skip_lock_wait()?;
+
         let mut clauses = Vec::new();
         while !self.ended() && !self.is_symbol(0, ';') {
             if self.take_symbol(',') {
@@ -189,7 +192,9 @@ impl Parser<'_> {
                 }
                 continue;
             }
+
             let start = self.at;
+
             // `if_exists` and `if_not_exists` record their tokens in `guard`, even where their
             // result is unused.
             self.guard = None;
@@ -197,11 +202,13 @@ impl Parser<'_> {
             if self.at == start {
                 return self.expected("a clause of ALTER TABLE");
             }
+
             if change == Change::NotModelled {
                 self.not_modelled.push(start..self.at);
             }
             clauses.push(AlterClause { change, run: start..self.at, guard: self.guard.take() });
         }
+
         Ok(AlterTable { ignore, if_exists, clauses })
     }
 
@@ -209,6 +216,7 @@ impl Parser<'_> {
         if let Some(change) = self.partition_change()? {
             return Ok(Change::Partition(change));
         }
+
         let word = self.raw(0).to_ascii_uppercase();
         match word.as_str() {
             "ADD" => self.change_add(),
@@ -309,6 +317,7 @@ impl Parser<'_> {
         {
             options.push(self.table_option()?);
         }
+
         Ok(options)
     }
 
@@ -319,6 +328,7 @@ impl Parser<'_> {
         if self.take(&["AFTER"]) {
             return Ok(ColumnPosition::After(self.column_name()?));
         }
+
         Ok(ColumnPosition::Same)
     }
 
@@ -330,6 +340,7 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
+
         // In MySQL this TiDB keyword can be the name of a column.
         if self.is_word(0, "STATS_EXTENDED")
             && (self.is_word(1, "IF")
@@ -338,9 +349,11 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Change::Inert);
         }
+
         if self.at_constraint() {
             return Ok(Change::AddConstraint(self.constraint()?));
         }
+
         self.take(&["COLUMN"]);
         let if_not_exists = self.if_not_exists();
         if self.take_symbol('(') {
@@ -353,9 +366,11 @@ impl Parser<'_> {
                     break;
                 }
             }
+
             self.need_symbol(')', "`)` after the added columns")?;
             return Ok(Change::AddList { if_not_exists, elements });
         }
+
         let def = Box::new(self.column_def()?);
         Ok(Change::AddColumn { if_not_exists, def, position: self.column_position()? })
     }
@@ -365,6 +380,7 @@ impl Parser<'_> {
         if self.take(&["PRIMARY", "KEY"]) {
             return Ok(Change::DropPrimaryKey);
         }
+
         if self.take(&["FOREIGN", "KEY"]) {
             self.if_exists();
             return Ok(Change::DropForeignKey { name: self.column_name()? });
@@ -373,6 +389,7 @@ impl Parser<'_> {
             let if_exists = self.if_exists();
             return Ok(Change::DropIndex { name: self.column_name()?, if_exists });
         }
+
         if self.take(&["CHECK"]) {
             self.name()?;
             return Ok(Change::Check);
@@ -381,12 +398,14 @@ impl Parser<'_> {
             self.if_exists();
             return Ok(Change::DropConstraint { name: self.name()? });
         }
+
         if self.take(&["SYSTEM", "VERSIONING"])
             || (self.is_word(0, "PERIOD") && self.is_any(1, &["FOR", "IF"]))
         {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
+
         if self.is_word(0, "STATS_EXTENDED")
             && self.is_name(1)
             && !self.is_any(1, &["RESTRICT", "CASCADE"])
@@ -394,10 +413,12 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Change::Inert);
         }
+
         self.take(&["COLUMN"]);
         let if_exists = self.if_exists();
         let name = self.column_name()?;
         self.take_any(&["RESTRICT", "CASCADE"]);
+
         Ok(Change::DropColumn { name, if_exists })
     }
 
@@ -412,12 +433,15 @@ impl Parser<'_> {
             }
             return Ok(Change::IndexVisibility { name, visible });
         }
+
         if self.is_any(0, &["CHECK", "CONSTRAINT"]) {
             self.skip_item()?;
             return Ok(Change::Check);
         }
+
         self.take(&["COLUMN"]);
         self.if_exists();
+
         let column = self.column_name()?;
         if self.take(&["SET", "DEFAULT"]) {
             return Ok(Change::SetDefault { column, value: Some(self.value()?) });
@@ -425,12 +449,14 @@ impl Parser<'_> {
         if self.take(&["DROP", "DEFAULT"]) {
             return Ok(Change::SetDefault { column, value: None });
         }
+
         if self.take(&["SET"]) {
             let visible = self.is_word(0, "VISIBLE");
             if self.take_any(&["VISIBLE", "INVISIBLE"]) {
                 return Ok(Change::SetVisibility { column, visible });
             }
         }
+
         self.expected("SET DEFAULT, DROP DEFAULT or SET VISIBLE")
     }
 
@@ -444,6 +470,7 @@ impl Parser<'_> {
             }
             return Ok(Change::RenameColumn { from, to: self.column_name()? });
         }
+
         if self.is_any(0, &["INDEX", "KEY"]) && !self.at_end_after(1) {
             self.at += 1;
             self.if_exists();
@@ -453,9 +480,11 @@ impl Parser<'_> {
             }
             return Ok(Change::RenameIndex { from, to: self.name()? });
         }
+
         if !self.take_any(&["TO", "AS"]) {
             self.take_symbol('=');
         }
+
         Ok(Change::RenameTable { to: self.table(TableRole::RenameTo)? })
     }
 
@@ -472,6 +501,7 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
+
         if self.take(&["PARTITION"]) {
             self.name()?;
             if !self.take(&["TO", "TABLE"]) {
@@ -480,9 +510,11 @@ impl Parser<'_> {
             self.table(TableRole::ExchangePartner)?;
             return Ok(Change::NotModelled);
         }
+
         if !self.take(&["TO"]) || !self.take_charset_words() {
             return self.expected("TO CHARACTER SET");
         }
+
         self.take_symbol('=');
         let charset = if self.take(&["DEFAULT"]) { None } else { Some(self.charset_name()?) };
         let collation = if self.take(&["COLLATE"]) {
@@ -491,6 +523,7 @@ impl Parser<'_> {
         } else {
             None
         };
+
         Ok(Change::ConvertCharset { charset, collation })
     }
 }

@@ -123,25 +123,30 @@ impl Parser<'_> {
             type_run: self.at..self.at,
             attribute_runs: Vec::new(),
         };
+
         self.data_type(&mut def)?;
         def.type_run.end = self.at;
         if let Some(token) = self.source.lexed.tokens.get(self.at - 1) {
             def.type_end = token.span;
         }
+
         while !self.at_item_end() && !self.is_any(0, &["FIRST", "AFTER"]) && !self.at_partitioning()
         {
             let start = self.at;
             self.attribute(&mut def)?;
             def.attribute_runs.push(start..self.at);
         }
+
         if def.column.data_type == DataType::Year {
             def.column.unsigned = false;
             def.column.zerofill = false;
         }
+
         if def.primary && self.source.context.flavor == Flavor::MariaDb {
             // MariaDB creates one index for `UNIQUE PRIMARY KEY`; MySQL creates two.
             def.unique = false;
         }
+
         // AUTO_INCREMENT and PRIMARY KEY imply NOT NULL, whatever the order of the attributes.
         def.column.nullable &= !def.column.auto_increment && !def.primary;
         if def.column.nullable
@@ -150,6 +155,7 @@ impl Parser<'_> {
             def.column.default = None;
             def.default_null = true;
         }
+
         Ok(def)
     }
 
@@ -232,6 +238,7 @@ impl Parser<'_> {
             let is_json =
                 self.is_word(2, "JSON_VALID") && def.column.data_type == DataType::LongText;
             self.check()?;
+
             // MariaDB shows a JSON column as LONGTEXT with exactly `CHECK (json_valid(name))`,
             // which has seven tokens.
             def.checks = def.checks.max(if is_json && self.at == start + 7 {
@@ -258,6 +265,7 @@ impl Parser<'_> {
             self.skip_one()?;
             self.not_modelled.push(start..self.at);
         }
+
         Ok(())
     }
 
@@ -270,6 +278,7 @@ impl Parser<'_> {
     pub(crate) fn value(&mut self) -> Result<String, Error> {
         let start = self.at;
         self.skip_one()?;
+
         loop {
             let previous = self.source.lexed.tokens.get(self.at.saturating_sub(1)).map(|t| t.kind);
             let after_operator = matches!(previous, Some(TokenKind::Symbol(c)) if c != ')');
@@ -279,9 +288,12 @@ impl Parser<'_> {
             {
                 break;
             }
+
             self.skip_one()?;
         }
+
         self.note_sequences(start);
+
         Ok(self.source.portable_slice(start..self.at))
     }
 
@@ -309,15 +321,18 @@ impl Parser<'_> {
             def.column.generated = Some(Generated { expression, stored: true });
             return Ok(());
         }
+
         if self.take(&["IDENTITY"]) {
             def.column.auto_increment = true;
             return Ok(());
         }
+
         let inner = self.skip_group()?;
         let expression = self.source.portable_slice(inner);
         let stored = self.take_any(&["STORED", "PERSISTENT"]);
         self.take(&["VIRTUAL"]);
         def.column.generated = Some(Generated { expression, stored });
+
         Ok(())
     }
 
@@ -328,9 +343,11 @@ impl Parser<'_> {
             self.if_not_exists();
             name = Some(self.name()?);
         }
+
         if !self.take(&["CHECK"]) {
             return self.expected("CHECK");
         }
+
         self.skip_group()?;
         let _ = self.take(&["NOT", "ENFORCED"]) || self.take(&["ENFORCED"]);
         Ok(name)

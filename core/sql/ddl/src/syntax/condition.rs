@@ -26,15 +26,18 @@ impl Condition {
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         const ONE: &str = "one SQL expression";
         const CLOSED: &str = "one SQL expression with matching parentheses and quotes";
+
         let context = ParseContext { tidb_comments: false, ..ParseContext::default() };
         if !lex(text, &context).map_err(|_| CLOSED)?.comments.is_empty() {
             return Err("an SQL expression without version comments");
         }
+
         let text = without_comments(text, &context).map_err(|_| CLOSED)?;
         let mut sql = String::new();
         let mut copied = 0;
         let mut depth = 0_usize;
         let mut previous = "";
+
         for token in lex(&text, &context).map_err(|_| CLOSED)?.tokens {
             let raw = &text[token.span.start..token.span.end];
             match token.kind {
@@ -54,8 +57,10 @@ impl Condition {
                 | TokenKind::QuotedName
                 | TokenKind::Number => {}
             }
+
             previous = raw;
         }
+
         sql.push_str(&text[copied..]);
         match depth {
             _ if sql.is_empty() => Err(ONE),

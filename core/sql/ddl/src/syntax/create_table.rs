@@ -60,12 +60,14 @@ impl Parser<'_> {
             if_not_exists: self.if_not_exists(),
             ..CreateTable::default()
         };
+
         self.table(TableRole::Target)?;
         if self.take(&["LIKE"]) {
             create.like = Some(self.table(TableRole::LikeSource)?);
             self.like_options(&mut create)?;
             return Ok(create);
         }
+
         if self.is_symbol(0, '(') && self.is_word(1, "LIKE") && self.is_name(2) {
             self.at += 2;
             create.like = Some(self.table(TableRole::LikeSource)?);
@@ -73,6 +75,7 @@ impl Parser<'_> {
             self.like_options(&mut create)?;
             return Ok(create);
         }
+
         if self.is_symbol(0, '(') && !self.at_query(1) {
             self.at += 1;
             loop {
@@ -83,9 +86,12 @@ impl Parser<'_> {
                     break;
                 }
             }
+
             self.need_symbol(')', "`,` or `)` in the table's definition")?;
         }
+
         self.create_tail(&mut create)?;
+
         Ok(create)
     }
 
@@ -106,10 +112,12 @@ impl Parser<'_> {
         if self.is_symbol(0, '(') && self.is_word(1, "PARTITION") && self.is_word(2, "BY") {
             return true;
         }
+
         let mut ahead = ahead;
         while self.is_symbol(ahead, '(') {
             ahead += 1;
         }
+
         self.is_any(ahead, &["SELECT", "WITH", "VALUES", "TABLE"])
             && !(self.is_any(ahead, &["WITH"]) && self.is_any(ahead + 1, &["SYSTEM"]))
     }
@@ -129,6 +137,7 @@ impl Parser<'_> {
             if self.take_symbol(',') {
                 continue;
             }
+
             if self.take(&["START", "TRANSACTION"]) {
                 create.start_transaction = Some(start..self.at);
             } else if self.is_any(0, &["IGNORE", "REPLACE", "AS"]) || self.at_query(0) {
@@ -149,7 +158,9 @@ impl Parser<'_> {
                 }
             }
         }
+
         create.tail = tail.join(" ");
+
         Ok(())
     }
 
@@ -175,6 +186,7 @@ impl Parser<'_> {
             self.take_symbol('=');
             return Ok(TableOption::Charset(self.charset_name()?));
         }
+
         if self.take(&["COLLATE"]) {
             self.take_symbol('=');
             return Ok(TableOption::Collation(self.charset_name()?));
@@ -182,6 +194,7 @@ impl Parser<'_> {
         if has_default {
             return self.expected("a charset or a collation");
         }
+
         if self.take_any(&["ENGINE", "TYPE"]) {
             self.take_symbol('=');
             return Ok(TableOption::Engine(self.name_or_text()?));
@@ -190,13 +203,16 @@ impl Parser<'_> {
             self.take_symbol('=');
             return Ok(TableOption::Comment(self.text()?));
         }
+
         if self.take(&["AUTO_INCREMENT"]) {
             self.take_symbol('=');
             self.take_symbol('+');
             self.skip_one()?;
             return Ok(TableOption::AutoIncrement);
         }
+
         self.other_option()?;
+
         Ok(TableOption::Other(start..self.at))
     }
 
@@ -207,19 +223,23 @@ impl Parser<'_> {
         {
             return Ok(());
         }
+
         if self.take(&["STORAGE"]) {
             return self.skip_one();
         }
         if !self.is_name(0) {
             return self.expected("a table option");
         }
+
         if !two_words.iter().any(|words| self.take(words)) {
             self.at += 1;
         }
+
         self.take_symbol('=');
         if self.take_symbol('-') || self.take_symbol('+') || self.take_symbol('@') {
             return self.skip_one();
         }
+
         // TTL = `col` + INTERVAL 1 DAY and the like: an option's value may contain operators.
         self.skip_one()?;
         while self.is_symbol(0, '+') {
@@ -229,6 +249,7 @@ impl Parser<'_> {
             }
             self.skip_one()?;
         }
+
         Ok(())
     }
 }

@@ -115,9 +115,11 @@ pub fn of_view(
     while !parser.take(&["FROM"]) {
         parser.skip_one().ok()?;
     }
+
     effects.extend(
         parser.table_references(schema)?.into_iter().map(|it| Effect::Write(it.table, operation)),
     );
+
     Some(effects)
 }
 
@@ -131,10 +133,12 @@ impl Statement {
             // missed it.
             return parser.effects(schema).filter(|effects| !effects.is_empty());
         }
+
         // Skip the column definitions of CREATE TABLE … SELECT; only its query can call a routine.
         while !parser.ended() && !parser.is_any(0, &["SELECT", "VALUES"]) {
             parser.at += 1;
         }
+
         parser.effects(schema)
     }
 
@@ -145,6 +149,7 @@ impl Statement {
         let named = |role| {
             self.tables.iter().filter(move |it| it.role == role).map(|it| it.qualified(schema))
         };
+
         match self.kind {
             StatementKind::RenameTable => {
                 named(TableRole::RenameFrom).map(Removed::Table).collect()
@@ -187,6 +192,7 @@ impl Parser<'_> {
             let mut write = |tables: &[TableName], operation| {
                 effects.extend(tables.iter().map(|table| Effect::Write(table.clone(), operation)));
             };
+
             // ON DUPLICATE KEY UPDATE updates the table of the preceding INSERT.
             if self.take(&["KEY", "UPDATE"]) {
                 write(inserted.as_slice(), Operation::Update);
@@ -221,6 +227,7 @@ impl Parser<'_> {
                 self.at += 1;
             }
         }
+
         Some(effects)
     }
 
@@ -269,10 +276,12 @@ impl Parser<'_> {
     fn updated_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         let may_be_lock = self.follows(&["FOR"]);
         self.skip_verb();
+
         let references = self.table_references(schema)?;
         if !self.take(&["SET"]) {
             return may_be_lock.then(Vec::new);
         }
+
         let mut qualifiers = Vec::new();
         loop {
             qualifiers.push(self.dotted_name().into_iter().nth_back(1));
@@ -288,15 +297,18 @@ impl Parser<'_> {
     fn deleted_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         self.skip_verb();
         while self.take_any(&["QUICK", "LOW_PRIORITY", "IGNORE"]) {}
+
         let has_from = self.take(&["FROM"]);
         let start = self.at;
         let mut targets = vec![self.dotted_name().pop()];
         while self.take_symbol(',') {
             targets.push(self.dotted_name().pop());
         }
+
         if self.take_any(&["FROM", "USING"]) {
             return written(&self.table_references(schema)?, &targets);
         }
+
         self.at = start;
         Some(vec![self.qualified_name(schema).filter(|_| has_from)?])
     }
@@ -315,6 +327,7 @@ impl Parser<'_> {
         let mut references = Vec::new();
         let mut depth = 0_usize;
         let mut expects_table = true;
+
         while !self.ended() && !self.is_symbol(0, ';') && !self.is_any(0, &AFTER_TABLES) {
             if self.is_symbol(0, ')') {
                 let Some(outer) = depth.checked_sub(1) else { break };
@@ -344,6 +357,7 @@ impl Parser<'_> {
                 self.skip_one().ok()?;
             }
         }
+
         (depth == 0).then_some(references)
     }
 }
@@ -356,8 +370,10 @@ fn written(references: &[Reference], names: &[Option<String>]) -> Option<Vec<Tab
                 || it.eq_ignore_ascii_case(&reference.table.table)
         })
     };
+
     let are_known = names.iter().all(|name| references.iter().any(|it| is_named(it, name)));
     let written =
         references.iter().filter(|it| !are_known || names.iter().any(|name| is_named(it, name)));
+
     (!references.is_empty()).then(|| written.map(|it| it.table.clone()).collect())
 }

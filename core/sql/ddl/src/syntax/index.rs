@@ -52,6 +52,7 @@ impl Parser<'_> {
         if next_is(0, &["CONSTRAINT", "UNIQUE", "INDEX", "KEY", "FULLTEXT", "SPATIAL", "CHECK"]) {
             return true;
         }
+
         (next_is(0, &["VECTOR", "COLUMNAR"]) && next_is(1, &["INDEX", "KEY"]))
             || (next_is(0, &["PERIOD"]) && next_is(1, &["FOR"]))
             || (next_is(0, &["LIKE"]) && self.is_name(1))
@@ -65,26 +66,32 @@ impl Parser<'_> {
                 symbol = Some(self.column_name()?);
             }
         }
+
         if self.take(&["PRIMARY", "KEY"]) {
             let mut def = self.index_rest(IndexKind::Primary)?;
             def.index.name = "PRIMARY".to_owned();
             return Ok(Constraint::Index(def));
         }
+
         if self.take(&["FOREIGN", "KEY"]) {
             let if_not_exists = self.if_not_exists();
             let own = if self.is_symbol(0, '(') { None } else { Some(self.name()?) };
             let columns = self.column_names()?;
+
             if !self.take(&["REFERENCES"]) {
                 return self.expected("REFERENCES");
             }
+
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             (key.columns, key.if_not_exists) = (columns, if_not_exists);
+
             // In `FOREIGN KEY k (a)` without a constraint name, `k` names the index, and in MariaDB
             // the constraint too.
             key.index_name = own.clone().filter(|_| symbol.is_none());
             key.name = symbol.or(own.filter(|_| self.source.context.flavor == Flavor::MariaDb));
             return Ok(Constraint::ForeignKey(key));
         }
+
         if self.take(&["UNIQUE"]) {
             self.take_any(&["INDEX", "KEY"]);
             let mut def = self.index_rest(IndexKind::Unique)?;
@@ -93,10 +100,12 @@ impl Parser<'_> {
             }
             return Ok(Constraint::Index(def));
         }
+
         if self.is_word(0, "CHECK") {
             self.check()?;
             return Ok(Constraint::Check { name: symbol });
         }
+
         let kind = match () {
             () if self.take(&["FULLTEXT"]) => IndexKind::Fulltext,
             () if self.take(&["SPATIAL"]) => IndexKind::Spatial,
@@ -105,13 +114,16 @@ impl Parser<'_> {
                 let start = self.at;
                 let period = self.is_word(0, "PERIOD");
                 self.skip_item()?;
+
                 if period {
                     // PERIOD FOR changes the columns that it names.
                     self.not_modelled.push(start..self.at);
                 }
+
                 return Ok(Constraint::Other);
             }
         };
+
         self.take_any(&["INDEX", "KEY"]);
         Ok(Constraint::Index(self.index_rest(kind)?))
     }
@@ -120,6 +132,7 @@ impl Parser<'_> {
     fn index_rest(&mut self, kind: IndexKind) -> Result<IndexDef, Error> {
         let if_not_exists = self.if_not_exists();
         let mut name = String::new();
+
         // TYPE is not reserved: it is the index name in `KEY type (a)`, but a keyword in
         // `KEY TYPE BTREE (a)`.
         let at_type = self.is_any(0, &["USING", "TYPE"])
@@ -128,9 +141,11 @@ impl Parser<'_> {
         if !self.is_symbol(0, '(') && !at_type {
             name = self.column_name()?;
         }
+
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;
         }
+
         Ok(IndexDef { if_not_exists, ..self.index_body(name, kind)? })
     }
 
@@ -139,6 +154,7 @@ impl Parser<'_> {
         let parts = self.index_parts()?;
         let mut invisible = false;
         let mut implicit = false;
+
         while !self.at_item_end() && !self.at_partitioning() {
             if self.take(&["NOT", "IGNORED"]) || self.take(&["VISIBLE"]) {
                 invisible = false;
@@ -153,6 +169,7 @@ impl Parser<'_> {
                 self.skip_one()?;
             }
         }
+
         Ok(IndexDef {
             index: Index { name, kind, parts, invisible, implicit },
             if_not_exists: false,
@@ -169,16 +186,21 @@ impl Parser<'_> {
             } else {
                 IndexOn::Column(self.column_name()?)
             };
+
             let prefix = self.length()?.filter(|&n| n > 0);
             self.take(&["ASC"]);
+
             let descending = self.take(&["DESC"]);
             self.take(&["WITHOUT", "OVERLAPS"]);
             parts.push(IndexPart { on, prefix, descending });
+
             if !self.take_symbol(',') {
                 break;
             }
         }
+
         self.need_symbol(')', "`)` after the key parts")?;
+
         Ok(parts)
     }
 
@@ -193,7 +215,9 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.need_symbol(')', "`)` after column names")?;
+
         Ok(names)
     }
 
@@ -203,6 +227,7 @@ impl Parser<'_> {
         let parent_columns = if self.is_symbol(0, '(') { self.column_names()? } else { Vec::new() };
         let mut on_delete = ReferentialAction::default();
         let mut on_update = ReferentialAction::default();
+
         loop {
             if self.take(&["MATCH"]) {
                 self.skip_one()?;
@@ -214,11 +239,13 @@ impl Parser<'_> {
                 break;
             }
         }
+
         let (parent_schema, parent_table) =
             self.tables.get(table).map(|t| (t.schema.clone(), t.table.clone())).unwrap_or_default();
         let name = None;
         let index_name = None;
         let columns = Vec::new();
+
         Ok(ForeignKey {
             name,
             index_name,

@@ -52,6 +52,7 @@ impl ParseContext {
         if major > 99 || minor > 99 || patch > 99 {
             return None;
         }
+
         Some(major * 10_000 + minor * 100 + patch)
     }
 }
@@ -120,6 +121,7 @@ pub fn without_comments(sql: &str, context: &ParseContext) -> Result<String, Err
     let tokens = lex(sql, &ParseContext { tidb_comments: false, ..*context })?.tokens;
     let mut out = String::with_capacity(sql.len());
     let mut previous: Option<Token> = None;
+
     for token in tokens {
         if let Some(previous) = previous.replace(token) {
             let gap = sql.get(previous.span.end..token.span.start).unwrap_or_default();
@@ -129,6 +131,7 @@ pub fn without_comments(sql: &str, context: &ParseContext) -> Result<String, Err
         }
         out.push_str(sql.get(token.span.start..token.span.end).unwrap_or_default());
     }
+
     Ok(out)
 }
 
@@ -207,6 +210,7 @@ impl Lexer<'_> {
                 }
             }
         }
+
         match self.open.and_then(|c| self.out.comments.get(c as usize)) {
             Some(comment) => {
                 Err(Error::Unterminated { what: "an executable comment", at: comment.open.start })
@@ -250,21 +254,25 @@ impl Lexer<'_> {
             .tokens
             .last()
             .is_some_and(|t| t.kind == TokenKind::Symbol('.') && t.span.end == start);
+
         if self.byte(0) != Some(b'.') {
             self.skip_word();
             let word = &self.bytes[start..self.at];
+
             // The number ends with its exponent: `1e1ENGINE` is two tokens.
             if let Some(len) = exponent_form_len(word).filter(|_| !after_dot) {
                 self.at = start + len;
                 self.push(TokenKind::Number, start);
                 return;
             }
+
             let all_digits = word.iter().all(u8::is_ascii_digit);
             let prefixed = |p: &[u8], ok: fn(&u8) -> bool| {
                 word.len() > 2 && word.starts_with(p) && word.iter().skip(2).all(ok)
             };
             let number = prefixed(b"0x", u8::is_ascii_hexdigit)
                 || prefixed(b"0b", |b| matches!(b, b'0' | b'1'));
+
             // `1e+5`: the sign is not part of the word.
             let cut_exponent = word.len() > 1
                 && matches!(word.last(), Some(b'e' | b'E'))
@@ -275,18 +283,22 @@ impl Lexer<'_> {
                 self.push(TokenKind::Word, start);
                 return;
             }
+
             if cut_exponent {
                 self.at += 1;
                 self.skip_digits();
             }
+
             if !all_digits {
                 self.push(TokenKind::Number, start);
                 return;
             }
         }
+
         if self.byte(0) == Some(b'.') {
             self.at += 1;
             self.skip_digits();
+
             let sign = usize::from(matches!(self.byte(1), Some(b'+' | b'-')));
             if matches!(self.byte(0), Some(b'e' | b'E'))
                 && self.byte(1 + sign).is_some_and(|b| b.is_ascii_digit())
@@ -295,6 +307,7 @@ impl Lexer<'_> {
                 self.skip_digits();
             }
         }
+
         self.push(TokenKind::Number, start);
     }
 
@@ -317,8 +330,10 @@ impl Lexer<'_> {
                 [] => return Err(Error::Unterminated { what: "a quoted name", at: start }),
             }
         }
+
         self.at += 1;
         self.push(TokenKind::Symbol('['), start);
+
         Ok(())
     }
 
@@ -334,6 +349,7 @@ impl Lexer<'_> {
         let start = self.at;
         let escapes = !self.context.sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
         self.at += 1;
+
         while let Some(b) = self.byte(0) {
             self.at += 1;
             if b == b'\\' && escapes {
@@ -347,12 +363,14 @@ impl Lexer<'_> {
                 }
             }
         }
+
         Err(Error::Unterminated { what: "a string", at: start })
     }
 
     fn quoted_name(&mut self, quote: u8) -> Result<(), Error> {
         let start = self.at;
         self.at += 1;
+
         while let Some(b) = self.byte(0) {
             self.at += 1;
             if b == quote {
@@ -364,6 +382,7 @@ impl Lexer<'_> {
                 }
             }
         }
+
         Err(Error::Unterminated { what: "a quoted name", at: start })
     }
 
@@ -372,12 +391,15 @@ impl Lexer<'_> {
         let (mark, active) = self.executable_mark();
         if active {
             self.at += mark;
+
             // Executable comments do not nest: the first `*/` closes all of them.
             if self.open.is_some() {
                 return Ok(());
             }
+
             let first_token = self.out.tokens.len();
             self.open = Some(self.out.comments.len() as u32);
+
             let open = Span { start, end: self.at };
             self.out.comments.push(Comment {
                 open,
@@ -385,12 +407,15 @@ impl Lexer<'_> {
                 first_token,
                 end_token: first_token,
             });
+
             return Ok(());
         }
+
         // An executable comment that is skipped may contain one level of comments; a plain one may
         // not.
         let nests = mark > 0;
         self.at += 2;
+
         let mut depth = 1;
         while depth > 0 {
             match (self.byte(0), self.byte(1)) {
@@ -406,6 +431,7 @@ impl Lexer<'_> {
                 (None, _) => return Err(Error::Unterminated { what: "a comment", at: start }),
             }
         }
+
         Ok(())
     }
 
@@ -419,12 +445,14 @@ impl Lexer<'_> {
             let len = features.iter().take_while(|b| is_word_byte(**b) || **b == b',').count();
             return (if features.get(len) == Some(&b']') { len + 6 } else { 4 }, true);
         }
+
         let may_be_mariadb = mariadb || self.context.version.is_none();
         let mark = match rest {
             [_, _, b'M', b'!', ..] if may_be_mariadb => 4,
             [_, _, b'!', ..] => 3,
             _ => return (0, false),
         };
+
         // MySQL reads a sixth digit since 8.0.34, and only before whitespace.
         let may_have_six = may_be_mariadb
             || (self.context.version >= Some(80_034)
@@ -437,6 +465,7 @@ impl Lexer<'_> {
         if digits < 5 {
             return (mark, true);
         }
+
         let number =
             rest[mark..mark + digits].iter().fold(0u32, |n, b| n * 10 + u32::from(b - b'0'));
         let active = match self.context.version {
@@ -446,12 +475,14 @@ impl Lexer<'_> {
             Some(_) if mariadb && mark == 3 && (50_700..=99_999).contains(&number) => false,
             Some(version) => number <= version,
         };
+
         (mark + digits, active)
     }
 
     fn close_comment(&mut self) {
         let start = self.at;
         self.at += 2;
+
         let end_token = self.out.tokens.len();
         if let Some(comment) = self.open.take().and_then(|c| self.out.comments.get_mut(c as usize))
         {
@@ -489,6 +520,7 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
     if sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) {
         return raw.replace('\\', r"\\");
     }
+
     let mut out = String::with_capacity(raw.len());
     let mut chars = raw.chars();
     while let Some(c) = chars.next() {
@@ -496,6 +528,7 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
         out.push(escaped.filter(|quote| raw.ends_with(*quote)).unwrap_or(c));
         out.extend(escaped);
     }
+
     out
 }
 
@@ -522,6 +555,7 @@ pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
             at = span.end;
         }
     }
+
     out + &printed[at..]
 }
 
@@ -534,6 +568,7 @@ pub(crate) fn is_plain_word(name: &str) -> bool {
 pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
     let raw = raw.strip_prefix(['n', 'N']).unwrap_or(raw);
     let Some(quote) = raw.chars().next().filter(|_| raw.len() >= 2) else { return String::new() };
+
     let escapes = !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
     let mut out = String::with_capacity(raw.len());
     let mut chars = raw[1..raw.len() - 1].chars();
@@ -558,6 +593,7 @@ pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
             out.push(c);
         }
     }
+
     out
 }
 

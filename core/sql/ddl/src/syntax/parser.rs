@@ -47,6 +47,7 @@ impl TokenizedText {
             })
             .map(|it| (it.span, requoted(self.raw(it), it.kind, self.context.sql_mode)))
             .collect();
+
         self.slice_with(run, &edits)
     }
 
@@ -57,11 +58,13 @@ impl TokenizedText {
         let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
             return String::new();
         };
+
         let mut start = first.span.start;
         let mut end = last.span.end;
         let mut cut = false;
         let one_comment =
             first.comment.is_some() && tokens.iter().all(|t| t.comment == first.comment);
+
         for comment in self
             .lexed
             .comments
@@ -75,6 +78,7 @@ impl TokenizedText {
                 cut = true;
             }
         }
+
         if cut && !one_comment {
             self.joined(tokens, edits)
         } else {
@@ -93,6 +97,7 @@ impl TokenizedText {
             out.push_str(text);
             at = position.end;
         }
+
         out.push_str(self.text.get(at..span.end).unwrap_or_default());
         out
     }
@@ -107,6 +112,7 @@ impl TokenizedText {
                 None => words.push(self.raw(token)),
             }
         }
+
         words.join(" ")
     }
 }
@@ -227,6 +233,7 @@ impl<'a> Parser<'a> {
             self.at += 1;
             name = self.name()?;
         }
+
         Ok(name)
     }
 
@@ -239,6 +246,7 @@ impl<'a> Parser<'a> {
             self.at = start;
             return self.expected("the name of a charset or collation");
         }
+
         Ok(name.to_ascii_lowercase())
     }
 
@@ -260,14 +268,17 @@ impl<'a> Parser<'a> {
         if self.is_word(0, "_utf8mb4") || (self.raw(0).starts_with('_') && self.is_text(1)) {
             self.at += 1;
         }
+
         if !self.is_text(0) {
             return self.expected("a string");
         }
+
         let mut out = String::new();
         while self.is_text(0) {
             out.push_str(&unquote_text(self.raw(0), self.source.context.sql_mode));
             self.at += 1;
         }
+
         Ok(out)
     }
 
@@ -278,6 +289,7 @@ impl<'a> Parser<'a> {
         {
             self.at += 1;
         }
+
         let raw = self.raw(0);
         let strip = |prefixes: [&str; 3]| prefixes.into_iter().find_map(|p| raw.strip_prefix(p));
         let (digits, radix, per_byte) = match (strip(["0x", "x'", "X'"]), strip(["0b", "b'", "B'"]))
@@ -290,12 +302,14 @@ impl<'a> Parser<'a> {
         {
             let digits: Vec<u32> =
                 digits.trim_end_matches('\'').chars().filter_map(|c| c.to_digit(radix)).collect();
+
             // Whole bytes are counted from the right.
             let bytes: Vec<u8> = digits
                 .rchunks(per_byte)
                 .rev()
                 .map(|d| d.iter().fold(0, |n, d| n * radix + d) as u8)
                 .collect();
+
             return match String::from_utf8(bytes) {
                 Ok(text) => {
                     self.at += 1;
@@ -304,6 +318,7 @@ impl<'a> Parser<'a> {
                 Err(_) => self.expected("a string in UTF-8"),
             };
         }
+
         self.text()
     }
 
@@ -336,6 +351,7 @@ impl<'a> Parser<'a> {
         if self.ended() || self.is_symbol(0, ')') {
             return self.expected("more of the statement");
         }
+
         self.at += 1;
         Ok(())
     }
@@ -344,6 +360,7 @@ impl<'a> Parser<'a> {
     pub(crate) fn skip_group(&mut self) -> Result<Range<usize>, Error> {
         let open = self.position();
         self.need_symbol('(', "`(`")?;
+
         let inner = self.at;
         let mut depth = 1usize;
         while let Some(token) = self.token(0) {
@@ -353,10 +370,12 @@ impl<'a> Parser<'a> {
                 TokenKind::Symbol(')') => depth -= 1,
                 _ => {}
             }
+
             if depth == 0 {
                 return Ok(inner..self.at - 1);
             }
         }
+
         Err(Error::Unterminated { what: "a parenthesis", at: open })
     }
 
@@ -392,15 +411,18 @@ impl<'a> Parser<'a> {
     pub(crate) fn table(&mut self, role: TableRole) -> Result<usize, Error> {
         let start = self.position();
         self.take_symbol('.');
+
         let mut schema = None;
         let mut table = self.name()?;
         if self.is_symbol(0, '.') {
             self.at += 1;
             schema = Some(std::mem::replace(&mut table, self.name()?));
         }
+
         let end =
             self.source.lexed.tokens.get(self.at.saturating_sub(1)).map_or(start, |t| t.span.end);
         self.tables.push(TableRef { role, schema, table, span: Span { start, end } });
+
         Ok(self.tables.len() - 1)
     }
 
@@ -427,6 +449,7 @@ impl<'a> Parser<'a> {
         if self.ended() {
             return Ok(());
         }
+
         if self.at > 0
             && self
                 .source
@@ -437,6 +460,7 @@ impl<'a> Parser<'a> {
         {
             return Err(Error::SecondStatement { at: self.position() });
         }
+
         self.expected("the end of the statement")
     }
 }

@@ -7,6 +7,7 @@ pub fn statements(text: &str) -> Vec<&str> {
     let mut begin = 0;
     let mut quote = None;
     let mut is_escaped = false;
+
     for (at, character) in text.char_indices() {
         match quote {
             Some(_) if is_escaped => is_escaped = false,
@@ -21,6 +22,7 @@ pub fn statements(text: &str) -> Vec<&str> {
             None => {}
         }
     }
+
     parts.push(&text[begin..]);
     parts.into_iter().map(str::trim).filter(|part| !part.is_empty()).collect()
 }

@@ -44,6 +44,7 @@ impl SqlMode {
                 _ => 0,
             };
         }
+
         Self(bits)
     }
 

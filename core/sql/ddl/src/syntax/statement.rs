@@ -269,6 +269,7 @@ impl Statement {
         if !parser.take(&["SELECT"]) {
             return None;
         }
+
         (0..self.source.lexed.tokens.len()).find_map(|at| {
             parser.at = at;
             parser.take(&["FROM"]).then(|| parser.table(TableRole::Target).ok())??;
@@ -283,6 +284,7 @@ impl Statement {
         if !parser.take(&["INSERT", "INTO"]) && !parser.take(&["DELETE", "FROM"]) {
             return None;
         }
+
         parser.table(TableRole::Target).ok()?;
         let name = parser.tables.pop()?;
         Some(dm_model::TableName::new(name.schema?, name.table))
@@ -316,9 +318,11 @@ pub fn parse(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
     if let Some(at) = Parser::new(&source).behind_set_statement() {
         source = TokenizedText::new(sql.get(at..).unwrap_or_default(), context)?;
     }
+
     let mut parser = Parser::new(&source);
     let (kind, body) = parser.statement()?;
     parser.finish()?;
+
     let Parser { tables, sequences, not_modelled, .. } = parser;
     let not_modelled = not_modelled
         .into_iter()
@@ -327,5 +331,6 @@ pub fn parse(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
             Some(Span { start: tokens.first()?.span.start, end: tokens.last()?.span.end })
         })
         .collect();
+
     Ok(Statement { kind, tables, sequences, body, not_modelled, source })
 }

@@ -57,14 +57,17 @@ impl Table {
         if changes.iter().any(|change| matches!(change, Change::NotModelled)) {
             return Err(Unknown);
         }
+
         let mut next = self.clone();
         let conversion = next.apply_charsets(changes, setting)?;
         let columns = columns::altered(self, &next, changes, conversion.as_ref(), setting.flavor)?;
         next.indexes = keys::kept_indexes(self, &columns, changes, setting.flavor)?;
         next.foreign_keys = keys::kept_foreign_keys(self, &columns, changes)?;
         next.columns = columns.into_iter().map(|slot| slot.column).collect();
+
         let key_changes = keys::add(&mut next, self, setting.name, changes)?;
         next.primary_key_is_not_null();
+
         for change in changes {
             next.checks = next.checks.max(Checks::of_change(change));
             match change {
@@ -75,6 +78,7 @@ impl Table {
                 _ => {}
             }
         }
+
         Ok((next, key_changes))
     }
 }

@@ -23,6 +23,7 @@ impl AutoIncrement {
         let mut options =
             options.split([' ', ';']).take_while(|word| !word.starts_with("COMMENT="));
         let next = options.find_map(|word| word.strip_prefix("AUTO_INCREMENT=")?.parse().ok());
+
         Some(Self { column, next: next.unwrap_or(1) })
     }
 

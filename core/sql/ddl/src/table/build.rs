@@ -43,12 +43,14 @@ impl Table {
         for option in &create.options {
             table.set_option(option);
         }
+
         for element in &create.elements {
             if let Element::Column(def) = element {
                 let column = table.resolve(def)?;
                 table.columns.push(column);
             }
         }
+
         Ok(table)
     }
 
@@ -66,6 +68,7 @@ impl Table {
                 Element::Constraint(Constraint::Check { .. } | Constraint::Other) => {}
             }
         }
+
         keys
     }
 
@@ -108,6 +111,7 @@ impl Table {
         if !column.data_type.has_charset() && def.text_length.is_none() {
             return Ok(column);
         }
+
         let own = column
             .charset
             .as_deref()
@@ -116,6 +120,7 @@ impl Table {
         if def.binary_collation && column.collation.is_none() {
             column.collation = Some(format!("{}_bin", charset.as_deref().ok_or(Unknown)?));
         }
+
         if let Some(n) = def.text_length {
             column.data_type = match charset.as_deref().and_then(max_bytes_per_char) {
                 Some(width) => DataType::text_for(u64::from(n) * u64::from(width)),
@@ -123,11 +128,13 @@ impl Table {
                 None => return Err(Unknown),
             };
         }
+
         if charset.as_deref() == Some("binary") {
             column.data_type = column.data_type.as_binary();
             column.charset = None;
             column.collation = None;
         }
+
         Ok(column)
     }
 

@@ -37,9 +37,11 @@ pub fn check_names(sql: &str) -> Vec<String> {
     else {
         return Vec::new();
     };
+
     let name = |element| {
         if let Element::Constraint(Constraint::Check { name }) = element { name } else { None }
     };
+
     create.elements.into_iter().filter_map(name).collect()
 }
 

@@ -26,12 +26,14 @@ impl Table {
                 format!("DROP INDEX {}", quote_identifier(&index.name))
             }
         }));
+
         clauses.extend(self.column_clauses(after)?);
         clauses
             .extend(after.indexes_not_in(self).map(|index| format!("ADD {}", print::index(index))));
         clauses.extend(
             after.foreign_keys_not_in(self).map(|key| format!("ADD {}", print::foreign_key(key))),
         );
+
         if let Some(charset) = after.default_charset()
             && (differ(self.default_charset(), Some(charset))
                 || differ(self.collation.as_deref(), after.collation.as_deref()))
@@ -40,10 +42,12 @@ impl Table {
                 after.collation.as_ref().map(|name| format!(" COLLATE={name}")).unwrap_or_default();
             clauses.push(format!("DEFAULT CHARSET={charset}{collation}"));
         }
+
         let comment = after.comment.as_deref().unwrap_or_default();
         if self.comment.as_deref().unwrap_or_default() != comment {
             clauses.push(format!("COMMENT={}", definition_literal(comment)));
         }
+
         Ok(clauses)
     }
 
@@ -55,11 +59,13 @@ impl Table {
         {
             return Err(AmbiguousColumns);
         }
+
         let dropped =
             self.columns.iter().rev().filter(|column| after.column(&column.name).is_none());
         let mut clauses: Vec<String> =
             dropped.map(|it| format!("DROP COLUMN {}", quote_identifier(&it.name))).collect();
         let mut position = "FIRST".to_owned();
+
         for at in 0..after.columns.len() {
             let column = after.written_out(at);
             match self.column(&column.name) {
@@ -69,6 +75,7 @@ impl Table {
             }
             position = format!("AFTER {}", quote_identifier(&column.name));
         }
+
         Ok(clauses)
     }
 
@@ -76,6 +83,7 @@ impl Table {
     pub fn written_out(&self, at: usize) -> Column {
         let charset = self.column_charset(at).map(str::to_owned);
         let collation = self.column_collation(at).map(str::to_owned);
+
         Column {
             charset,
             collation,
@@ -129,10 +137,12 @@ fn is_same_column(one: &Column, other: &Column) -> bool {
             column.comment.clone().unwrap_or_default(),
         )
     };
+
     // MariaDB shows a JSON column as such a text column.
     let is_json_shown = one.data_type == DataType::Json
         && other.data_type == DataType::LongText
         && other.collation.as_deref() == Some("utf8mb4_bin");
+
     (one.data_type == other.data_type || is_json_shown)
         && traits(one) == traits(other)
         && !differ(one.charset.as_deref(), other.charset.as_deref())
@@ -155,6 +165,7 @@ fn default(column: &Column) -> Option<String> {
             .replace("true", "1")
             .replace("false", "0"),
     };
+
     let has_fraction = value.contains('.') && !column.data_type.has_charset();
     Some(if has_fraction {
         value.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -193,14 +204,17 @@ mod tests {
              REFERENCES p (id)) CHARSET=latin1",
         ]
         .map(table);
+
         let name = TableName::new("s", "t");
         for (before, after) in
             tables.iter().flat_map(|one| tables.iter().map(move |other| (one, other)))
         {
             let clauses = before.clauses_to(after).unwrap();
             assert_eq!(clauses.is_empty(), before == after);
+
             let mut tracker = Tracker::new(true);
             tracker.put(name.clone(), before.clone());
+
             for piece in pieces(
                 &format!("ALTER TABLE t {}", clauses.join(", ")),
                 &ParseContext::default(),
@@ -210,6 +224,7 @@ mod tests {
             {
                 tracker.apply(&piece);
             }
+
             assert_eq!(
                 tracker.table(&name).map(|reached| reached.clauses_to(after)),
                 Some(Ok(Vec::new())),

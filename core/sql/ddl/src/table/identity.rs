@@ -64,6 +64,7 @@ impl Table {
     pub fn hash(&self) -> String {
         let mut digest = Sha256::new();
         digest.update(b"dm-ddl structure 1\n");
+
         // Exclude what depends on the DDL history, and so may differ from a definition read by SHOW
         // CREATE TABLE.
         let mut shown = Self { checks: super::Checks::None, ..self.clone() };

@@ -11,6 +11,7 @@ impl Index {
             prefix: None,
             descending: false,
         };
+
         Self {
             name: String::new(),
             kind,

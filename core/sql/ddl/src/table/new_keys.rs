@@ -51,6 +51,7 @@ impl<'a> NewKeys<'a> {
     ) -> Self {
         let number = |key: &ForeignKey| key.name_suffix(&table_name.table)?.parse::<u32>().ok();
         let last_number = before.iter().filter_map(number).max().unwrap_or(0);
+
         Self {
             n_old: table.indexes.len(),
             table,
@@ -87,11 +88,13 @@ impl<'a> NewKeys<'a> {
             key.parent_schema = None;
         }
         key.if_not_exists = false;
+
         let index = Index {
             name: key.name.clone().or(key.index_name.take()).unwrap_or_default(),
             implicit: true,
             ..Index::on_columns(IndexKind::Key, &key.columns)
         };
+
         let name = key.name.get_or_insert_with(|| {
             self.last_number = self.last_number.saturating_add(1);
             ForeignKey::generated_name(&self.table_name.table, &self.last_number.to_string())
@@ -101,6 +104,7 @@ impl<'a> NewKeys<'a> {
             columns: key.columns.clone(),
             implicit_key: None,
         };
+
         self.foreign_keys.push((added, self.table.indexes.len()));
         self.table.indexes.push(index);
         self.table.foreign_keys.push(key);
@@ -130,18 +134,22 @@ impl<'a> NewKeys<'a> {
                 replaced.extend((at < self.n_old).then(|| index.clone()));
                 continue;
             }
+
             let name = self.table.name_for(index);
             if self.table.index(&name).is_some() {
                 return Err(Unknown);
             }
+
             let index = Index { name, ..index.clone() };
             if let Some((added, _)) =
                 self.foreign_keys.iter_mut().find(|(_, position)| *position == at)
             {
                 added.implicit_key = Some(index.clone());
             }
+
             self.table.indexes.push(index);
         }
+
         Ok(KeyChanges {
             replaced,
             added: self.foreign_keys.into_iter().map(|(added, _)| added).collect(),
@@ -163,6 +171,7 @@ impl ColumnDef {
 /// statement.
 fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
     let key = &all[at];
+
     // Of two equal implicit keys the later one stays.
     let replaces = |(idx, other): (usize, &Index)| {
         // MySQL adds a key for a foreign key beside an earlier FULLTEXT key.
@@ -171,6 +180,7 @@ fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
             && other.begins_with(key)
             && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
     };
+
     // SHOW CREATE TABLE does not mark implicit indexes. But if the source accepted
     // `ADD KEY k (a, b)` while `k (a)` existed, the old `k` must have been implicit.
     let takes_name = |idx: usize| {
@@ -180,6 +190,7 @@ fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
     };
     let was_implicit =
         || at < n_old && key.kind == IndexKind::Key && (n_old..all.len()).any(takes_name);
+
     (key.implicit || was_implicit()) && all.iter().enumerate().any(replaces)
 }
 
@@ -197,10 +208,12 @@ impl Table {
             }
             Some(IndexOn::Expression(_)) | None => "functional_index".to_owned(),
         };
+
         let taken = |name: &str| name.eq_ignore_ascii_case("PRIMARY") || self.index(name).is_some();
         if !taken(&base) {
             return base;
         }
+
         (2u32..).map(|n| format!("{base}_{n}")).find(|name| !taken(name)).unwrap_or(base)
     }
 }

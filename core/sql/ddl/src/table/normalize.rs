@@ -42,6 +42,7 @@ impl Column {
             }
             _ => return Some(DefaultValue::Expression(words.join(" "))),
         };
+
         Some(DefaultValue::Constant(constant(&literal, &self.data_type).unwrap_or(literal)))
     }
 }
@@ -75,6 +76,7 @@ pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
     let Ok(lexed) = lex(text, &ParseContext { sql_mode, ..ParseContext::default() }) else {
         return vec![text.to_owned()];
     };
+
     let words = lexed.tokens.iter().map(|token| {
         let raw = text.get(token.span.start..token.span.end).unwrap_or_default();
         match token.kind {
@@ -83,6 +85,7 @@ pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
             TokenKind::Word | TokenKind::Number | TokenKind::Symbol(_) => raw.to_lowercase(),
         }
     });
+
     without_parentheses(
         words.filter(|word| !["_utf8", "_utf8mb3", "_utf8mb4"].contains(&word.as_str())).collect(),
     )
@@ -119,6 +122,7 @@ fn number(text: &str) -> Option<String> {
     if !digits.chars().all(|c| c.is_ascii_digit() || c == '.') {
         return None;
     }
+
     let digits = without_trailing_zeros(digits).trim_start_matches('0');
     let zero = if digits.is_empty() || digits.starts_with('.') { "0" } else { "" };
     Some(format!("{sign}{zero}{digits}"))
@@ -138,6 +142,7 @@ fn without_parentheses(words: Vec<String>) -> Vec<String> {
         Some(word) => precedence(word).filter(|it| *it > UNKNOWN).unwrap_or(u8::MAX),
     };
     let mut is_kept = vec![true; words.len()];
+
     // Each open parenthesis, with the weakest operator after it.
     let mut open: Vec<(usize, u8)> = Vec::new();
     for (at, word) in words.iter().enumerate() {
@@ -153,10 +158,12 @@ fn without_parentheses(words: Vec<String>) -> Vec<String> {
                 (is_kept[start], is_kept[at], operator) = (false, false, Some(weakest));
             }
         }
+
         if let (Some((_, weakest)), Some(operator)) = (open.last_mut(), operator) {
             *weakest = operator.min(*weakest);
         }
     }
+
     words.into_iter().zip(is_kept).filter_map(|(word, is_kept)| is_kept.then_some(word)).collect()
 }
 

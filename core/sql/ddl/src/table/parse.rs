@@ -23,17 +23,20 @@ pub fn parse_create(
     if !parser.take(&["CREATE"]) {
         return parser.expected("CREATE TABLE");
     }
+
     let or_replace = parser.take(&["OR", "REPLACE"]);
     let temporary = parser.take(&["GLOBAL", "TEMPORARY"]) || parser.take(&["TEMPORARY"]);
     if !parser.take(&["TABLE"]) {
         return parser.expected("TABLE");
     }
+
     let create = parser.create_table(or_replace, temporary)?;
     parser.finish()?;
     if create.select || create.like.is_some() || create.elements.is_empty() {
         return parser.expected("a definition of every column");
     }
     let Some(name) = parser.tables.first().cloned() else { return Err(Error::Empty) };
+
     let full_name = TableName::new(name.schema.clone().unwrap_or_default(), name.table.clone());
     match Table::as_shown(&create, &full_name) {
         Ok(table) => Ok((name.schema, name.table, table)),

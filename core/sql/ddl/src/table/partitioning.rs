@@ -20,6 +20,7 @@ impl Table {
         let Ok(tail) = TokenizedText::new(&self.tail, &ParseContext::default()) else {
             return (self.tail.clone(), String::new());
         };
+
         let tokens = &tail.lexed.tokens;
         let start = tokens
             .iter()

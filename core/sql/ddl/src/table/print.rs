@@ -34,12 +34,14 @@ impl Table {
         };
         lines.extend(self.indexes.iter().map(|key| index(key) + &mark(key)));
         lines.extend(self.foreign_keys.iter().map(foreign_key));
+
         let mut out = format!("(\n  {}\n)", lines.join(",\n  "));
         let mut option = |name: &str, value: Option<&str>| {
             if let Some(value) = value {
                 let _ = write!(out, " {name}={value}");
             }
         };
+
         // Without NO_ENGINE_SUBSTITUTION a server accepts any string as an engine.
         let engine = self
             .engine
@@ -49,9 +51,11 @@ impl Table {
         option("DEFAULT CHARSET", self.charset.as_deref());
         option("COLLATE", self.collation.as_deref());
         option("COMMENT", self.comment.as_deref().map(definition_literal).as_deref());
+
         if !self.tail.is_empty() {
             let _ = write!(out, " {}", self.tail);
         }
+
         out
     }
 }
@@ -65,15 +69,18 @@ pub fn column(column: &Column) -> String {
     if column.unsigned {
         put("unsigned");
     }
+
     if column.zerofill {
         put("zerofill");
     }
+
     if let Some(charset) = &column.charset {
         put(&format!("CHARACTER SET {charset}"));
     }
     if let Some(collation) = &column.collation {
         put(&format!("COLLATE {collation}"));
     }
+
     match &column.generated {
         Some(generated) if generated.expression.starts_with("ROW ") => {
             put(&format!("GENERATED ALWAYS AS {}", generated.expression));
@@ -87,27 +94,32 @@ pub fn column(column: &Column) -> String {
         }
         None => put(if column.nullable { "NULL" } else { "NOT NULL" }),
     }
+
     if let Some(default) = &column.default {
         put(&format!("DEFAULT {default}"));
     }
+
     if let Some(value) = &column.on_update {
         put(&format!("ON UPDATE {value}"));
     }
     if column.auto_increment {
         put("AUTO_INCREMENT");
     }
+
     if column.invisible {
         put("/*!80023 INVISIBLE */ /*M!100303 INVISIBLE */");
     }
     if column.left_out {
         put(&format!("/*!99999 {LEFT_OUT} */"));
     }
+
     if column.charset_guessed {
         put(&format!("/*!99999 {CHARSET_GUESSED} */"));
     }
     if let Some(comment) = &column.comment {
         put(&format!("COMMENT {}", definition_literal(comment)));
     }
+
     out
 }
 
@@ -119,6 +131,7 @@ pub fn index(index: &Index) -> String {
         IndexKind::Fulltext => format!("FULLTEXT KEY {}", quote_identifier(&index.name)),
         IndexKind::Spatial => format!("SPATIAL KEY {}", quote_identifier(&index.name)),
     };
+
     let parts: Vec<String> = index
         .parts
         .iter()
@@ -131,6 +144,7 @@ pub fn index(index: &Index) -> String {
             format!("{on}{prefix}{}", if part.descending { " DESC" } else { "" })
         })
         .collect();
+
     let invisible =
         if index.invisible { " /*!80000 INVISIBLE */ /*M!100600 IGNORED */" } else { "" };
     format!("{kind} ({}){invisible}", parts.join(","))
@@ -144,17 +158,20 @@ pub fn foreign_key(key: &ForeignKey) -> String {
         .as_deref()
         .map(|n| format!("CONSTRAINT {} ", quote_identifier(n)))
         .unwrap_or_default();
+
     let parent = match &key.parent_schema {
         Some(schema) => {
             format!("{}.{}", quote_identifier(schema), quote_identifier(&key.parent_table))
         }
         None => quote_identifier(&key.parent_table),
     };
+
     let parent_columns = if key.parent_columns.is_empty() {
         String::new()
     } else {
         format!(" ({})", names(&key.parent_columns))
     };
+
     let action = |on: &str, action: ReferentialAction| match action {
         ReferentialAction::Restrict => String::new(),
         ReferentialAction::Cascade => format!(" ON {on} CASCADE"),
@@ -162,6 +179,7 @@ pub fn foreign_key(key: &ForeignKey) -> String {
         ReferentialAction::SetDefault => format!(" ON {on} SET DEFAULT"),
     };
     let actions = action("DELETE", key.on_delete) + &action("UPDATE", key.on_update);
+
     format!(
         "{symbol}FOREIGN KEY ({}) REFERENCES {parent}{parent_columns}{actions}",
         names(&key.columns)
@@ -174,6 +192,7 @@ pub fn data_type(data_type: &DataType) -> String {
     };
     let fsp =
         |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
+
     match data_type {
         DataType::TinyInt => "tinyint".to_owned(),
         DataType::SmallInt => "smallint".to_owned(),

@@ -38,6 +38,7 @@ fn reads_what_mysql_shows() {
     assert_eq!(table.columns[3].default.as_deref(), Some("'x''y'"));
     assert_eq!(table.columns[3].comment.as_deref(), Some("it's"));
     assert_eq!(table.columns[4].data_type, DataType::Decimal { precision: 10, scale: 2 });
+
     assert!(table.columns[4].unsigned && table.columns[4].zerofill);
     assert_eq!(table.columns[5].on_update.as_deref(), Some("CURRENT_TIMESTAMP(3)"));
     assert!(table.columns[5].nullable);
@@ -45,6 +46,7 @@ fn reads_what_mysql_shows() {
         table.columns[6].data_type,
         DataType::Enum { members: vec!["a".into(), "b ',c".into()] }
     );
+
     assert_eq!(
         table.columns[7].generated,
         Some(Generated { expression: "(`a` + 1)".into(), stored: false })
@@ -53,6 +55,7 @@ fn reads_what_mysql_shows() {
     assert_eq!(table.columns[10].data_type, DataType::Geometry { kind: "point".into() });
     assert_eq!(table.columns[11].data_type, DataType::Vector { dimensions: Some(3) });
     assert_eq!(table.columns[12].data_type, DataType::Bit { n_bits: 9 });
+
     let names: Vec<_> =
         table.indexes.iter().map(|i| (i.name.as_str(), i.kind, i.invisible)).collect();
     assert_eq!(
@@ -65,11 +68,14 @@ fn reads_what_mysql_shows() {
             ("sp", IndexKind::Spatial, false),
         ]
     );
+
     assert_eq!(table.indexes[1].parts[0].prefix, Some(10));
     assert!(table.indexes[1].parts[1].descending);
     assert_eq!(table.foreign_keys[0].parent_schema.as_deref(), Some("other"));
+
     let actions = (table.foreign_keys[0].on_delete, table.foreign_keys[0].on_update);
     assert_eq!(actions, (ReferentialAction::SetNull, ReferentialAction::Cascade));
+
     let (_, _, again) =
         parse_create(&table.to_create_sql(&dm_model::TableName::new("s", "t")), SqlMode::default())
             .unwrap();
@@ -77,6 +83,7 @@ fn reads_what_mysql_shows() {
     assert_eq!(table.charset.as_deref(), Some("utf8mb4"));
     assert_eq!(table.collation.as_deref(), Some("utf8mb4_0900_ai_ci"));
     assert_eq!(table.comment.as_deref(), Some("tt"));
+
     assert!(table.tail.starts_with("ROW_FORMAT=COMPRESSED /*!50100 PARTITION BY RANGE (`id`)"));
     assert!(table.tail.ends_with("ENGINE = InnoDB) */"));
     assert_eq!(table.column_charset(3), Some("latin1"));
@@ -119,6 +126,7 @@ fn reads_what_mariadb_shows() {
     assert_eq!(table.columns[3].default.as_deref(), Some("uuid()"));
     assert!(table.columns[7].generated.as_ref().unwrap().stored);
     assert!(table.columns[8].invisible);
+
     assert_eq!(table.columns[8].default.as_deref(), Some("3"));
     assert_eq!(table.columns[9].data_type, DataType::DateTime { fsp: 0 });
     assert_eq!(table.columns[11].generated.as_ref().unwrap().expression, "ROW START");

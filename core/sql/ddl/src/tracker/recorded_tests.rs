@@ -41,6 +41,7 @@ fn essence(table: &Table) -> Table {
             }
             other => other.clone(),
         };
+
         // Servers rewrite expressions and literals.
         column.default = None;
         column.on_update = column.on_update.as_ref().map(|_| String::new());
@@ -48,16 +49,20 @@ fn essence(table: &Table) -> Table {
             generated.expression.clear();
         }
     }
+
     out.indexes.retain(|i| i.kind != IndexKind::Key || table.foreign_keys.is_empty());
     out.indexes.sort_by_key(|i| (i.kind != IndexKind::Primary, i.name.to_lowercase()));
+
     for part in out.indexes.iter_mut().flat_map(|i| &mut i.parts) {
         if let crate::table::IndexOn::Expression(expression) = &mut part.on {
             expression.clear();
         }
     }
+
     out.foreign_keys.clear();
     out.checks = crate::table::Checks::None;
     (out.charset, out.collation, out.engine, out.tail) = (None, None, None, String::new());
+
     out
 }
 
@@ -66,6 +71,7 @@ fn changes_end_where_the_servers_ended() {
     let mut n = 0;
     let mut n_stale = 0;
     let mut wrong = String::new();
+
     for record in records() {
         let mut tracker = Tracker::new(true);
         if let Some(before) = &record.before {
@@ -75,6 +81,7 @@ fn changes_end_where_the_servers_ended() {
             let defaults = SchemaDefaults { charset: Some("utf8mb4".to_owned()), collation: None };
             tracker.set_schema_defaults("d", defaults);
         }
+
         let mut name = TableName::new("d", "t");
         let mariadb = record.server.starts_with("mariadb");
         let (flavor, version) =
@@ -85,13 +92,16 @@ fn changes_end_where_the_servers_ended() {
             tidb_comments: false,
             ..ParseContext::default()
         };
+
         for piece in pieces(&record.sql, &context, "d").unwrap() {
             name = piece.target().unwrap();
             tracker.apply(&piece);
         }
+
         let (_, _, after) = parse_create(&record.after, SqlMode::default())
             .unwrap_or_else(|e| panic!("{e}\n{}", record.after));
         n += 1;
+
         match tracker.get(&name) {
             Tracked::Known(table) if essence(table) == essence(&after) => {}
             Tracked::Known(table) => {
@@ -109,10 +119,12 @@ fn changes_end_where_the_servers_ended() {
                 wrong += &format!("{}: {}\n--- not tracked\n", record.server, record.sql)
             }
         }
+
         // What a server prints survives printing.
         let (_, _, again) = parse_create(&after.to_create_sql(&name), SqlMode::default()).unwrap();
         assert_eq!(again, after, "{}", record.after);
     }
+
     assert!(wrong.is_empty(), "{wrong}");
     assert!(n > 100 && n_stale * 10 < n, "{n} records, {n_stale} stale");
 }

@@ -28,6 +28,7 @@ fn check(start: &str, changes: &[&str], expected: &str) {
     for sql in changes {
         run(&mut tracker, sql);
     }
+
     let (_, _, expected) = parse_create(expected, SqlMode::default()).unwrap();
     assert_eq!(tracker.get(&name("t")), Tracked::Known(&expected), "{changes:?}");
     assert_eq!(tracker.table(&name("t")).unwrap().hash(), expected.hash());
@@ -60,6 +61,7 @@ fn a_column_moves_behind_one_that_moves_later() {
             .table(&name("t"))
             .map(|table| table.columns.iter().map(|it| it.name.as_str()).collect::<String>())
     };
+
     assert_eq!(
         after("ALTER TABLE t MODIFY a INT AFTER c, MODIFY c INT AFTER d").as_deref(),
         Some("badc")
@@ -111,9 +113,11 @@ fn names_are_exchanged_in_one_statement() {
         ],
         "CREATE TABLE t (c bigint, a varchar(3), b int, KEY j (c), KEY i (c)) CHARSET=utf8mb4",
     );
+
     let mut tracker = tracker(T);
     run(&mut tracker, "alter table t rename column a to b, rename to u, drop column b");
     assert_eq!(tracker.get(&name("t")), Tracked::Unknown);
+
     let names: Vec<_> =
         tracker.table(&name("u")).unwrap().columns.iter().map(|c| c.name.as_str()).collect();
     assert_eq!(names, ["b", "c"]);
@@ -219,6 +223,7 @@ fn a_new_default_charset_leaves_old_columns_alone() {
              KEY kb (b), KEY kab (a, b))
          CHARSET=latin1",
     );
+
     let mut unknown = tracker("CREATE TABLE t (a varchar(3))");
     run(&mut unknown, "alter table t charset latin1");
     assert_eq!(unknown.get(&name("t")), Tracked::Stale);
@@ -231,6 +236,7 @@ fn conversion_changes_every_text_column() {
         &["alter table t convert to character set gbk collate gbk_bin"],
         "CREATE TABLE t (a varchar(3), b int) CHARSET=gbk COLLATE=gbk_bin",
     );
+
     let mut long = tracker("CREATE TABLE t (a text) CHARSET=latin1");
     run(&mut long, "alter table t convert to character set utf8mb4");
     assert_eq!(
@@ -249,10 +255,12 @@ fn tables_are_created_renamed_copied_and_dropped() {
         run(&mut tracker, "alter table u rename to v, drop column c"),
         [name("u"), name("v")]
     );
+
     assert_eq!(tracker.table(&name("v")).unwrap().columns.len(), 2);
     assert_eq!(tracker.get(&name("u")), Tracked::Unknown);
     assert!(run(&mut tracker, "truncate v").is_empty());
     assert!(run(&mut tracker, "create table v (x int)").is_empty(), "the table is there already");
+
     run(&mut tracker, "create or replace table v (x int)");
     assert_eq!(tracker.table(&name("v")).unwrap().columns.len(), 1);
     assert_eq!(run(&mut tracker, "drop table if exists v, w"), [name("v")]);
@@ -279,6 +287,7 @@ fn what_does_not_fit_makes_a_table_stale() {
         assert_eq!(tracker.get(&name("t")), Tracked::Stale, "{sql}");
         assert!(run(&mut tracker, "alter table t add z int").is_empty(), "stale stays stale");
     }
+
     let mut tracker = tracker("CREATE TABLE t SELECT 1 AS a");
     assert_eq!(tracker.get(&name("t")), Tracked::Stale);
     assert!(run(&mut tracker, "alter table nobody add x int").is_empty());
@@ -302,6 +311,7 @@ fn case_counts_only_where_the_server_says_so() {
     run(&mut tracker, "create table Tab (a int)");
     run(&mut tracker, "alter table D.TAB add b int");
     assert_eq!(tracker.table(&TableName::new("d", "tab")).unwrap().columns.len(), 2);
+
     let mut tracker = Tracker::new(true);
     run(&mut tracker, "create table Tab (a int)");
     assert_eq!(tracker.get(&TableName::new("d", "tab")), Tracked::Unknown);
@@ -315,6 +325,7 @@ fn schema_defaults_fill_tables_without_a_charset() {
     let table = tracker.table(&name("t")).unwrap();
     assert_eq!(table.column_charset(0), Some("latin1"));
     assert_eq!(table.columns[1].data_type, crate::table::DataType::TinyText);
+
     run(&mut tracker, "drop database d");
     run(&mut tracker, "create table t (a char(3))");
     assert_eq!(tracker.table(&name("t")).unwrap().column_charset(0), None);

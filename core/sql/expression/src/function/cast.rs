@@ -18,9 +18,11 @@ const OUT_OF_RANGE: &str = "a value is out of the range of the type in its CAST"
 
 pub(super) fn integer(terms: &[Term], range: RangeInclusive<i128>) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
+
     // The same types are possible as in arithmetic.
     term.to_double()?;
     let get = Arc::clone(&term.get);
+
     Ok(Term::integer(move |row| {
         let number = i128::try_from(to_integer(&get(row)?)?.whole()).ok();
         number.filter(|number| range.contains(number)).or_else(|| row.give_up(OUT_OF_RANGE))
@@ -35,6 +37,7 @@ fn to_integer(value: &SqlValue) -> Option<Decimal> {
         Decimal::parse(whole).or_else(|| Decimal::of_f64(leading_number(whole.as_bytes())))
     };
     let rounded = || Decimal::of_f64(value.to_f64()?.round_ties_even());
+
     match value {
         SqlValue::Exact(number) => Some(number.round(0)),
         SqlValue::Dual { number, .. } => Some(i128::from(*number).into()),
@@ -58,11 +61,13 @@ pub(super) fn decimal(terms: &[Term]) -> Checked<Term> {
         [precision, scale] => size(precision).zip(size(scale)),
         _ => None,
     };
+
     let sizes = sizes.filter(|(precision, scale)| {
         (1..=65).contains(precision) && scale <= precision && *scale <= 30
     });
     let (precision, scale) = sizes.ok_or("the precision or the scale is not valid")?;
     let number = term.to_decimal()?;
+
     Ok(Term::new(Type::Decimal, move |row| {
         number(row)?
             .fitted(precision, scale)
@@ -76,7 +81,9 @@ pub(super) fn date_time(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else {
         return Err("write DATETIME without a precision, or use TIMESTAMP(value)");
     };
+
     let time = term.to_date_time()?;
+
     Ok(Term::new(Type::DateTime(Precision::WHOLE_SECONDS), move |row| {
         let exact = time(row)?;
         let whole = DateTime { micros: 0, ..exact };
@@ -85,6 +92,7 @@ pub(super) fn date_time(terms: &[Term]) -> Checked<Term> {
                 whole.to_calendar()?.checked_add(SignedDuration::from_secs(1)).ok()?,
             )
         };
+
         Some(SqlValue::DateTime(if exact.micros < 500_000 { whole } else { next()? }))
     }))
 }

@@ -41,6 +41,7 @@ fn current(terms: &[Term], value: fn(i64) -> Option<SqlValue>) -> Checked<Term> 
             );
         }
     }
+
     Ok(Term::new(Type::DateTime(Precision::WHOLE_SECONDS), move |row| match row.now {
         Some(now) => value(now.0.div_euclid(1000).checked_mul(1_000_000)?),
         None => row.give_up("the binlog event has no timestamp"),
@@ -52,12 +53,14 @@ pub(super) fn unix_timestamp(terms: &[Term]) -> Checked<Term> {
     let time = if terms.is_empty() { now(terms)? } else { date::timestamp(terms)? };
     let is_whole = time.of_type == Type::DateTime(Precision::WHOLE_SECONDS);
     let get = Arc::clone(&time.get);
+
     Ok(Term::new(if is_whole { Type::Integer } else { Type::Decimal }, move |row| {
         let micros = match get(row)? {
             SqlValue::Timestamp(micros) => Some(micros),
             SqlValue::DateTime(local) => instant(local, row),
             _ => None,
         };
+
         let micros = micros
             .filter(|micros| *micros >= 1_000_000 && UNIX_RANGE.contains(micros))
             .unwrap_or(0);
@@ -82,9 +85,11 @@ pub(super) fn from_unix_time(terms: &[Term]) -> Checked<Term> {
         return date_format::format(&[from_unix_time(&terms[..1])?, format.clone()]);
     }
     let [term] = terms else { return Err(ARGUMENTS) };
+
     let precision =
         if term.of_type.is_integer() { Precision::WHOLE_SECONDS } else { Precision::Unknown };
     let seconds = term.to_decimal()?;
+
     Ok(Term::new(Type::DateTime(precision), move |row| {
         let micros = seconds(row)?.times(&Decimal::from(1_000_000)).round(0).whole();
         let micros = i64::try_from(micros).ok().filter(|micros| UNIX_RANGE.contains(micros))?;
@@ -98,6 +103,7 @@ pub(super) fn convert_zone(terms: &[Term]) -> Checked<Term> {
     let time = time.to_date_time()?;
     let from = offset(from)?;
     let to = offset(to)?;
+
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let local = time(row)?.to_calendar()?;
         let shifted =

@@ -34,6 +34,7 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
     if !date.of_type.is_date() && date.constant.is_none() {
         return Err("expected a date; `CAST(text AS DATETIME)` converts a string");
     }
+
     let part: fn(DateTime) -> Option<i32> = match unit.constant_text() {
         Some("YEAR") => |time| Some(time.year.into()),
         Some("YEAR_MONTH") => |time| Some(i32::from(time.year) * 100 + i32::from(time.month)),
@@ -47,6 +48,7 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
         Some("MICROSECOND") => |time| time.micros.try_into().ok(),
         _ => return Err("this unit of time is not supported"),
     };
+
     field(&terms[1..], part)
 }
 
@@ -65,6 +67,7 @@ pub(super) fn date(terms: &[Term]) -> Checked<Term> {
 
 pub(super) fn timestamp(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
+
     match term.of_type {
         Type::DateTime(Precision::Day) => {
             Ok(Term { of_type: Type::DateTime(Precision::WHOLE_SECONDS), ..term.clone() })
@@ -90,6 +93,7 @@ pub(super) fn time(terms: &[Term]) -> Checked<Term> {
                         use TIME_TO_SEC for others");
         }
     };
+
     Ok(Term::new(Type::Time { is_column: false }, move |row| micros(row).map(SqlValue::Time)))
 }
 
@@ -128,6 +132,7 @@ fn with_mode(terms: &[Term]) -> Checked<(Getter<DateTime>, i64)> {
 fn year_and_week(time: DateTime, mode: i64) -> Option<(i16, i32)> {
     let date = time.to_calendar()?.date();
     let first_weekday = if mode & 1 == 0 { civil::Weekday::Sunday } else { civil::Weekday::Monday };
+
     // Week 1 is the first one with four days in the year, or else the first one with all seven.
     let in_week_one = if [1, 3, 4, 6].contains(&mode) { 4 } else { 7 };
     let week_in = |year: i16| {
@@ -135,9 +140,11 @@ fn year_and_week(time: DateTime, mode: i64) -> Option<(i16, i32)> {
         let start = day.checked_sub(Span::new().days(day.weekday().since(first_weekday))).ok()?;
         Some((year, (date - start).get_days().div_euclid(7) + 1))
     };
+
     if mode & NO_WEEK_ZERO == 0 {
         return week_in(date.year());
     }
+
     [1, 0, -1]
         .into_iter()
         .filter_map(|distance| week_in(date.year() + distance))
@@ -154,6 +161,7 @@ fn time_of_day(term: &Term) -> Checked<Getter<i64>> {
     {
         return Err("expected a date or a TIME; `CAST(text AS DATETIME)` converts a string");
     }
+
     let time = term.to_date_time()?;
     Ok(Arc::new(move |row| time(row).map(DateTime::micros_of_day)))
 }

@@ -21,6 +21,7 @@ pub(super) fn format(terms: &[Term]) -> Checked<Term> {
         .ok_or("the format must be a constant string without %D, %U, %u, %V, %v, %X and %x")?;
     let time = time.to_date_time()?;
     let pattern = pattern.to_owned();
+
     Ok(Term::string(Collation::CONSTANT, move |row| {
         print(time(row)?, &pattern).map(String::into_bytes)
     }))
@@ -36,11 +37,13 @@ pub(super) fn name(terms: &[Term], pattern: &str) -> Checked<Term> {
 /// prints is read.
 pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
     const MISMATCH: &str = "a string does not have exactly the format that STR_TO_DATE was given";
+
     let [text, pattern] = terms else { return Err(ARGUMENTS) };
     let is_supported = |pattern: &&str| {
         let has_date = ["%Y", "%m", "%d"].iter().all(|specifier| pattern.contains(*specifier));
         has_date && print(VALID, pattern).and_then(|sample| read(&sample, pattern)).is_some()
     };
+
     let pattern = pattern.constant_text().filter(is_supported);
     let pattern = pattern.ok_or(
         "the format must be a constant with %Y, %m and %d, and may have %H, %i, %s and %T",
@@ -48,8 +51,10 @@ pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
     if text.constant_text().is_some_and(|constant| read(constant, pattern).is_none()) {
         return Err(MISMATCH);
     }
+
     let text = text.to_text()?;
     let pattern = pattern.to_owned();
+
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let time = read(&String::from_utf8_lossy(&text(row)?), &pattern);
         time.or_else(|| row.give_up(MISMATCH)).map(SqlValue::DateTime)
@@ -64,6 +69,7 @@ fn read(text: &str, pattern: &str) -> Option<DateTime> {
     {
         return None;
     }
+
     let parsed = strtime::parse(pattern.replace("%i", "%M").replace("%s", "%S"), text).ok()?;
     let time = DateTime::of_calendar(parsed.to_datetime().ok()?)?;
     (print(time, pattern)? == text).then_some(time)
@@ -79,12 +85,14 @@ fn print(time: DateTime, pattern: &str) -> Option<String> {
             _ => text.push(c),
         }
     }
+
     Some(text)
 }
 
 fn specifier(time: DateTime, letter: char) -> Option<String> {
     let named = |date: DateTime, format: &str| strtime::format(format, date.to_calendar()?).ok();
     let hour_of_twelve = (time.hour + 11) % 12 + 1;
+
     Some(match letter {
         'Y' => format!("{:04}", time.year),
         'y' => format!("{:02}", time.year % 100),

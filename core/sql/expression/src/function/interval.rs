@@ -59,6 +59,7 @@ impl Unit {
             .zip(self.fields)
             .map(|(number, length)| i128::from(*number) * length)
             .sum();
+
         (numbers.len() == self.fields.len()).then_some(sign * total)
     }
 }
@@ -67,6 +68,7 @@ impl Unit {
 pub(super) fn interval(terms: &[Term]) -> Checked<Term> {
     const AMOUNT: &str =
         "the amount must be an integer, or a constant with all fields of the unit, such as '1:30'";
+
     let [amount, unit] = terms else { return Err(ARGUMENTS) };
     let unit = Unit::of(unit)?;
     let total = match (amount.constant_text(), unit.fields) {
@@ -80,6 +82,7 @@ pub(super) fn interval(terms: &[Term]) -> Checked<Term> {
         }
         (None, _) => return Err(AMOUNT),
     };
+
     Ok(Term { of_type: Type::Interval { in_months: unit.in_months }, ..total })
 }
 
@@ -119,12 +122,15 @@ pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     let Type::Interval { in_months } = interval.of_type else {
         return Err("expected a date, and then an INTERVAL");
     };
+
     // On a server the result would be a string again, and be compared as one.
     if time.of_type.is_string() && time.constant.is_none() {
         return Err("expected a date; `CAST(text AS DATETIME)` converts a string");
     }
+
     let time = time.to_date_time()?;
     let amount = Term { of_type: Type::Integer, ..interval.clone() }.to_integer()?;
+
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let amount = i64::try_from(amount(row)?).ok()?.checked_mul(sign)?;
         let span = if in_months {
@@ -132,6 +138,7 @@ pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
         } else {
             Span::new().try_microseconds(amount)
         };
+
         DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?)
             .map(SqlValue::DateTime)
     }))
@@ -144,6 +151,7 @@ pub(super) fn difference(terms: &[Term]) -> Checked<Term> {
     let &[length] = fields else { return Err("this unit of time is not supported") };
     let from = from.to_date_time()?;
     let to = to.to_date_time()?;
+
     Ok(Term::integer(move |row| {
         let from = from(row)?;
         let to = to(row)?;

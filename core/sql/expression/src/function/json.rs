@@ -19,6 +19,7 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
     let document = document(term)?;
     let paths = paths(&terms[1..])?;
     let is_list = paths.len() > 1 || paths.iter().any(Path::has_wildcard);
+
     Ok(of_json(move |row| {
         let document = document(row)?;
         let mut found: Vec<Value> =
@@ -33,6 +34,7 @@ pub(super) fn unquote(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let value = text_or_json(term)?;
     let is_json = term.of_type == Type::Json;
+
     Ok(Term::string(Collation::JSON, move |row| {
         let value = value(row)?;
         let text = match value.as_str() {
@@ -44,6 +46,7 @@ pub(super) fn unquote(terms: &[Term]) -> Checked<Term> {
             Some(text) => text.to_owned(),
             None => json::print(&value),
         };
+
         Some(text.into_bytes())
     }))
 }
@@ -53,6 +56,7 @@ pub(super) fn quote(terms: &[Term]) -> Checked<Term> {
     if !term.of_type.is_string() {
         return Err("expected a string");
     }
+
     let value = term.to_json()?;
     Ok(Term::string(Collation::JSON, move |row| {
         value(row).map(|value| json::print(&value).into_bytes())
@@ -79,6 +83,7 @@ pub(super) fn is_valid(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let value = text_or_json(term)?;
     let is_json = term.of_type == Type::Json;
+
     Ok(Term::condition(move |row| {
         let value = value(row)?;
         Some(is_json || value.as_str().is_some_and(|text| json::parse(text.as_bytes()).is_some()))
@@ -88,6 +93,7 @@ pub(super) fn is_valid(terms: &[Term]) -> Checked<Term> {
 pub(super) fn type_name(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let document = document(term)?;
+
     Ok(Term::string(Collation::JSON, move |row| {
         let name = match document(row)?.as_ref() {
             Value::Null => "NULL",
@@ -106,6 +112,7 @@ pub(super) fn type_name(terms: &[Term]) -> Checked<Term> {
 pub(super) fn length(terms: &[Term]) -> Checked<Term> {
     let [term, path @ ..] = terms else { return Err(ARGUMENTS) };
     let value = part(term, path)?;
+
     Ok(Term::integer(move |row| {
         let length = match value(row)?.as_ref() {
             Value::Array(elements) => elements.len(),
@@ -125,6 +132,7 @@ pub(super) fn depth(terms: &[Term]) -> Checked<Term> {
         };
         1 + deepest.unwrap_or(0)
     }
+
     let [term] = terms else { return Err(ARGUMENTS) };
     let document = document(term)?;
     Ok(Term::integer(move |row| document(row).map(|document| of(&document))))
@@ -133,6 +141,7 @@ pub(super) fn depth(terms: &[Term]) -> Checked<Term> {
 pub(super) fn keys(terms: &[Term]) -> Checked<Term> {
     let [term, path @ ..] = terms else { return Err(ARGUMENTS) };
     let value = part(term, path)?;
+
     Ok(of_json(move |row| {
         let value = value(row)?;
         let keys: Vec<Value> = value.as_object()?.keys().cloned().map(Value::String).collect();
@@ -164,6 +173,7 @@ pub(super) fn contains_path(terms: &[Term]) -> Checked<Term> {
         Some("all") => paths.len(),
         _ => return Err("the second argument must be 'one' or 'all'"),
     };
+
     Ok(Term::condition(move |row| {
         let document = document(row)?;
         let n_found = paths.iter().filter(|path| !path.select(&document).is_empty()).count();
@@ -201,10 +211,12 @@ fn document(term: &Term) -> Checked<Getter<Arc<Value>>> {
             Arc::new(json::parse(text.as_bytes()).ok_or("the constant is not valid JSON")?);
         return Ok(Arc::new(move |_| Some(Arc::clone(&document))));
     }
+
     let value = text_or_json(term)?;
     if term.of_type == Type::Json {
         return Ok(value);
     }
+
     Ok(Arc::new(move |row| {
         let text = value(row)?;
         json::parse(text.as_str()?.as_bytes()).map(Arc::new).or_else(|| row.give_up(INVALID))

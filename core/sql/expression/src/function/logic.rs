@@ -31,6 +31,7 @@ fn decided_by<const WINNER: bool>(
                 None => result = None,
             }
         }
+
         result
     }))
 }
@@ -71,6 +72,7 @@ pub(super) fn null_safe_equal(terms: &[Term]) -> Checked<Term> {
     let is_equal = compare(&converted(a, b), &converted(b, a), Ordering::is_eq)?;
     let a = Arc::clone(&a.get);
     let b = Arc::clone(&b.get);
+
     Ok(Term::condition(move |row| {
         Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))
     }))
@@ -96,6 +98,7 @@ pub(super) fn between(terms: &[Term]) -> Checked<Term> {
         comparable(terms)?
     };
     let [term, low, high] = terms.as_slice() else { return Err(ARGUMENTS) };
+
     decided_by::<false>([compare(term, low, Ordering::is_ge), compare(term, high, Ordering::is_le)])
 }
 
@@ -157,6 +160,7 @@ fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
                         or one of them must be a string");
         }
     };
+
     let convert = |term: &Term| match of_type {
         Type::Double => as_double(term),
         Type::String(collation) if !matches!(term.of_type, Type::String(_)) => {
@@ -164,6 +168,7 @@ fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
         }
         _ => Ok(Term { of_type, ..term.clone() }),
     };
+
     terms.iter().map(convert).collect()
 }
 

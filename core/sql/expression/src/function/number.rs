@@ -17,6 +17,7 @@ pub(super) fn arithmetic(
             exact(&a(row)?, &b(row)?).map(SqlValue::Exact)
         }));
     }
+
     let a = a.to_double()?;
     let b = b.to_double()?;
     Ok(double(move |row| Some(inexact(a(row)?, b(row)?))))
@@ -28,6 +29,7 @@ pub(super) fn unary(
     inexact: fn(f64) -> f64,
 ) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
+
     // `-1` must remain a constant.
     if let Some(SqlValue::Exact(number)) = &term.constant {
         return Ok(Term::constant(exact_type(terms), SqlValue::Exact(exact(number))));
@@ -37,6 +39,7 @@ pub(super) fn unary(
             Some(SqlValue::Exact(exact(&number(row)?)))
         }));
     }
+
     let number = term.to_double()?;
     Ok(double(move |row| number(row).map(inexact)))
 }
@@ -67,6 +70,7 @@ pub(super) fn round(terms: &[Term]) -> Checked<Term> {
         Some(SqlValue::Exact(scale)) => u32::try_from(scale.round(0).whole()).ok(),
         _ => None,
     };
+
     let number = number.to_exact()?;
     let scale = scale.ok_or("the number of digits must be a constant, and not negative")?;
     Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(number(row)?.round(scale)))))

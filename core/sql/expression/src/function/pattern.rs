@@ -19,6 +19,7 @@ const CLASSES: [(&str, &str); 6] = [
     ("[:upper:]", r"\p{Uppercase}"),
     ("[:space:]", r"\s"),
 ];
+
 const LINE_END: &str = r"\n-\r\x{85}\x{2028}\x{2029}";
 
 enum LikeToken<'a> {
@@ -38,9 +39,11 @@ pub(super) fn like(terms: &[Term]) -> Checked<Term> {
         },
         _ => return Err(ARGUMENTS),
     };
+
     let collation = text.collation().with(pattern.collation())?.known()?;
     let text = text.to_text()?;
     let pattern = pattern.to_text()?;
+
     Ok(Term::condition(move |row| {
         let text = text(row)?;
         let pattern = pattern(row)?;
@@ -64,6 +67,7 @@ fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
             _ => LikeToken::Character(character),
         });
     }
+
     pieces
 }
 
@@ -76,6 +80,7 @@ fn is_like(
     let mut at = 0;
     let mut piece = 0;
     let mut retry = None;
+
     while let Some(character) = text.get(at) {
         match pattern.get(piece) {
             Some(LikeToken::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
@@ -89,6 +94,7 @@ fn is_like(
             },
         }
     }
+
     pattern.iter().skip(piece).all(|piece| matches!(piece, LikeToken::Many))
 }
 
@@ -103,6 +109,7 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
             return Err("REGEXP is not supported for binary strings and for this collation");
         }
     };
+
     let pattern = pattern
         .constant_text()
         .filter(|text| !text.is_empty())
@@ -110,6 +117,7 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
     let regex = translate(pattern).and_then(|pattern| {
         RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok()
     });
+
     let regex = regex.ok_or("the regular expression is not valid or not supported")?;
     let text = text.to_text()?;
     Ok(Term::condition(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
@@ -124,6 +132,7 @@ pub(crate) fn translate(pattern: &str) -> Option<String> {
     let mut out = String::new();
     let mut characters = pattern.chars();
     let mut is_in_class = false;
+
     while let Some(c) = characters.next() {
         let rest = characters.as_str();
         match (c, is_in_class) {
@@ -144,5 +153,6 @@ pub(crate) fn translate(pattern: &str) -> Option<String> {
             _ => out.push(c),
         }
     }
+
     Some(out)
 }

@@ -21,6 +21,7 @@ pub(super) fn concat(terms: &[Term]) -> Checked<Term> {
     if terms.is_empty() {
         return Err(ARGUMENTS);
     }
+
     let texts = terms.iter().map(Term::to_text).collect::<Checked<Vec<_>>>()?;
     Ok(Term::string(common_collation(terms)?, move |row| {
         Some(texts.iter().map(|text| text(row)).collect::<Option<Vec<_>>>()?.concat())
@@ -60,10 +61,12 @@ pub(super) fn part(terms: &[Term], range: fn(i128, i128) -> Range<i128>) -> Chec
     let text = term.to_text()?;
     let collation = term.collation();
     let number = number.to_integer()?;
+
     Ok(Term::string(collation, move |row| {
         let text = text(row)?;
         let characters = collation.characters(&text);
         let range = range(number(row)?, characters.len() as i128);
+
         Some(
             (0..)
                 .zip(characters)

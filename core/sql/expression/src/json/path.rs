@@ -38,6 +38,7 @@ impl Path {
             });
             rest = &rest[parts.get(0)?.end()..];
         }
+
         Some(Self(legs))
     }
 

@@ -24,6 +24,7 @@ const SHARED_VARIABLES: [&str; 9] = [
     "ddl_slow_threshold",
     "max_connections",
 ];
+
 const CHARACTERISTICS: &str =
     "ISOLATION LEVEL REPEATABLE READ COMMITTED UNCOMMITTED SERIALIZABLE ONLY WRITE ,";
 /// Stands for the client's own, which may belong to a transaction in the target.
@@ -48,11 +49,13 @@ pub(super) fn trial(tokens: &[Token], sample: &Sample) -> Result<Trial, Untried>
         }
         _ => transaction(tokens).ok_or(Untried::Command)?,
     };
+
     // An earlier SET may have chosen a charset in which the last byte of a character swallows the
     // next one.
     if !sql.is_ascii() {
         return Err(Untried::Set);
     }
+
     let digest = Digest::new("", sample.pattern(), &method, false);
     Ok(Trial { sql: Sql::new(sql), method, digest })
 }
@@ -83,6 +86,7 @@ fn transaction(tokens: &[Token]) -> Option<(String, Method)> {
         }
         _ => return None,
     };
+
     Some((print(tokens), Method::Transaction { before, after: Vec::new() }))
 }
 
@@ -93,11 +97,13 @@ fn changes_only_session(tokens: &[Token]) -> bool {
     {
         return consist_of(characteristics, CHARACTERISTICS);
     }
+
     let mut depth = 0_i32;
     let mut assignments = tokens.split(|token| {
         depth += i32::from(token.is("(")) - i32::from(token.is(")"));
         depth <= 0 && token.is(",")
     });
+
     assignments.all(|assignment| match without_scope(assignment) {
         [variable, operator, value @ ..] if operator.is("= :=") => {
             is_own(variable) && is_harmless(value)
@@ -124,6 +130,7 @@ fn is_own(variable: &Token) -> bool {
         _ if variable.is_name() => text.as_str(),
         _ => return false,
     };
+
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
         && !SHARED_VARIABLES.iter().any(|shared| name.starts_with(shared))
 }

@@ -41,14 +41,17 @@ fn trials(statements: &[&str]) -> Vec<Option<Trial>> {
             unique_keys: Vec::new(),
             exact_numbers: Vec::new(),
         };
+
         let view = Relation::View { definition: "select `shop`.`trap`()".to_owned() };
         let mut rules = Rules::new(ParseContext::default(), Shop([table, view]));
         let decide = |sql: &&str| match rules.decide(sql, "shop", &Settings::default()) {
             Decision::Send(trial) => Some(trial),
             Decision::Unrelated | Decision::Untried(_) => None,
         };
+
         statements.iter().map(decide).collect::<Vec<_>>()
     };
+
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     std::thread::scope(|scope| thread.spawn_scoped(scope, run).unwrap().join().unwrap())
 }
@@ -60,6 +63,7 @@ fn calls_of_one_digest_keep_their_own_values() {
         "SELECT id FROM shop.users /* b */ WHERE login = 'it\\'s\0' LIMIT 3, 4",
         "SELECT id FROM shop.users WHERE login = '1e1' LIMIT '5', 1e1",
     ]);
+
     let calls: Vec<_> = calls.into_iter().flatten().collect();
     let head = "SELECT id FROM `shop`.`users` WHERE login = ";
     let tails: Vec<_> = calls.iter().map(|call| call.sql().strip_prefix(head).unwrap()).collect();
@@ -99,6 +103,7 @@ fn what_drivers_set_is_sent() {
         "RELEASE SAVEPOINT s1",
         "XA START 'a', 'b'",
     ];
+
     for (sql, trial) in statements.iter().zip(trials(&statements)) {
         assert!(trial.is_some(), "{sql}");
     }
@@ -142,6 +147,7 @@ fn nothing_is_sent_that_has_an_effect_outside_the_session() {
         "SELECT SLEEP(1) FROM users",
         "DELETE a FROM users a",
     ];
+
     for (sql, trial) in statements.iter().zip(trials(&statements)) {
         assert!(trial.is_none(), "{sql}");
     }

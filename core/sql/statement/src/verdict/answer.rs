@@ -107,12 +107,14 @@ impl Answer {
             Certainty::RowsBelow(limit) => n_rows < limit,
             Certainty::Rows | Certainty::Sequence => true,
         };
+
         let values = |idx: usize| rows.iter().map(move |row| row.get(idx)?.as_deref());
         let kind = |idx: usize| answer.columns.get(idx).map_or(ColumnKind::Text, |it| it.kind);
         let hashes = |idx: usize, may_tie: bool| {
             let of_ties = |it| if may_tie { kind(idx).hash_of_ties(it) } else { None };
             Vec::from_iter(values(idx).map(|it| of_ties(it).unwrap_or_else(|| kind(idx).hash(it))))
         };
+
         let has_unknown_ties =
             |idx: &usize| values(*idx).any(|it| kind(*idx).hash_of_ties(it).is_none());
         let sum = |hashes: &[u64]| hashes.iter().fold(0, |sum: u64, it| sum.wrapping_add(*it));
@@ -121,10 +123,12 @@ impl Answer {
         let mut doubtful = BTreeSet::from_iter(
             promise.sort_columns.iter().any(has_unknown_ties).then_some(Aspect::SortKeys),
         );
+
         if has_all_rows {
             let columns =
                 Vec::from_iter((0..n_columns).map(|idx| hashes(idx, promise.merges_rows)));
             aspects.extend((0..).zip(&columns).map(|(idx, it)| (Aspect::Column(idx), sum(it))));
+
             let of_row =
                 |row_idx: usize| hash(Vec::from_iter(columns.iter().map(|it| it[row_idx])));
             let rows = Vec::from_iter((0..rows.len()).map(of_row));
@@ -132,10 +136,12 @@ impl Answer {
             aspects.extend(
                 (promise.certainty == Certainty::Sequence).then(|| (Aspect::Order, hash(rows))),
             );
+
             let merged = (0..n_columns).filter(|idx| promise.merges_rows && has_unknown_ties(idx));
             doubtful
                 .extend(merged.flat_map(|idx| [Aspect::Column(idx), Aspect::Rows, Aspect::Order]));
         }
+
         answer.doubtful = doubtful;
         answer.aspects.extend(aspects);
         answer.with(Aspect::RowCount, n_rows)
@@ -176,6 +182,7 @@ impl ColumnKind {
                 .and_then(|it| Some(normalized_json(&it.parse().ok()?))),
             Self::Timestamp => None,
         };
+
         hash(normalized.as_ref().map(String::as_bytes).or(value))
     }
 }
@@ -186,11 +193,13 @@ impl Evidence {
         if self.seen.is_empty() {
             self.seen = source.aspects.keys().map(|aspect| (*aspect, Default::default())).collect();
         }
+
         for (side, answer) in [&source, &target].into_iter().enumerate() {
             self.seen.retain(|aspect, seen| {
                 answer.aspects.get(aspect).map(|it| seen[side].insert(*it)).is_some()
             });
         }
+
         self.doubtful.extend(source.doubtful.union(&target.doubtful));
         self.columns = source.columns;
     }
@@ -204,6 +213,7 @@ impl Evidence {
             self.seen.iter().filter(|(_, [source, target])| source.is_disjoint(target)),
         );
         different.sort_by_key(|(aspect, _)| self.doubtful.contains(aspect));
+
         for (aspect, [source, target]) in different {
             match (&Vec::from_iter(source)[..], &Vec::from_iter(target)[..]) {
                 ([source], [target]) => {
@@ -212,6 +222,7 @@ impl Evidence {
                 _ => comparison = Comparison::Unstable,
             }
         }
+
         comparison
     }
 
@@ -229,6 +240,7 @@ impl Evidence {
             Aspect::Rows => "the same values form different rows".to_owned(),
             Aspect::SortKeys | Aspect::Order => "the rows come in a different order".to_owned(),
         };
+
         let is_timestamp = column.is_some_and(|it| it.kind == ColumnKind::Timestamp);
         Difference {
             aspect,
@@ -281,8 +293,10 @@ mod tests {
                 |row: &str| row.split(',').map(|it| (it != "NULL").then(|| it.into())).collect();
             Answer::new(&promise, columns, &Vec::from_iter(rows.split_whitespace().map(row)))
         };
+
         let mut evidence = Evidence::default();
         reads.iter().for_each(|(source, target)| evidence.add(answer(source), answer(target)));
+
         match evidence.compare() {
             Comparison::Differs(it) if it.may_be_tie => format!("doubtful: {}", it.observation),
             Comparison::Differs(it) => it.observation,
@@ -303,6 +317,7 @@ mod tests {
             compare(Certainty::Rows, &[("a,1 b,2", "a,2 b,1")]),
             "the same values form different rows"
         );
+
         assert_eq!(
             compare(Certainty::Sequence, &[("a,1 b,2", "b,2 a,1")]),
             "the rows come in a different order"

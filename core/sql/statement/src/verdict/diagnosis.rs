@@ -20,6 +20,7 @@ const SESSION_VERBS: [&str; 7] =
     ["set", "start", "begin", "commit", "rollback", "savepoint", "release"];
 /// The errors for syntax or functions that a server lacks.
 const UNSUPPORTED: [u16; 6] = [1064, 1105, 1191, 1214, 1235, 8108];
+
 /// Features that some targets lack: the keyword, the name, and the fix.
 const FEATURES: [(&str, &str, &str); 3] = [
     (
@@ -113,6 +114,7 @@ impl ErrorReply {
         let names: BTreeSet<String> = words(text).map(str::to_lowercase).collect();
         let target = Target { tidb: TiDb::of_error(&self.message), ..Target::default() };
         let verb = words(text).next().unwrap_or_default().to_lowercase();
+
         Some(match self.obstacle() {
             // These come from a read-only server or session, which a cutover opens.
             Some(_) if matches!(self.number, 1290 | 1792 | 1836) => return None,
@@ -190,12 +192,14 @@ impl Diagnosis<'_> {
             };
             return Some(known);
         }
+
         if difference.aspect == Aspect::ColumnCount {
             return Some(cause(
                 "The tables have different columns in the target",
                 "Name the columns instead of `*`.",
             ));
         }
+
         let time_zone = self.differs("time_zone").then(|| {
             let fix =
                 "Give the target the source's time_zone, or set it in the application's sessions.";
@@ -204,6 +208,7 @@ impl Diagnosis<'_> {
                 cause("The target reads TIMESTAMP values in another time zone", fix),
             )
         });
+
         // Conditions and ORDER BY come last, and are more likely to matter than the select list.
         let of_word = |word: &str| {
             let mut columns = self.columns().filter(|it| it.source.name.eq_ignore_ascii_case(word));
@@ -213,10 +218,12 @@ impl Diagnosis<'_> {
             });
             of_column.or_else(|| time_zone.clone().filter(|_| word.to_lowercase().contains("unix")))
         };
+
         let clause = if difference.aspect >= Aspect::SortKeys { "order" } else { "where" };
         let mut suspects = words(self.text)
             .skip_while(|it| !it.eq_ignore_ascii_case(clause))
             .chain(self.names.iter().map(String::as_str));
+
         time_zone.clone().filter(|_| difference.is_timestamp).or_else(|| suspects.find_map(of_word))
     }
 
@@ -231,16 +238,19 @@ impl Diagnosis<'_> {
         let cause = |text: &str, fix: &str| {
             Cause::new(Effect::Refused, format!("{text} (error {number})"), fix)
         };
+
         if let Some(tidb) = self.target.tidb.as_ref().filter(|_| number == NOT_SUPPORTED)
             && let Some(Outcome::Found(known)) = tidb.of_statement(self.text)
         {
             return known;
         }
+
         if let Some((_, name, fix)) =
             FEATURES.iter().find(|it| UNSUPPORTED.contains(&number) && self.names.contains(it.0))
         {
             return cause(&format!("The target refuses {name}"), fix);
         }
+
         match number {
             1055 | 1140 | 3029 | 3065 | 8123 => {
                 let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. If \
@@ -250,6 +260,7 @@ impl Diagnosis<'_> {
                     fix,
                 );
                 let cause = self.aligning("sql_mode", cause);
+
                 // If aligning keeps the mode, the source has it too, and knows that the columns
                 // depend on grouped ones.
                 let keeps_mode =
@@ -267,6 +278,7 @@ impl Diagnosis<'_> {
                 );
                 let cause =
                     cause("The target refuses to compare strings of different collations", &fix);
+
                 self.aligning("collation_connection", cause)
             }
             1292 | 1525 => {
@@ -317,6 +329,7 @@ impl Diagnosis<'_> {
                 fix,
             )
         };
+
         let Some((from, to)) =
             column.collations.filter(|(from, to)| standard_name(from) != standard_name(to))
         else {
@@ -325,6 +338,7 @@ impl Diagnosis<'_> {
             return (from != to)
                 .then(|| cause(&from, &to, "Write values exactly as the target stores them."));
         };
+
         let ignoring_case =
             (from.ends_with("_ci") && !to.ends_with("_ci")).then_some("utf8mb4_general_ci");
         let is_possible = |it: &&str| {
@@ -337,6 +351,7 @@ impl Diagnosis<'_> {
                 "Add a COLLATE clause with a collation that compares as the application expects.",
             ));
         };
+
         // Another collation could merge keys while rows are being replicated, and TiDB refuses it
         // for any index.
         if column.table.target.indexes.iter().any(|it| column.is_in(it)) {
@@ -346,9 +361,11 @@ impl Diagnosis<'_> {
             );
             return Some(cause(from, to, &fix));
         }
+
         let changed =
             print::column(&Column { collation: Some(wanted.to_owned()), ..column.target.clone() });
         let commands = vec![format!("ALTER TABLE {} MODIFY {changed};", column.table.name)];
+
         Some(Cause { commands, ..cause(from, to, "Change the column's collation.") })
     }
 

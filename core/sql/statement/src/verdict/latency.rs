@@ -58,6 +58,7 @@ impl Histogram {
                 return *micros;
             }
         }
+
         0
     }
 }
@@ -66,6 +67,7 @@ impl Speed {
     /// Both histograms have the same calls.
     pub fn of(source: &Histogram, target: &Histogram) -> Self {
         let n_calls = target.n_calls().max(1);
+
         // This rank approaches the lower quartile, and stays below the 99.9% confidence bound of
         // the median.
         let fast = target.at_rank(1 + n_calls.saturating_sub(CONFIDENT_CALLS) / 4);

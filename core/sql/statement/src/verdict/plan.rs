@@ -60,8 +60,10 @@ impl Access {
                 }
                 _ => Method::Lookup { index: field("key").to_owned(), is_by_constant },
             };
+
             (row.get("table").map(String::as_str), method, field("rows"))
         };
+
         Some(Self {
             alias: alias.map(str::to_lowercase),
             method,
@@ -83,6 +85,7 @@ pub fn full_scan(
         let renamed =
             || tables.iter().find(|(_, table)| table.name.table.eq_ignore_ascii_case(name));
         let (alias, table) = tables.get_key_value(name).or_else(renamed)?;
+
         let is_only_table = source.len() == 1 && target.len() == 1;
         let own = Vec::from_iter(
             source.iter().filter(|it| is_only_table || it.alias.as_ref() == Some(alias)),
@@ -91,10 +94,12 @@ pub fn full_scan(
         else {
             return None;
         };
+
         let cause = missing_index(table, index).or_else(|| {
             let fix = "Run ANALYZE TABLE in the target. If the scan remains, \
                        compare the column with a value of its own type and collation.";
             let used = table.source.index(index)?;
+
             // MySQL lists an index as possible even if a conversion rules it out.
             let is_converted = table
                 .columns()
@@ -105,6 +110,7 @@ pub fn full_scan(
             let text = format!("The target does not use the index `{index}` of {}", table.name);
             is_forced.then(|| Cause::new(Effect::FullScan, text, fix))
         })?;
+
         Some((
             cause,
             format!(
@@ -127,6 +133,7 @@ fn missing_index(table: &TablePair, name: &str) -> Option<Cause> {
     let lost = used.find(|own| table.target.indexes.iter().all(|it| first(it) != first(own)))?;
     let text = format!("{} lacks the index `{}` in the target", table.name, lost.name);
     let can_add = lost.kind != IndexKind::Spatial && table.target.index(&lost.name).is_none();
+
     Some(Cause {
         commands: Vec::from_iter(
             can_add.then(|| format!("ALTER TABLE {} ADD {};", table.name, print::index(lost))),

@@ -81,12 +81,14 @@ mod tests {
                     .unwrap();
             table
         };
+
         let of = |source, target| {
             let pair = TablePair {
                 name: TableName::new("d", "t"),
                 source: table(source),
                 target: table(target),
             };
+
             let names = &["k".to_owned()].into();
             let target = &Target::default();
             let diagnosis = Diagnosis {
@@ -96,14 +98,17 @@ mod tests {
                 target,
                 own_settings: Vec::new(),
             };
+
             let order = Difference {
                 aspect: Aspect::SortKeys,
                 observation: String::new(),
                 is_timestamp: false,
                 may_be_tie: true,
             };
+
             diagnosis.difference(&order)
         };
+
         let changed = of("CHARSET=latin1", "CHARSET=utf8mb4 COLLATE=utf8mb4_bin");
         assert!(matches!(
             changed,

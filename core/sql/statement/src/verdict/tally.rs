@@ -52,9 +52,11 @@ impl Tally {
         if outcomes.is_empty() {
             return;
         }
+
         let mut causes = BTreeMap::new();
         let mut gap = None;
         let mut is_compared = false;
+
         for (outcome, example) in outcomes {
             match outcome {
                 Outcome::Accepted => {}
@@ -69,7 +71,9 @@ impl Tally {
                 Outcome::Unchecked(reason) => gap = gap.or(Some((reason, example))),
             }
         }
+
         self.report.total.add(1, statement.n_calls);
+
         // A plan says nothing about the answer.
         if let Some((reason, example)) =
             gap.filter(|_| causes.keys().all(|it| it.effect == Effect::FullScan))
@@ -85,6 +89,7 @@ impl Tally {
                 self.report.compared.add(1, statement.n_calls);
             }
         }
+
         for (cause, example) in causes {
             self.findings.entry(cause).or_default().add(statement, example);
         }
@@ -113,14 +118,17 @@ impl Tally {
         if self.report.total.n_kinds == 0 && self.gaps.is_empty() {
             self.add_gap(Unchecked::EmptyWorkload, 0);
         }
+
         let mut report = Report { origins, ..self.report };
         for (cause, Group { count, statements }) in self.findings {
             report.findings.push(Finding { cause, count, statements });
         }
+
         for (reason, Group { count, statements }) in self.gaps {
             let (reason, remedy) = reason.describe();
             report.gaps.push(Gap { reason, remedy, count, statements });
         }
+
         report.findings.sort_by_key(|it| Reverse(it.count.n_calls));
         report.gaps.sort_by_key(|it| Reverse(it.count.n_calls));
         report
@@ -163,8 +171,10 @@ mod tests {
                 let statement = Statement { text: text.to_owned(), ..Statement::default() };
                 tally.add(&statement, vec![(outcome, Example::default())]);
             }
+
             tally
         };
+
         let report = recorded().into_report(Vec::new());
         assert!(report.covers_writes_to("paid"));
         assert!(!report.covers_writes_to("open Orders"));
@@ -189,6 +199,7 @@ mod tests {
             let outcomes = outcomes.into_iter().map(|it| (it, Example::default())).collect();
             tally.add(&Statement { n_calls, ..Statement::default() }, outcomes);
         }
+
         let report = tally.into_report(Vec::new());
         let findings = report
             .findings

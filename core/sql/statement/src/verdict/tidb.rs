@@ -53,6 +53,7 @@ const SHARED_LOCK: Lack = Lack {
     refusal: Some((NOT_SUPPORTED, NOOP_FUNCTIONS)),
     fix: "Use FOR UPDATE.",
 };
+
 const SKIP_LOCKED: Lack = Lack {
     name: "a locking clause with SKIP LOCKED",
     consequence: "these statements lock no row, and two sessions can take the same one",
@@ -60,6 +61,7 @@ const SKIP_LOCKED: Lack = Lack {
     fix: "Remove SKIP LOCKED, \
           or use FOR UPDATE NOWAIT and retry. Job queues often have an option for that.",
 };
+
 const CALC_FOUND_ROWS: Lack = Lack {
     name: "SQL_CALC_FOUND_ROWS",
     consequence: "FOUND_ROWS() is wrong",
@@ -67,12 +69,14 @@ const CALC_FOUND_ROWS: Lack = Lack {
     fix: "Remove SQL_CALC_FOUND_ROWS, and count with a separate SELECT COUNT(*); \
           in WordPress, with the filter `query`.",
 };
+
 const SORTED_GROUPS: Lack = Lack {
     name: "ASC and DESC in GROUP BY",
     consequence: "the groups come in any order",
     refusal: Some((NOT_SUPPORTED, NOOP_FUNCTIONS)),
     fix: "Move ASC or DESC to an ORDER BY clause.",
 };
+
 const TABLE_LOCKS: Lack = Lack {
     name: "LOCK TABLES",
     consequence: "other sessions can read and write those tables meanwhile",
@@ -105,6 +109,7 @@ impl TiDb {
             .replace('(', " ( ")
             .replace(')', " ) ")
             .replace([',', ';'], " , ");
+
         let words = Vec::from_iter(spaced.split_whitespace());
         let has = |phrase: &[&str]| words.windows(phrase.len()).any(|window| window == phrase);
         let is_shared = has(&["in", "share", "mode"]) || has(&["for", "share"]);
@@ -168,6 +173,7 @@ impl TiDb {
                 fix: "Use READ COMMITTED.",
             },
         };
+
         self.outcome(&lack, |cause| cause)
     }
 
@@ -187,6 +193,7 @@ impl TiDb {
             }
             None => fix.to_owned(),
         };
+
         match refusal.filter(|(_, variable)| !self.is_on(variable)) {
             Some((number, _)) => {
                 let text = format!("The target refuses {name} (error {number})");
@@ -227,8 +234,10 @@ fn sorts_groups(words: &[&str]) -> bool {
                 _ => {}
             }
         }
+
         false
     };
+
     (0..words.len())
         .filter_map(|word_idx| words[word_idx..].strip_prefix(&["group", "by"]))
         .any(is_sorted)
@@ -262,6 +271,7 @@ mod tests {
                 tidb(&[(NOOP_FUNCTIONS, noop), (LOCK_PROMOTION, promotion)]).of_statement(SHARED),
             )
         };
+
         let command = "SET GLOBAL tidb_enable_shared_lock_promotion = ON;";
         assert_eq!(of("OFF", "OFF"), format!("refuses{command}"));
         assert_eq!(
@@ -269,9 +279,11 @@ mod tests {
             [format!("ignores{command}"), format!("ignores{command}")]
         );
         assert_eq!([of("OFF", "ON"), of("ON", "ON")], ["", ""]);
+
         let mirrored =
             TiDb::of_error("use tidb_enable_noop_functions to enable these functions").unwrap();
         assert_eq!(verdict(mirrored.of_statement(SHARED)), format!("refuses{command}"));
+
         // Older versions lack the variable.
         assert_eq!(verdict(tidb(&[]).of_statement(SHARED)), "refuses");
     }

@@ -165,6 +165,7 @@ impl Unchecked {
                  or raise the limits of `dmctl throttle`.",
             ),
         };
+
         (reason.to_owned(), remedy.to_owned())
     }
 }

@@ -20,6 +20,7 @@ pub fn type_is_lost(tables: &[&TablePair]) -> Option<Cause> {
         "UUID columns are text in the target, where a lookup without dashes finds nothing: \
          {columns}"
     );
+
     let fix = fix("with", "True")
         + ". Before a Django migration adds a UUIDField, but after the cutover, remove that line, \
            and the dashes with REPLACE() under foreign_key_checks = 0.";
@@ -34,10 +35,12 @@ pub fn type_is_new(tables: &[&TablePair]) -> Option<Cause> {
         may_be_uuid(it)
             && (is_django || it.table.target.primary_key().is_some_and(|key| it.is_in(key)))
     })?;
+
     let text = format!(
         "Django 5 sends UUIDs with dashes to this MariaDB, and would find none in CHAR(32): \
          {columns}"
     );
+
     Some(Cause::new(Effect::Schema, text, fix("without", "False")))
 }
 

@@ -28,6 +28,7 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
             _ => continue,
         };
         let Some((added_at, added)) = only_addition(piece, name) else { continue };
+
         let obsolete = match &clause.change {
             Change::SetDefault { value, .. } => {
                 let defaults =
@@ -37,10 +38,12 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
                     .collect::<Vec<_>>()
                     .into_iter()
                     .for_each(|run| editor.remove(run));
+
                 if let Some(value) = value {
                     let last = added.attribute_runs.last().unwrap_or(&added.type_run);
                     editor.append(last.end - 1, &format!("DEFAULT {value}"));
                 }
+
                 at
             }
             Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
@@ -51,6 +54,7 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
             }
             _ => continue,
         };
+
         let edited = piece.sibling(&editor.text(editor.all()))?;
         let kept: Vec<&AlterClause> = edited
             .clauses()
@@ -59,8 +63,10 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
             .filter(|(at, _)| *at != obsolete)
             .map(|(_, it)| it)
             .collect();
+
         return edited.with_clauses(&kept);
     }
+
     Ok(None)
 }
 
@@ -76,11 +82,13 @@ fn only_addition<'a>(piece: &'a Piece, name: &str) -> Option<(usize, &'a ColumnD
         }
         _ => false,
     };
+
     let added = piece.clauses().iter().enumerate().find_map(|(at, clause)| match &clause.change {
         Change::AddColumn { def, .. } if def.column.name.eq_ignore_ascii_case(name) => {
             Some((at, &**def))
         }
         _ => None,
     });
+
     added.filter(|_| !piece.alter_changes().any(frees_name))
 }

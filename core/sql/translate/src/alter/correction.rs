@@ -71,6 +71,7 @@ impl<'a> Corrector<'a> {
         keys: &ImplicitKeys,
     ) -> Result<Corrected, TranslationRefusal> {
         self.cover_foreign_keys();
+
         // Drop or rename the indexes that the source dropped or named implicitly for its foreign
         // keys.
         self.out
@@ -79,6 +80,7 @@ impl<'a> Corrector<'a> {
         self.name_keys();
         self.write_collations();
         self.put_off_collations()?;
+
         Ok(Corrected {
             whole: self.translated.sibling(&self.editor.text(self.editor.all()))?,
             ..self.out
@@ -96,6 +98,7 @@ impl<'a> Corrector<'a> {
             };
             let has_key =
                 self.ddl.before.is_some_and(|table| table.indexes.iter().any(|it| covers(it, key)));
+
             // TiDB refuses to index a column that the same ALTER defines, so no extra index can
             // result.
             let is_changed = key.columns.iter().any(|name| defines(self.translated, name));
@@ -103,6 +106,7 @@ impl<'a> Corrector<'a> {
             if has_key || is_changed || is_repeated || !has_other_key_for(self.translated, key) {
                 continue;
             }
+
             let list = key
                 .columns
                 .iter()
@@ -112,6 +116,7 @@ impl<'a> Corrector<'a> {
             let spare = quote_identifier(&spare_name(&list));
             self.out.earlier.push(format!("ADD INDEX {spare} ({list})"));
             self.out.undoing.push(format!("DROP INDEX {spare}"));
+
             // Foreign keys on the same columns share one index, named after the last of them. If
             // the spare index is the only one that serves them, TiDB refuses to drop it, and it
             // gets that name instead.
@@ -119,6 +124,7 @@ impl<'a> Corrector<'a> {
                 .iter()
                 .rfind(is_equal)
                 .filter(|last| !has_other_key_for(self.translated, last));
+
             let name = last.and_then(|last| last.name.as_ref().or(last.columns.first()));
             self.out
                 .later
@@ -139,10 +145,12 @@ impl<'a> Corrector<'a> {
             let Some(open) = self.editor.find(clause.run.clone(), &["("]) else { continue };
             let before_name =
                 self.editor.find(clause.run.start..open, &["USING"]).unwrap_or(open) - 1;
+
             // `known` is the source's name for the index, if its definition is available.
             // `first_choice` is the name without any collision: `a` for `ADD INDEX (a)`.
             let known = self.name_after(at);
             let first_choice = Table::default().free_index_name(key);
+
             match known {
                 // The name was free before the ALTER too, so it can simply be written out.
                 Some(name)
@@ -158,9 +166,11 @@ impl<'a> Corrector<'a> {
                 None if !may_free_name(self.translated, &first_choice) => continue,
                 Some(_) | None => {}
             }
+
             let unnamed = self.editor.text(clause.run.clone());
             let spare = quote_identifier(&spare_name(&format!("{at} {unnamed}")));
             self.editor.append(before_name, &spare);
+
             let rename = format!(
                 "RENAME INDEX {spare} TO {}",
                 quote_identifier(known.unwrap_or(&first_choice))
@@ -181,24 +191,29 @@ impl<'a> Corrector<'a> {
         let converted = converted_collation(self.translated);
         let default = default_collation(self.translated);
         let Some(new) = converted.or(default) else { return };
+
         for def in definitions(self.translated).filter(|def| def.column.data_type.has_charset()) {
             let Column { charset, collation, data_type, .. } = &def.column;
             let inherits = charset.is_none() && collation.is_none();
+
             // CONVERT TO also overrides a column's explicit charset, but not its BINARY attribute.
             if !inherits && (converted.is_none() || charset.as_deref() == Some("binary")) {
                 continue;
             }
+
             let own = if def.binary_collation {
                 format!("{}_bin", charset_of(new))
             } else {
                 new.to_owned()
             };
             write_collation(&mut self.editor, def, data_type, &own);
+
             // In TiDB, CONVERT TO overrides BINARY too, so the collation is restored afterwards.
             if converted.is_some_and(|it| it != own) {
                 self.out.later.push((modification(&self.editor, def), 0));
             }
         }
+
         // Given both CONVERT TO and a table option, MySQL uses the later one and MariaDB the
         // option. TiDB ignores one that equals the table's old default.
         if let Some((converted, default)) =
@@ -228,6 +243,7 @@ impl<'a> Corrector<'a> {
         else {
             return Ok(());
         };
+
         let inherits =
             |def: &&ColumnDef| def.column.charset.is_none() && def.column.collation.is_none();
         for def in definitions(self.translated).filter(inherits) {
@@ -237,6 +253,7 @@ impl<'a> Corrector<'a> {
             else {
                 continue;
             };
+
             // Whether an existing index blocks a collation change that rewrites no values.
             let is_held = self.ddl.gets_other_collation(old, new)
                 && !self.ddl.rewrites_values(old, new)
@@ -245,6 +262,7 @@ impl<'a> Corrector<'a> {
                     .iter()
                     .any(|key| has(key, &old.name) && self.ddl.is_in_the_way(key, before, after))
                 && !new_keys(self.translated).any(|(_, key)| has(key, name));
+
             // The column's old collation, which it keeps during the ALTER.
             let own =
                 self.ddl.collation_before(old).filter(|_| is_held && new.data_type.has_charset());
@@ -257,6 +275,7 @@ impl<'a> Corrector<'a> {
             let Some(own) = own.filter(|own| charset_of(own) == charset_of(default)) else {
                 continue;
             };
+
             // The column's indexes that exist in the target; `missing_kind` identifies unsupported
             // ones.
             let keys: Vec<&Index> = after
@@ -264,25 +283,30 @@ impl<'a> Corrector<'a> {
                 .iter()
                 .filter(|key| has(key, name) && self.ddl.mapping.missing_kind(key).is_none())
                 .collect();
+
             // TiDB cannot drop a clustered primary key.
             if keys.iter().any(|key| key.kind == IndexKind::Primary) {
                 continue;
             }
+
             self.out.later.extend(
                 keys.iter().map(|key| (format!("DROP INDEX {}", quote_identifier(&key.name)), 0)),
             );
             self.out.later.push((modification(&self.editor, def), 0));
+
             for key in keys {
                 self.out.later.push((
                     extra_clause(self.ddl, self.warnings, &format!("ADD {}", print::index(key)))?,
                     0,
                 ));
             }
+
             // The deferred MODIFY has the new collation from `write_collations`. The ALTER gets the
             // old one.
             self.editor.restore(def.type_run.end - 1);
             write_collation(&mut self.editor, def, &def.column.data_type, &own);
         }
+
         Ok(())
     }
 
@@ -296,12 +320,14 @@ impl<'a> Corrector<'a> {
             .iter()
             .rev()
             .filter(|it| self.ddl.mapping.missing_kind(it).is_none());
+
         let keys: Vec<&Index> =
             new_keys(self.translated).map(|(_, key)| key).skip(number).collect();
         let mut name = None;
         for key in keys.into_iter().rev() {
             name = Some(there.find(|it| columns(it) == columns(key))?.name.as_str());
         }
+
         name
     }
 }
@@ -315,6 +341,7 @@ pub(crate) fn needs_keys_added_again(piece: &Piece, target: &Table) -> bool {
         })
     };
     let has_key = |name: &str| target.indexes.iter().any(|key| has(key, name) && !is_dropped(key));
+
     // The source keeps the keys of a column that is dropped and added again.
     let is_replaced = |name: &str| has_key(name) && piece.column_name_after(name).is_none();
     let gets_default = |(idx, old): (usize, &Column)| {
@@ -325,11 +352,13 @@ pub(crate) fn needs_keys_added_again(piece: &Piece, target: &Table) -> bool {
                 && charset.is_none()
                 && collation.is_none()
         };
+
         let is_new = default_collation(piece)
             .zip(target.column_collation(idx))
             .is_some_and(|(new, old)| new != old);
         is_new && has_key(&old.name) && definitions(piece).any(inherits)
     };
+
     piece.added_columns().into_iter().any(is_replaced)
         || target.columns.iter().enumerate().any(gets_default)
 }

@@ -62,6 +62,7 @@ pub(super) fn needs_fallback(
         neighbours,
         keys,
     };
+
     let is_taken = translated.alter_changes().all(|change| whole.takes(change))
         && whole.named_columns.is_disjoint(&whole.modified_columns)
         && whole.named_columns.is_disjoint(&whole.neighbours)
@@ -70,6 +71,7 @@ pub(super) fn needs_fallback(
         && !before.indexes.iter().any(|key| {
             ddl.mapping.missing_kind(key).is_none() && ddl.is_in_the_way(key, before, after)
         });
+
     !is_taken
 }
 
@@ -167,6 +169,7 @@ impl<'a> Whole<'a> {
             table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable))
         };
         let Some(was) = column(self.before, old) else { return false };
+
         // A constraint prevents a type change even if the same statement drops the constraint.
         let is_in_dropped_primary_key =
             self.before.primary_key().is_some_and(|key| self.ddl.is_dropped(key) && has(key, old));
@@ -175,9 +178,11 @@ impl<'a> Whole<'a> {
         if is_held || self.is_computed_from(old) {
             return false;
         }
+
         if old.eq_ignore_ascii_case(new) {
             return self.modified_columns.insert(old.to_lowercase());
         }
+
         self.add_name(new) && self.named_columns.insert(old.to_lowercase())
     }
 
@@ -199,6 +204,7 @@ impl<'a> Whole<'a> {
                 IndexOn::Expression(text) => self.use_expression(text),
             }
         }
+
         // TiDB builds the key first, and then refuses to change its collation.
         let is_reordered = |(old, new): (&Column, &Column)| {
             has(key, &old.name) && self.ddl.gets_other_collation(old, new)
@@ -206,6 +212,7 @@ impl<'a> Whole<'a> {
         if self.ddl.kept_columns().any(is_reordered) {
             return false;
         }
+
         let name = self.before.name_for(key);
         self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
     }
@@ -218,6 +225,7 @@ impl<'a> Whole<'a> {
         self.used_columns
             .extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
         let name = key.name.as_deref().unwrap_or_default();
+
         // If the original table has no index for the foreign key, TiDB adds one, even if another
         // clause does too. That is right only if the source created the same index, which
         // `to_build` lists with its foreign key's name.
@@ -234,6 +242,7 @@ impl<'a> Whole<'a> {
                 .to_build()
                 .any(|(own, new)| own == name && self.after.index(name).is_none_or(|it| it == new))
             && !self.before.indexes.iter().any(|index| begins_with(index, &key.columns));
+
         self.before.foreign_key(name).is_none()
             && (!is_own || self.keeps_key_for(parent_columns))
             && (gets_own_key || self.keeps_key_for(&key.columns))
@@ -244,6 +253,7 @@ impl<'a> Whole<'a> {
     fn drop_key(&mut self, key: &Index) -> bool {
         let is_needed_for =
             |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
+
         // Foreign keys of other tables are not visible here. A new index with the same first column
         // suggests that one of them needs this index.
         let own = columns(key);
@@ -254,9 +264,11 @@ impl<'a> Whole<'a> {
             .iter()
             .filter(is_added)
             .any(|new| columns(new).first() == own.first());
+
         let has_counter = self.ddl.servers.target_lacks(Feature::DropWithOtherClauses)
             && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
         let is_free = !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns));
+
         is_free
             && !has_counter
             && (!is_replaced || self.keeps_key_for(&own))
@@ -280,6 +292,7 @@ impl<'a> Whole<'a> {
         let keys =
             self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
         let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());
+
         generated.any(|it| mentions(&it.expression, column))
             || keys
                 .flat_map(|key| &key.parts)

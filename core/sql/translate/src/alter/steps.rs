@@ -94,11 +94,13 @@ impl<'a> StepPlan<'a> {
         if !needs_fallback(self.ddl, self.keys, &corrected.whole) {
             return Ok(vec![(whole, 0)]);
         }
+
         // `undoing` drops the temporary indexes that were added only for the attempt with the whole
         // ALTER.
         let steps = [corrected.undoing.clone(), self.single_changes(&corrected.whole)?].concat();
         let is_split = steps.len() > 1 || corrected.whole.clauses().len() > 1;
         let attempt = is_split.then_some((whole, steps.len() as u32));
+
         Ok(attempt.into_iter().chain(steps.into_iter().map(|text| (text, 0))).collect())
     }
 
@@ -147,18 +149,22 @@ impl<'a> StepPlan<'a> {
                 }
             }
         }
+
         self.steps.extend(
             self.keys
                 .to_build()
                 .map(|(_, key)| (Phase::AddKey, format!("ADD {}", print::index(key)))),
         );
+
         if let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) {
             self.recreate_keys(before, after)?;
         }
+
         let renames =
             [renames("COLUMN", self.column_renames), renames("INDEX", self.key_renames)].concat();
         self.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));
         self.steps.sort_by_key(|(phase, _)| *phase);
+
         Ok(self.steps.into_iter().map(|(_, text)| text).collect())
     }
 
@@ -209,6 +215,7 @@ impl<'a> StepPlan<'a> {
         let is_used = |it: &Column| {
             added.contains(&it.name.as_str()) && mentions(&generated.expression, &it.name)
         };
+
         earlier.last().filter(|_| later.iter().any(is_used)).map(|it| it.name.as_str())
     }
 
@@ -226,6 +233,7 @@ impl<'a> StepPlan<'a> {
                     && !self.ddl.gets_other_collation(old, new)
             })
         };
+
         (key.kind == IndexKind::Unique
             || self.ddl.before.is_some_and(|table| !table.foreign_keys.is_empty()))
             && key.parts.iter().all(|part| stays(&part.on))
@@ -240,6 +248,7 @@ impl<'a> StepPlan<'a> {
             .alter_changes()
             .any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))))
             || self.keys.to_build().next().is_some();
+
         let key = self.ddl.before.and_then(|table| table.index(name));
         let may_stay =
             self.ddl.piece.keeps_columns() || key.is_some_and(|key| self.may_be_needed(key));
@@ -260,6 +269,7 @@ impl<'a> StepPlan<'a> {
                 self.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
             let kept = after.index(rename.map_or(&key.name, |at| &self.key_renames[at].1));
             let is_in_the_way = self.ddl.is_in_the_way(key, before, after);
+
             // After `DROP c, ADD c INT`, the source still has the index on `c`, whereas TiDB drops
             // it.
             let is_gone = key.parts.iter().all(|part| {
@@ -274,8 +284,10 @@ impl<'a> StepPlan<'a> {
             {
                 continue;
             }
+
             self.steps.push(drop_step(&key.name));
             self.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
+
             // Otherwise an index that lost all its columns stays dropped: one with its name in
             // `after` is a new index.
             let added = self.ddl.piece.added_columns();
@@ -287,6 +299,7 @@ impl<'a> StepPlan<'a> {
                 ));
             }
         }
+
         Ok(())
     }
 }
@@ -330,5 +343,6 @@ pub(crate) fn one_by_one<T: Copy>(
         };
         ordered.push(next);
     }
+
     ordered
 }

@@ -29,6 +29,7 @@ pub enum ComputedValues {
 /// `None` if all servers give the rows the same values.
 pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
     let added = ddl.piece.added_definitions();
+
     // Making a column AUTO_INCREMENT renumbers only 0 and NULL. These are unlikely in the column
     // that already identifies the rows (`identity`: the primary key, or a NOT NULL unique key).
     let is_key = |column: &Column| {
@@ -43,6 +44,7 @@ pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
     {
         return Some(ComputedValues::Numbers);
     }
+
     // The doubts look for values which the target may convert differently. For a repairable table a
     // match need not stop the ALTER, so the table has to be compared afterwards.
     let has_check = ValueCheck::new(ddl).doubt().is_some();
@@ -105,9 +107,11 @@ pub(crate) fn is_repairable(ddl: SourceDdl<'_>) -> bool {
     let (Some(after), Some(doubtful)) = (ddl.after, ValueCheck::new(ddl).doubtful_columns()) else {
         return false;
     };
+
     let is_unique = |column: &Column| after.unique_keys().any(|key| uses(key, &column.name));
     let is_doubtful =
         |column: &Column| doubtful.iter().any(|(name, _)| *name == quote_identifier(&column.name));
+
     after.identity().is_some()
         && after.foreign_keys.is_empty()
         && !ddl.piece.is_alter_ignore()

@@ -18,6 +18,7 @@ pub(crate) fn doubt(ddl: SourceDdl<'_>) -> Option<Doubt> {
     let names: Vec<&str> = columns.map(|(old, _)| old.name.as_str()).collect();
     let found =
         names.iter().map(|name| StopsIf::RowMatches(is_beyond_ascii(&quote_identifier(name))));
+
     Some(Doubt {
         stops_if: found.reduce(StopsIf::or)?,
         reason: ddl.cannot_convert(&names.join("` or `")),

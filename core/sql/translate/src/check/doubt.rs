@@ -43,6 +43,7 @@ impl StopsIf {
             Self::RowMatches(condition) => ("1", condition.as_str()),
         };
         let found = format!("SELECT {selected} FROM {target} WHERE {condition} LIMIT 1");
+
         format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM ({found}) AS doubtful)")
     }
 }

@@ -50,6 +50,7 @@ impl<'a> Duplicates<'a> {
         let after = self.ddl.after?;
         let delete = self.delete(target);
         let mut found = Vec::new();
+
         // A key that is shortened in the target, or whose collation the target lacks, stops the
         // ALTER if there are rows. With a DELETE and a collation in `PLAIN_FOR_ASCII`, only values
         // beyond printable ASCII stop it.
@@ -68,12 +69,14 @@ impl<'a> Duplicates<'a> {
                 }));
             }
         }
+
         let what = "determine which rows ALTER IGNORE has deleted: its key compares differently";
         let page = "character-set-and-collation/#character-sets-and-collations-supported-by-tidb";
         let reason = Unsupported::cannot(self.ddl.servers.target.product, what, page);
         doubts.extend(
             found.into_iter().reduce(StopsIf::or).map(|stops_if| Doubt { reason, stops_if }),
         );
+
         delete
     }
 
@@ -88,6 +91,7 @@ impl<'a> Duplicates<'a> {
             what,
             "mysql-compatibility/#ddl-operations",
         );
+
         (self.ddl.piece.is_alter_ignore() && !self.ddl.keeps_ignore() && may_delete).then(|| {
             Unsupported { advice: copy_again(self.ddl.piece), own_errors: &ROW_REFUSED, ..reason }
         })
@@ -120,11 +124,13 @@ impl<'a> Duplicates<'a> {
         else {
             return None;
         };
+
         if !self.ddl.piece.keeps_columns()
             || column_definitions(before, key) != column_definitions(after, key)
         {
             return None;
         }
+
         let value = |(part, column): (&IndexPart, &Column)| {
             let name = quote_identifier(&column.name);
             let text = part
@@ -135,11 +141,13 @@ impl<'a> Duplicates<'a> {
                 None => text,
             }
         };
+
         let values: Vec<String> =
             key.parts.iter().zip(column_definitions(before, key)).map(value).collect();
         let id = quote_identifier(&order.name);
         let not_null = values.join(" IS NOT NULL AND ");
         let group = values.join(", ");
+
         Some(format!(
             "DELETE FROM {target} WHERE {not_null} IS NOT NULL AND {id} NOT IN (SELECT kept FROM \
              (SELECT MIN({id}) AS kept FROM {target} GROUP BY {group}) AS first_rows)"
@@ -150,12 +158,14 @@ impl<'a> Duplicates<'a> {
 /// The integer column in whose order the source reads the table, if there is one.
 fn read_order(table: &Table) -> Option<&Column> {
     use DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
+
     let key = table
         .primary_key()
         .filter(|key| matches!(key.parts.as_slice(), [part] if !part.descending))?;
     let is_innodb =
         table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"));
     let is_ordered = is_innodb && table.partitioning().is_empty();
+
     column_definitions(table, key).pop().filter(|it| {
         is_ordered && matches!(it.data_type, TinyInt | SmallInt | MediumInt | Int | BigInt)
     })

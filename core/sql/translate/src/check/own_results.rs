@@ -41,12 +41,14 @@ impl<'a> OwnResults<'a> {
     /// Strict mode rejects values that the target cannot convert, but rounds fractional seconds.
     pub(crate) fn may_be_rejected(&self) -> bool {
         use TypeClass::{Date, DateTime, Time};
+
         let rounds = |old, new| {
             matches!(
                 (TypeClass::of(old), TypeClass::of(new)),
                 (DateTime(_), DateTime(_) | Date) | (Time(_), Time(_))
             )
         };
+
         self.ddl.is_strict()
             && self.ddl.kept_columns().any(|(old, new)| self.is_doubtful(old) && !rounds(old, new))
     }
@@ -58,6 +60,7 @@ impl<'a> OwnResults<'a> {
     /// Whether only strict mode can make the ALTER fail.
     pub(crate) fn can_be_tried(&self) -> bool {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return false };
+
         // The source's ALTER IGNORE may have deleted rows that violate a constraint. A target that
         // runs a plain ALTER (`keeps_ignore` is false) still has them, and would fail.
         let has_deleted = self.ddl.piece.is_alter_ignore()
@@ -67,6 +70,7 @@ impl<'a> OwnResults<'a> {
             (!self.is_doubtful(old) || self.takes_other_values(after, new))
                 && (!self.ddl.servers.is_to_tidb() || self.tidb_converts(before, old, new))
         };
+
         // Only MariaDB is expected to fill a new column from a default like UUID(), and TiDB cannot
         // add an AUTO_INCREMENT column.
         let fills = |column: &Column| {
@@ -74,6 +78,7 @@ impl<'a> OwnResults<'a> {
             (!is_random || self.ddl.servers.is_to_mariadb())
                 && !(column.auto_increment && self.ddl.servers.is_to_tidb())
         };
+
         !has_deleted
             && self.ddl.piece.added_definitions().into_iter().all(fills)
             && self.ddl.piece.alter_changes().all(|it| self.takes_clause(it))
@@ -107,6 +112,7 @@ impl<'a> OwnResults<'a> {
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text,
             Time, Year,
         };
+
         let collations = [self.ddl.collation_before(old), self.ddl.collation_after(new)];
         if (old.nullable && !new.nullable)
             || (new.auto_increment && !old.auto_increment)
@@ -114,11 +120,13 @@ impl<'a> OwnResults<'a> {
         {
             return false;
         }
+
         if (&old.data_type, old.unsigned, &collations[0])
             == (&new.data_type, new.unsigned, &collations[1])
         {
             return true;
         }
+
         let is_used = |column: &Column| {
             column.generated.as_ref().is_some_and(|it| mentions(&it.expression, &old.name))
         };
@@ -134,6 +142,7 @@ impl<'a> OwnResults<'a> {
                 .iter()
                 .flat_map(|key| &key.columns)
                 .any(|it| it.eq_ignore_ascii_case(&old.name));
+
         let classes = (TypeClass::of(old), TypeClass::of(new));
         let has_conversion = !matches!(
             classes,
@@ -146,10 +155,12 @@ impl<'a> OwnResults<'a> {
  // These fail for large numbers.
  | (Integer | Float, Year | DateTime(_))
         );
+
         let [from, to] = &collations;
         let charset = |name: Option<String>| {
             name.map_or_else(|| "binary".to_owned(), |it| charset_of(&it).to_owned())
         };
+
         let to = charset(to.as_ref().map(|it| self.ddl.mapping.in_target(it, from.as_deref())));
         let from = charset(from.as_ref().map(|it| self.ddl.mapping.in_target(it, None)));
         let is_converted =
@@ -157,6 +168,7 @@ impl<'a> OwnResults<'a> {
         let recodes = from == to
             || (to == "utf8mb4" && ["utf8mb3", "latin1"].contains(&from.as_str()))
             || (self.ddl.rewrites_values(old, new) && !is_converted);
+
         !is_held && has_conversion && recodes
     }
 }

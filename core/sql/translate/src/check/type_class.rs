@@ -27,6 +27,7 @@ pub(super) enum TypeClass {
 impl TypeClass {
     pub(crate) fn of(column: &Column) -> Self {
         use DataType as T;
+
         match column.data_type {
             T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Integer,
             T::Decimal { .. } => Self::Decimal,

@@ -52,6 +52,7 @@ impl<'a> ValueCheck<'a> {
             .doubtful_defaults()
             .chain(ignored)
             .chain(self.doubtful_columns().unwrap_or_default());
+
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!(
             "be trusted to compute the same values for {} as the source",
@@ -59,6 +60,7 @@ impl<'a> ValueCheck<'a> {
         );
         let page = "sql-statement-modify-column/#mysql-compatibility";
         let reason = Unsupported::cannot(self.ddl.servers.target.product, &what, page);
+
         Some(Doubt { reason, stops_if: found.into_iter().reduce(StopsIf::or)? })
     }
 
@@ -83,16 +85,19 @@ impl<'a> ValueCheck<'a> {
             } else {
                 self.doubtful_conversions(old, new)
             };
+
             // Strings that only the source truncates or stores with `?`, because the target's
             // substitute is larger.
             conditions.extend(self.padded_in_source(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
+
             // Copying the table can change dates even in columns that the ALTER does not name. A
             // `left_out` column is not queried: its ADD COLUMN was skipped or replaced, so the
             // target may lack it.
             if may_copy && !old.left_out {
                 conditions.extend(self.doubtful_dates(old));
             }
+
             let mut doubts: Vec<StopsIf> =
                 conditions.into_iter().map(StopsIf::RowMatches).collect();
             if !self.ddl.servers.is_to_mariadb()
@@ -100,6 +105,7 @@ impl<'a> ValueCheck<'a> {
             {
                 doubts.extend(self.doubtful_between_versions(old, new));
             }
+
             columns.extend(
                 doubts
                     .into_iter()
@@ -107,6 +113,7 @@ impl<'a> ValueCheck<'a> {
                     .map(|found| (quote_identifier(&old.name), found)),
             );
         }
+
         Some(columns)
     }
 
@@ -118,6 +125,7 @@ impl<'a> ValueCheck<'a> {
         {
             return Vec::new();
         }
+
         let name = quote_identifier(&old.name);
         let converted = match self.equal_values(&name, old, new) {
             EqualValues::All => None,
@@ -126,6 +134,7 @@ impl<'a> ValueCheck<'a> {
             }
             EqualValues::None => Some(format!("{name} IS NOT NULL")),
         };
+
         // NULL becomes the current time, the zero date or an error.
         let gets_time =
             old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. });
@@ -140,7 +149,9 @@ impl<'a> ValueCheck<'a> {
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text,
             Time, Year,
         };
+
         let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
+
         // Matches values with only zeros after `fsp` fractional digits, for which rounding equals
         // truncation.
         let has_digits =
@@ -252,6 +263,7 @@ impl<'a> ValueCheck<'a> {
                 let keeps_bytes = charsets[0] == charsets[1]
                     || charsets.iter().all(|name| name.starts_with("utf8"))
                     || (!is_wide && members.iter().all(|member| member.is_ascii()));
+
                 (!keeps_bytes).then_some(StopsIf::Always)
             }
             _ => None,
@@ -267,6 +279,7 @@ impl<'a> ValueCheck<'a> {
         {
             return doubts;
         }
+
         let mode = self.ddl.sql_mode();
         let text = as_text(column);
         if self.ddl.servers.source.product != self.ddl.servers.target.product
@@ -274,10 +287,12 @@ impl<'a> ValueCheck<'a> {
         {
             doubts.push(is_invalid_date(&text));
         }
+
         // Dates such as 2020-00-15 survive in the target, whose session never has this mode.
         if mode.contains(SqlMode::NO_ZERO_IN_DATE) {
             doubts.push(format!("({text} LIKE '%-00%' AND {text} NOT LIKE '0000-00-00%')"));
         }
+
         doubts
     }
 
@@ -286,12 +301,14 @@ impl<'a> ValueCheck<'a> {
         let is_innodb = |table: &Table| {
             table.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"))
         };
+
         let retypes = |old: &str, new: &str| {
             before
                 .column(old)
                 .zip(after.column(new))
                 .is_none_or(|((_, old), (_, new))| !self.is_stored_alike(old, new))
         };
+
         let editor = Editor::new(self.ddl.piece);
         let copies = |clause: &AlterClause| match &clause.change {
             Change::AddColumn { .. } | Change::AddList { .. } => {
@@ -325,6 +342,7 @@ impl<'a> ValueCheck<'a> {
             ) => false,
             _ => true,
         };
+
         !is_innodb(before) || !is_innodb(after) || self.ddl.piece.clauses().iter().any(copies)
     }
 
@@ -346,6 +364,7 @@ impl<'a> ValueCheck<'a> {
             }
             (old, new) => old == new,
         };
+
         keeps_format
             && collation == self.ddl.collation_after(new)
             && (old.unsigned, old.auto_increment, old.nullable)
@@ -362,6 +381,7 @@ impl<'a> ValueCheck<'a> {
                 !self.ddl.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL)
             }
         };
+
         source_rounds == (target.product != Product::MariaDb)
     }
 }

@@ -42,6 +42,7 @@ impl ImplicitKeys {
         target: Option<&TableName>,
     ) -> Result<Option<Piece>, TranslationRefusal> {
         let is_create = translated.clauses().is_empty();
+
         // The same product generates the same names in a CREATE TABLE, provided that the table's
         // name is the same.
         let is_alike = ddl.servers.source.product == ddl.servers.target.product
@@ -54,12 +55,14 @@ impl ImplicitKeys {
                     .to_owned(),
             );
         }
+
         let mut added: Vec<&AddedForeignKey> = self.added.iter().collect();
         let mut take = |key: &ForeignKey| {
             Some(added.remove(added.iter().position(|it| it.columns == key.columns)?))
         };
         let mut editor = Editor::new(translated);
         let unchanged = editor.text(editor.all());
+
         // Match each definition by its columns to a foreign key that the source added, and write
         // out that key's name and implicit index where needed. An inline REFERENCES becomes a
         // separate constraint.
@@ -69,15 +72,18 @@ impl ImplicitKeys {
             } else {
                 ""
             };
+
             match definition {
                 Definition::Constraint(key) => {
                     let Some(added) = take(key).filter(|_| !(is_alike && is_create)) else {
                         continue;
                     };
+
                     // TiDB would add an index for each foreign key, even if the index of a later
                     // one can enforce it.
                     let needs_key =
                         is_create && ddl.servers.is_to_tidb() && added.implicit_key.is_some();
+
                     // `CONSTRAINT fk FOREIGN KEY (p)` already determines both names, and needs no
                     // edit.
                     let is_said = key.name.is_some() && key.index_name.is_none() && !needs_key;
@@ -91,12 +97,15 @@ impl ImplicitKeys {
                         def.attribute_runs.iter().find(|it| editor.is(it.start, &["REFERENCES"]));
                     let Some(references) = references.cloned() else { continue };
                     let text = editor.text(references.clone());
+
                     let Some(key) = &def.references else {
                         // The source ignored this inline REFERENCES.
                         editor.remove(references);
                         continue;
                     };
+
                     let Some(added) = take(key) else { continue };
+
                     editor.remove(references);
                     let head = head_of(ddl.servers, added, add, translated);
                     let column = quote_identifier(&def.column.name);
@@ -104,6 +113,7 @@ impl ImplicitKeys {
                 }
             }
         }
+
         let text = editor.text(editor.all());
         Ok((text != unchanged).then(|| translated.sibling(&text)).transpose()?)
     }
@@ -124,6 +134,7 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
             Element::Constraint(_) => None,
         }
     }
+
     let mut found = Vec::new();
     if let Body::CreateTable(create) = &piece.statement().body {
         found.extend(
@@ -134,6 +145,7 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
                 .filter_map(|(it, run)| of_element(it, run)),
         );
     }
+
     for clause in piece.clauses() {
         match &clause.change {
             Change::AddConstraint(Constraint::ForeignKey(key)) => {
@@ -150,6 +162,7 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
             _ => {}
         }
     }
+
     found
 }
 

@@ -26,6 +26,7 @@ impl Mapping<'_> {
                     || (self.servers.is_to_tidb() && !tidb_indexes(text))
             }
         };
+
         match index.kind {
             IndexKind::Fulltext => self.servers.is_to_tidb().then_some("FULLTEXT keys"),
             IndexKind::Spatial => {
@@ -48,6 +49,7 @@ impl Mapping<'_> {
         if !may_be_long || !matches!(index.kind, IndexKind::Key | IndexKind::Unique) {
             return None;
         }
+
         // The length in characters and the bytes per character; `None` for a non-string key part.
         let size = |part: &IndexPart| {
             let IndexOn::Column(name) = &part.on else { return None };
@@ -58,12 +60,15 @@ impl Mapping<'_> {
                 .or(data_type.declared_length())
                 .unwrap_or(u32::MAX)
                 .min(MAX_KEY_BYTES + 1);
+
             data_type.takes_prefix().then(|| (n_chars, self.char_bytes_in_target(table, column)))
         };
+
         let strings: Vec<(u32, u32)> = index.parts.iter().filter_map(size).collect();
         if strings.iter().map(|(n_chars, width)| n_chars * width).sum::<u32>() <= MAX_KEY_BYTES {
             return None;
         }
+
         // Reserve space for the non-string parts, and divide the rest equally among the strings.
         let n_others = (index.parts.len() - strings.len()) as u32;
         let share =
@@ -74,6 +79,7 @@ impl Mapping<'_> {
             }
             Some(_) | None => part.clone(),
         };
+
         Some(index.parts.iter().map(shorten).collect())
     }
 }

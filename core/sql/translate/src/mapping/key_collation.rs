@@ -13,6 +13,7 @@ impl Mapping<'_> {
         let own = self.column_collation(table, column)?;
         let target = &self.servers.target;
         let nearest = target.nearest_collation(&own).filter(|it| !it.ends_with("_bin"))?;
+
         if self.piece.target().is_some_and(|name| self.binary_columns.contains(&name, &column.name))
         {
             return target.binary_collation(&own);
@@ -20,6 +21,7 @@ impl Mapping<'_> {
         let (DataType::Enum { members } | DataType::Set { members }) = &column.data_type else {
             return None;
         };
+
         // TiDB rejects equal members even if the source has accepted them in the same collation.
         let may_be_rejected = self.servers.is_to_tidb() || nearest != own;
         (may_be_rejected && has_equal_members(members, &nearest))

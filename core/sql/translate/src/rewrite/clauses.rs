@@ -85,12 +85,14 @@ impl ClauseRewrite<'_> {
                 .filter(|it| matches!(it.change, Change::Options(_)))
                 .map(|it| it.run.clone()),
         )?;
+
         let mut clauses = Clauses::default();
         for clause in all {
             self.clause(clause, &mut clauses)?;
             clauses.main.push(self.rewrite.editor.text(clause.run.clone()));
         }
         clauses.main.extend(self.shrunk_unique_keys()?);
+
         Ok(clauses)
     }
 
@@ -102,17 +104,20 @@ impl ClauseRewrite<'_> {
         let (Some(before), Some(after), true) = (self.ddl.before, self.ddl.after, applies) else {
             return Ok(Vec::new());
         };
+
         let mut clauses = Vec::new();
         for key in before.unique_keys() {
             let loses_column = before.columns.iter().any(|it| {
                 has(key, &it.name) && self.ddl.piece.column_name_after(&it.name).is_none()
             });
+
             let is_named = |change: &Change| {
                 matches!(
                     change,
                     Change::RenameIndex { from, .. } if from.eq_ignore_ascii_case(&key.name)
                 )
             };
+
             let stays = !self.ddl.is_dropped(key)
                 && !self.ddl.piece.alter_changes().any(is_named)
                 && self.ddl.mapping.missing_kind(key).is_none();
@@ -128,6 +133,7 @@ impl ClauseRewrite<'_> {
                 )?);
             }
         }
+
         Ok(clauses)
     }
 
@@ -139,6 +145,7 @@ impl ClauseRewrite<'_> {
     ) -> Result<(), TranslationRefusal> {
         let servers = self.ddl.servers;
         let run = clause.run.clone();
+
         // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would
         // reject or execute differently; the last arm changes nothing. `missing_kind` identifies
         // indexes that were never created in the target, so clauses about them are removed.
@@ -153,8 +160,10 @@ impl ClauseRewrite<'_> {
                         }
                     }
                 }
+
                 let texts: Vec<String> =
                     elements.iter().map(|it| self.rewrite.editor.text(it.run.clone())).collect();
+
                 // Split `ADD (a INT, b INT)` into single ADDs for TiDB, or if an element was
                 // removed from the list.
                 if !if_not_exists && (servers.is_to_tidb() || texts.iter().any(String::is_empty)) {
@@ -227,6 +236,7 @@ impl ClauseRewrite<'_> {
                 out.earlier.extend(
                     possible.map(|(kind, _)| format!("DROP {kind} {}", quote_identifier(name))),
                 );
+
                 // In TiDB and MySQL 5.7, DROP CONSTRAINT cannot drop a unique key.
                 let needs_index = self.ddl.before.is_none()
                     && (servers.is_to_tidb() || servers.target_lacks(Feature::Check));
@@ -289,6 +299,7 @@ impl ClauseRewrite<'_> {
             | Change::Inert
             | Change::NotModelled => {}
         }
+
         Ok(())
     }
 
@@ -301,6 +312,7 @@ impl ClauseRewrite<'_> {
         {
             return;
         }
+
         let is_old_mysql =
             !self.ddl.servers.is_to_tidb() && self.ddl.servers.target_lacks(Feature::RenameColumn);
         match (
@@ -322,6 +334,7 @@ impl ClauseRewrite<'_> {
     fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), TranslationRefusal> {
         self.rewrite.column(def, None)?;
         self.separate_constraints(def, out);
+
         // TiDB cannot add a STORED generated column to an existing table.
         if let Some(run) = self
             .rewrite
@@ -335,9 +348,11 @@ impl ClauseRewrite<'_> {
             ));
             self.rewrite.editor.replace(run.end - 1..run.end, "VIRTUAL");
         }
+
         // If the target allows no default for the type, the column starts as a VARCHAR, and a later
         // MODIFY retypes it.
         out.later.extend(self.rewrite.default_of_added(def)?);
+
         Ok(())
     }
 
@@ -348,14 +363,17 @@ impl ClauseRewrite<'_> {
         out: &mut Clauses,
     ) -> Result<(), TranslationRefusal> {
         let old = self.ddl.before.and_then(|table| table.column(old)).map(|(_, column)| column);
+
         // For example, UUID to BINARY(16): a target that stores UUIDs as CHAR(36) would get every
         // value wrong.
         if let Some(old) = old.filter(|old| self.ddl.cannot_convert_any(old, &def.column)) {
             return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
+
         self.rewrite.column(def, old)?;
         self.rewrite.column_default(def);
         self.separate_constraints(def, out);
+
         Ok(())
     }
 
@@ -375,6 +393,7 @@ impl ClauseRewrite<'_> {
                 }
                 _ => continue,
             };
+
             out.main.push(clause);
             self.rewrite.editor.replace(run.clone(), rest);
         }
@@ -413,6 +432,7 @@ impl ClauseRewrite<'_> {
             }
             (None, _) => self.rewrite.editor.replace(set..run.end, "DROP DEFAULT"),
         }
+
         Ok(())
     }
 
@@ -428,6 +448,7 @@ impl ClauseRewrite<'_> {
         {
             return;
         }
+
         let [foreign_key, index] =
             ["FOREIGN KEY", "INDEX"].map(|kind| format!("DROP {kind} {}", quote_identifier(name)));
         match self.ddl.before {
@@ -479,6 +500,7 @@ impl ClauseRewrite<'_> {
         {
             return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
+
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         if let Some(collation) = self.rewrite.collation_to_write(said, old.as_deref())? {
             // CONVERT TO affects every column, so all get a binary collation if one key column
@@ -488,6 +510,7 @@ impl ClauseRewrite<'_> {
                 run,
                 format!("CONVERT TO {}", charset_clause(of_keys.as_ref().unwrap_or(&collation))),
             );
+
             match of_keys {
                 Some(binary) if self.ddl.servers.is_to_tidb() => {
                     self.rewrite.warn(describe(&collation, &binary))
@@ -496,6 +519,7 @@ impl ClauseRewrite<'_> {
                 None => {}
             }
         }
+
         // MariaDB would also convert JSON columns, which are text there. They are BLOBs meanwhile.
         if self.ddl.servers.is_to_mariadb()
             && self.ddl.servers.source.product != self.ddl.servers.target.product
@@ -504,10 +528,12 @@ impl ClauseRewrite<'_> {
             out.earlier.extend(self.retype_json(self.ddl.before, &DataType::LongBlob)?);
             out.later.extend(self.retype_json(self.ddl.after, &DataType::Json)?);
         }
+
         // The source promotes a TEXT type when the new charset has wider characters. TiDB does not.
         let Some(after) = self.ddl.after.filter(|_| self.ddl.servers.is_to_tidb()) else {
             return Ok(());
         };
+
         for column in &after.columns {
             let size =
                 |table, column| self.ddl.mapping.type_in_target(table, column).max_text_bytes();
@@ -517,6 +543,7 @@ impl ClauseRewrite<'_> {
                 out.later.push(redefine(self.ddl, self.rewrite.warnings, &column.name, column)?);
             }
         }
+
         Ok(())
     }
 
@@ -533,10 +560,12 @@ impl ClauseRewrite<'_> {
                 )?);
             }
         }
+
         let default = self.ddl.after.and_then(|table| self.ddl.mapping.table_collation(table));
         clauses.extend(default.map(|own| {
             format!("DEFAULT {}", charset_clause(&self.ddl.mapping.in_target(&own, None)))
         }));
+
         Ok(joined(&clauses))
     }
 
@@ -559,6 +588,7 @@ impl ClauseRewrite<'_> {
                 &Column { data_type: to.clone(), ..column.clone() },
             )?);
         }
+
         Ok((!clauses.is_empty()).then(|| joined(&clauses)))
     }
 

@@ -40,6 +40,7 @@ impl Rewrite<'_> {
             self.warn(format!("the type {from} becomes {to}, {consequence}"));
             self.editor.replace(def.type_run.clone(), to);
         }
+
         if column.data_type.has_charset() {
             let old = old.and_then(|old| self.ddl.collation_before(old));
             let said = (column.charset.as_deref(), column.collation.as_deref());
@@ -54,6 +55,7 @@ impl Rewrite<'_> {
                     if has_members { "with equal members" } else { "of `binary-columns`" };
                 self.warn(format!("in columns {columns}, {}", describe(&own, binary)));
             }
+
             if let Some(collation) = of_key.or(nearest) {
                 self.write_collation(def, &collation);
             }
@@ -66,6 +68,7 @@ impl Rewrite<'_> {
                 if data_type == DataType::LongText { "utf8mb4_bin" } else { "utf8mb4_general_ci" },
             );
         }
+
         def.attribute_runs.iter().try_for_each(|run| self.attribute(def, run.clone()))
     }
 
@@ -128,6 +131,7 @@ impl Rewrite<'_> {
             "COLUMN_FORMAT" | "STORAGE" | "ENGINE_ATTRIBUTE" | "SECONDARY_ENGINE_ATTRIBUTE" => true,
             _ => false,
         };
+
         if is_left_out {
             let name = if word == "NOT" {
                 format!("NOT {}", self.editor.word(run.start + 1))
@@ -137,6 +141,7 @@ impl Rewrite<'_> {
             self.warn(format!("the attribute {name} of column `{}` is left out", column.name));
             self.editor.remove(run);
         }
+
         Ok(())
     }
 

@@ -23,6 +23,7 @@ impl Rewrite<'_> {
                 }
                 Element::Constraint(constraint) => self.constraint(constraint, run.clone())?,
             }
+
             if self.editor.text(run.clone()).is_empty() {
                 let comma = if is_first { run.end } else { run.start - 1 };
                 self.editor.remove(comma..comma + 1);
@@ -30,6 +31,7 @@ impl Rewrite<'_> {
                 is_first = false;
             }
         }
+
         if let Some(last) = create.element_runs.last().filter(|_| !create.select) {
             let start = last.end + 1;
             let end = self.editor.all().end;
@@ -37,6 +39,7 @@ impl Rewrite<'_> {
             self.table_options(std::iter::once(start..partitions))?;
             self.partition_options(partitions..end);
         }
+
         Ok(self.editor.text(self.editor.all()))
     }
 
@@ -51,12 +54,14 @@ impl Rewrite<'_> {
             None,
         )?;
         let mut start = first;
+
         // Each iteration consumes one option, `[DEFAULT] name [=] value`. A name may have two
         // words, as in CHARACTER SET.
         while start < self.editor.all().end {
             let name = start + usize::from(self.editor.is(start, &["DEFAULT"]));
             let n_words = if self.editor.is(name + 1, &["SET", "ONLY", "POLICY"]) { 2 } else { 1 };
             let end = self.editor.value_end(name + n_words);
+
             match self.editor.word(name).as_str() {
                 "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => {
                     self.editor.remove(start..end)
@@ -68,8 +73,10 @@ impl Rewrite<'_> {
                 "READ" => self.leave_out_option("READ ONLY", start..end),
                 _ => {}
             }
+
             start = end;
         }
+
         match collation {
             Some(collation) => {
                 self.editor.append(first.saturating_sub(1), &charset_clause(&collation))
@@ -81,6 +88,7 @@ impl Rewrite<'_> {
             }
             None => {}
         }
+
         Ok(Some(self.editor.text(self.editor.all())))
     }
 }

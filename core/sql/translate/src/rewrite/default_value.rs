@@ -37,6 +37,7 @@ impl Rewrite<'_> {
         {
             self.editor.replace(run.start + 2..run.end, now);
         }
+
         let run = self.find_attribute(def, &["DEFAULT"])?;
         let value = run.start + 1..run.end;
         match self.default_in_target(&def.column.name, value.clone(), Some(&data_type)) {
@@ -47,6 +48,7 @@ impl Rewrite<'_> {
                 return Some(self.without_parentheses(value));
             }
         }
+
         None
     }
 
@@ -63,6 +65,7 @@ impl Rewrite<'_> {
             self.write_implicit_default(def, &data_type);
             return Ok(None);
         };
+
         let literal = match self.compact(value.clone()).as_str() {
             "json_array()" => "'[]'".to_owned(),
             "json_object()" => "'{}'".to_owned(),
@@ -77,6 +80,7 @@ impl Rewrite<'_> {
                 )));
             }
         };
+
         // The column begins as a VARCHAR, which may have a default, and gets its type afterwards.
         let then = format!("MODIFY {} {}", quote_identifier(&column.name), self.column_text(def));
         let written = self.editor.text(def.type_run.clone());
@@ -88,8 +92,10 @@ impl Rewrite<'_> {
             _ if data_type.has_charset() => format!("VARCHAR({length}){charset}"),
             _ => format!("VARBINARY({length})"),
         };
+
         self.editor.replace(def.type_run.clone(), first_type);
         self.editor.replace(value, format!("DEFAULT {literal}"));
+
         Ok(Some(then))
     }
 
@@ -120,11 +126,13 @@ impl Rewrite<'_> {
         let bare = self.editor.text(inner.clone());
         let calls =
             |names: &[&str]| functions(&bare).iter().any(|name| names.contains(&name.as_str()));
+
         let has_expressions = !self.ddl.servers.target_lacks(Feature::ExpressionDefault);
         let is_large = data_type.is_some_and(|it| {
             it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json
         });
         let compact = self.compact(inner.clone());
+
         // Keep the source's spelling where the target accepts it. Otherwise write a literal or
         // CURRENT_TIMESTAMP without parentheses, and any other expression that the target supports
         // with them.
@@ -145,9 +153,11 @@ impl Rewrite<'_> {
         } else {
             (has_expressions && !calls(&ONLY_IN_MARIADB)).then(|| format!("({bare})"))
         };
+
         if text.is_none() {
             self.warn(format!("the default of column `{column}` is left out"));
         }
+
         text
     }
 
@@ -161,11 +171,13 @@ impl Rewrite<'_> {
         let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else {
             return None;
         };
+
         let precision = self.compact(value.start + 1..value.end);
         let is_implied = ["", "()"].contains(&precision.as_str())
             && (*fsp == 0 || self.ddl.servers.leaves_mariadb());
         let is_now =
             self.editor.is(value.start, &NOW) && (is_implied || precision == format!("({fsp})"));
+
         is_now.then(|| if *fsp == 0 { NOW[0].to_owned() } else { format!("{}({fsp})", NOW[0]) })
     }
 
@@ -175,6 +187,7 @@ impl Rewrite<'_> {
         let n_closing = run.clone().rev().take_while(|at| self.editor.is(*at, &[")"])).count();
         let mut depth = n_opening;
         let mut n_pairs = n_opening.min(n_closing);
+
         // The lowest depth between the leading and trailing parentheses is the number of enclosing
         // pairs: 0 for `(a) + (b)`.
         for at in run.start + n_opening..run.end - n_closing {
@@ -185,6 +198,7 @@ impl Rewrite<'_> {
             }
             n_pairs = n_pairs.min(depth);
         }
+
         run.start + n_pairs..run.end - n_pairs
     }
 

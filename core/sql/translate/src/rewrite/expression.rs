@@ -40,6 +40,7 @@ impl Rewrite<'_> {
                 self.json_arrow(at);
             }
         }
+
         Ok(())
     }
 

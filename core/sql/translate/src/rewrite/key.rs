@@ -37,6 +37,7 @@ impl<'a> Rewrite<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -56,6 +57,7 @@ impl<'a> Rewrite<'a> {
             } else {
                 ""
             };
+
             self.warn(format!(
                 "CHECK constraints are left out, because the target ignores them{setting}"
             ));
@@ -67,6 +69,7 @@ impl<'a> Rewrite<'a> {
             self.editor.remove(run.end - usize::from(has_enforced)..run.end);
             self.expression(run)?;
         }
+
         Ok(())
     }
 
@@ -77,6 +80,7 @@ impl<'a> Rewrite<'a> {
             self.editor.remove(run);
             return Ok(());
         }
+
         let Some(open) = self.editor.find(run.clone(), &["("]) else { return Ok(()) };
         let options = self.editor.group_end(open);
         if let Some(parts) =
@@ -88,11 +92,14 @@ impl<'a> Rewrite<'a> {
             self.warn(format!(
                 "key `{name}` is too long for the target: it covers prefixes of its columns{loss}"
             ));
+
             let shortened =
                 Index { name, kind: IndexKind::Key, parts, invisible: false, ..index.clone() };
             self.editor.replace(run, print::index(&shortened));
+
             return Ok(());
         }
+
         // Name an unnamed index as the source did, because a later DROP INDEX uses that name. TiDB
         // may generate another, and so may any target if an omitted index leaves `a` free where the
         // source chose `a_2`.
@@ -106,6 +113,7 @@ impl<'a> Rewrite<'a> {
             let position = self.editor.find(run.start..open, &["USING"]).unwrap_or(open);
             self.editor.append(position - 1, &quote_identifier(name));
         }
+
         self.key_options(options..run.end);
         self.expression(open..options)
     }
@@ -144,6 +152,7 @@ impl<'a> Rewrite<'a> {
         if !self.ddl.servers.target_lacks(Feature::InvisibleKey) {
             return Some(("VISIBLE", "INVISIBLE"));
         }
+
         self.warn("invisible keys are visible");
         None
     }
@@ -154,6 +163,7 @@ impl<'a> Rewrite<'a> {
             other.kind == index.kind
                 && other.parts.iter().map(|it| &it.on).eq(index.parts.iter().map(|it| &it.on))
         };
+
         let is_new = |name: &&str| {
             self.ddl.before.is_none_or(|table| table.index(name).is_none())
                 && !self.given_names.contains(name)
@@ -172,6 +182,7 @@ impl<'a> Rewrite<'a> {
             .map(|it| it.name.as_str())
             .filter(is_new)
             .collect();
+
         // If two indexes have the same key parts, the name is ambiguous: one of them may be named
         // explicitly.
         let ([name], true) = (same.as_slice(), index.name.is_empty()) else { return None };

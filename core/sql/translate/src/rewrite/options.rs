@@ -29,7 +29,9 @@ const STORAGE: [&str; 14] = [
     "STORAGE",
     "TABLESPACE",
 ];
+
 const OF_MARIADB: [&str; 3] = ["IETF_QUOTES", "PAGE_CHECKSUM", "TRANSACTIONAL"];
+
 /// Options that tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of
 /// them in an ALTER.
 const TUNING: [&str; 12] = [
@@ -57,20 +59,24 @@ impl Rewrite<'_> {
         let mut charset = None;
         let mut collation = None;
         let mut runs = Vec::new();
+
         // Each list and each run is a range of tokens. Charset and collation options are collected
         // in `runs`, to be replaced together; other options are handled at once.
         for list in lists {
             let mut at = list.start;
             while at < list.end {
                 let start = at;
+
                 // Commas are optional, and removing an option could leave one dangling.
                 if self.editor.is(at, &[","]) {
                     at += 1;
                     self.editor.remove(start..at);
                     continue;
                 }
+
                 let (option, end) = self.editor.table_option(start)?;
                 at = end;
+
                 match option {
                     TableOption::Charset(name) => charset = Some(name),
                     TableOption::Collation(name) => collation = Some(name),
@@ -80,13 +86,17 @@ impl Rewrite<'_> {
                         continue;
                     }
                 }
+
                 runs.push(start..at);
             }
         }
+
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
+
         // `None` if the options already select the right collation in the target.
         let written =
             self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
+
         // Merge the options into one clause if there are too many. DM may have added a second
         // COLLATE to `CHARSET utf8mb4, COLLATE x` when it made the source's defaults explicit, and
         // in an ALTER, TiDB evaluates each option separately.
@@ -98,6 +108,7 @@ impl Rewrite<'_> {
             .mapping
             .resolve(charset.as_deref(), collation.as_deref())
             .filter(|_| runs.len() > n_allowed);
+
         if let Some(collation) = written.or(single) {
             let mut text = format!("DEFAULT {}", charset_clause(&collation));
             // The first option receives the whole clause, and the others become empty.
@@ -105,6 +116,7 @@ impl Rewrite<'_> {
                 self.editor.replace(run, std::mem::take(&mut text));
             }
         }
+
         Ok(())
     }
 
@@ -129,6 +141,7 @@ impl Rewrite<'_> {
             if is_name || !self.editor.is(at, &["TABLESPACE", "DATA", "INDEX"]) {
                 continue;
             }
+
             let name = self.option_name(at);
             if STORAGE.contains(&name.as_str()) {
                 self.leave_out_option(

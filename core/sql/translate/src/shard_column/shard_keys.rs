@@ -51,22 +51,26 @@ impl<'a> ShardKeys<'a> {
         if !self.router.has_shard_columns() {
             return Cow::Borrowed(source);
         }
+
         let mut table = source.clone();
         table.foreign_keys.retain(|key| self.fate(key) != Fate::LeftOut);
         for key in table.foreign_keys.iter_mut().filter(|key| self.fate(key) == Fate::Extended) {
             *key = self.extended(key);
         }
+
         let part =
             Index::on_columns(IndexKind::Key, &Vec::from_iter(self.name().map(str::to_owned)))
                 .parts;
         for index in table.indexes.iter_mut().filter(|index| self.extends(index, Some(source))) {
             index.parts.extend(part.clone());
         }
+
         let parse =
             |column| parse_create(&format!("CREATE TABLE t ({column})"), SqlMode::default()).ok();
         table.columns.extend(
             self.column_sql().and_then(parse).into_iter().flat_map(|(_, _, it)| it.columns),
         );
+
         Cow::Owned(table)
     }
 

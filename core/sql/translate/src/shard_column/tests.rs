@@ -17,6 +17,7 @@ fn router() -> Router {
         shard_column: Some("shard".into()),
         ..Rule::default()
     };
+
     let tables =
         Rule { table_pattern: "part*".into(), target_table: "parts".into(), ..databases.clone() };
     Router::compile(&[databases, tables], Default::default()).unwrap()
@@ -36,6 +37,7 @@ fn the_target_follows_a_history_of_ddl() {
         lines.sort();
         lines.concat()
     };
+
     let mut source = None;
     let mut target = None;
     for (sql, expected, n_warnings) in [
@@ -83,6 +85,7 @@ fn the_target_follows_a_history_of_ddl() {
                 .expect(sql)
                 .0,
         );
+
         if let Some(rewritten) = rewritten {
             target = Some(
                 rewritten
@@ -93,6 +96,7 @@ fn the_target_follows_a_history_of_ddl() {
                     .0,
             );
         }
+
         let found = shape(target.as_ref().unwrap());
         assert_eq!(found, shape(&keys.table(source.as_ref().unwrap())), "{sql}");
         assert!(found.replace(", ", ",").contains(expected), "{sql}: {found}");

@@ -25,6 +25,7 @@ impl Translator {
             steps.iter_mut().for_each(|step| step.n_fallbacks += 1);
             steps.push(Step::of(unnamed));
         }
+
         steps
     }
 }
@@ -41,15 +42,18 @@ pub fn without_check_names(piece: &Piece) -> Option<Piece> {
                 .map(|it| it.1.clone()),
         );
     }
+
     let adds = piece
         .clauses()
         .iter()
         .filter(|it| matches!(&it.change, Change::AddConstraint(it) if is_named(it)));
     named.extend(adds.map(|clause| clause.run.start + 1..clause.run.end));
+
     let mut editor = Editor::new(piece);
     for run in &named {
         editor.remove(run.start..editor.find(run.clone(), &["CHECK"])?);
     }
+
     piece.sibling(&editor.text(editor.all())).ok().filter(|_| !named.is_empty())
 }
 

@@ -43,6 +43,7 @@ impl Translator {
         tables: &[RenamedTable<'_>],
     ) -> Result<Vec<Step>, TranslationRefusal> {
         let mut pending = Vec::new();
+
         // Derive each key's present name in the target (`there`): undo the source's rename, then
         // apply the target's.
         for table in tables {
@@ -56,6 +57,7 @@ impl Translator {
                 else {
                     continue;
                 };
+
                 let mut there = key.clone();
                 there.follow_table(&new.table, &old.table);
                 if !self.servers.is_to_tidb() {
@@ -64,7 +66,9 @@ impl Translator {
                 pending.extend(there.name.map(|there| ((table, key), there, wanted)));
             }
         }
+
         let mut steps = Vec::new();
+
         // `one_by_one` orders the renames so that each new name is free.
         for ((table, key), from, to) in one_by_one(pending) {
             let mut changes = Vec::new();
@@ -76,6 +80,7 @@ impl Translator {
                         .map(Step::of),
                 );
             }
+
             // In MySQL and MariaDB, another table of the database may have the name. A fallback
             // that does nothing absorbs that error, and the foreign key keeps its old name.
             if let ([change], false) = (changes.as_mut_slice(), self.servers.is_to_tidb()) {
@@ -83,10 +88,12 @@ impl Translator {
                 let nothing = format!("SELECT COUNT(*) FROM {} WHERE FALSE", table.in_target[1]);
                 changes.push(Step::of(piece.sibling(&nothing)?));
             }
+
             let check = piece.printed_sibling(&fails_if_there(&table.in_target[1], &from))?;
             steps.push(Step { n_fallbacks: changes.len() as u32, ..Step::of(check) });
             steps.extend(changes);
         }
+
         Ok(steps)
     }
 
@@ -104,6 +111,7 @@ impl Translator {
         if self.servers.is_to_tidb() {
             return vec![add, drop];
         }
+
         // If the target created the foreign key's index implicitly, the ADD would replace it with
         // one of another name. Recreating the index explicitly keeps its name.
         let own = Index::on_columns(IndexKind::Key, &key.columns);
@@ -111,6 +119,7 @@ impl Translator {
         let kept = alike.map(|it| {
             format!(", DROP INDEX {}, ADD {}", quote_identifier(&it.name), print::index(it))
         });
+
         vec![format!("{drop}{}, {add}", kept.collect::<String>())]
     }
 }

@@ -26,10 +26,12 @@ pub(super) fn with_attributes(piece: Piece, table_ids: &TableIds) -> Result<Piec
         .elements
         .iter()
         .any(|it| matches!(it, Element::Column(def) if def.column.auto_increment));
+
     let wanted =
         [(has_counter && mode != IdMode::Cached, UNCACHED), (mode == IdMode::Scattered, SCATTERED)];
     let options: Vec<&str> =
         wanted.into_iter().filter_map(|(is_wanted, text)| is_wanted.then_some(text)).collect();
+
     let mut editor = Editor::new(&piece);
     let is_choice = |option: &TableOption| {
         matches!(
@@ -37,15 +39,18 @@ pub(super) fn with_attributes(piece: Piece, table_ids: &TableIds) -> Result<Piec
             TableOption::Other(run) if editor.is(run.start, &["AUTO_ID_CACHE", "SHARD_ROW_ID_BITS"])
         )
     };
+
     let is_left = options.is_empty() || create.options.iter().any(is_choice);
     let Some(closing) = create.element_runs.last().map(|run| run.end).filter(|_| !is_left) else {
         return Ok(piece);
     };
+
     if mode == IdMode::Scattered
         && let Some(key) = primary_key(create, &editor)
     {
         editor.append(key.end - 1, NONCLUSTERED);
     }
+
     editor.append(closing, &options.join(" "));
     piece.sibling(&editor.text(editor.all()))
 }
@@ -80,6 +85,7 @@ mod tests {
         let translator =
             Translator::new(source, target, CollationPolicy::Loose).with_table_ids(&table_ids);
         let (piece, _) = translator.translate_create(&format!("CREATE TABLE {sql}"), "d").unwrap();
+
         piece.rename(&TableName::clone)
     }
 

@@ -9,6 +9,7 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal
     let charsets =
         charsets.map(|(name, rules)| (name.to_owned(), format!("{name}_{rules}_ci"))).into();
     let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
+
     let collations = ["utf8mb4_bin", "utf8mb4_general_ci", "latin1_bin"].map(str::to_owned).into();
     let target = Capabilities { collations, ..Capabilities::new(Product::TiDb) };
     let translator = Translator {
@@ -17,11 +18,13 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
+
     let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default())
         .ok()
         .map(|parsed| parsed.2);
     let subject =
         Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
+
     translator.translate(&pieces(sql, &ParseContext::default(), "d").unwrap()[0], subject)
 }
 
@@ -55,6 +58,7 @@ fn what_would_give_other_rows_is_refused() {
             }
             other => panic!("{sql}: {other:?}"),
         };
+
         assert!(
             reason.message.starts_with("TiDB cannot") && reason.message.contains("https://"),
             "{reason:?}"
@@ -108,6 +112,7 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 #[test]
 fn only_alters_that_compute_values_cause_a_comparison() {
     use ComputedValues::{Checked, Numbers, Unchecked};
+
     let servers = Servers {
         source: Capabilities::new(Product::MariaDb),
         target: Capabilities::new(Product::MySql),
@@ -118,10 +123,12 @@ fn only_alters_that_compute_values_cause_a_comparison() {
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
+
     let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, \
                   e ENUM('a','b'), s CHAR(3))";
     let before = parse_create(create, SqlMode::default()).unwrap().2;
     let context = ParseContext { sql_mode: SqlMode::STRICT, ..ParseContext::default() };
+
     for (clause, expected) in [
         ("ADD n INT AUTO_INCREMENT UNIQUE", Some(Numbers)),
         ("MODIFY id INT AUTO_INCREMENT", Some(Unchecked)),
@@ -208,6 +215,7 @@ fn alter_ignore_stops_where_a_check_may_delete_rows() {
 #[test]
 fn checks_outlast_other_alters_and_the_stored_text() {
     use dm_ddl::table::Checks;
+
     let mut tracker = dm_ddl::tracker::Tracker::new(true);
     let name = TableName::new("d", "t");
     for (sql, checks) in [
@@ -346,6 +354,7 @@ fn tidb_gets_the_implicit_keys_of_the_source() {
             "0 ALTER TABLE d.t RENAME INDEX t_ibfk_2 TO q"
         ]
     );
+
     let replaced = steps("ALTER TABLE t ADD UNIQUE (p)");
     let spare = replaced[0].strip_prefix("0 ALTER TABLE d.t RENAME INDEX p TO ").unwrap();
     let dropped = format!("0 ALTER TABLE d.t DROP INDEX IF EXISTS {spare}");
@@ -357,6 +366,7 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
     let create = "CREATE TABLE u (p INT, FOREIGN KEY (p) REFERENCES o (id), CONSTRAINT f \
                   FOREIGN KEY (p) REFERENCES o (id))";
     let table_def = &parse_create(create, SqlMode::default()).unwrap().2;
+
     let piece = pieces("RENAME TABLE t TO u", &ParseContext::default(), "d").unwrap().remove(0);
     let add = "ADD CONSTRAINT u_ibfk_1 FOREIGN KEY (p) REFERENCES d.o (id)";
     let or_nothing = |old| {
@@ -365,6 +375,7 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
             "0 SELECT COUNT(*) FROM d.y WHERE FALSE".into(),
         ]
     };
+
     let in_steps = [add, "DROP FOREIGN KEY t_ibfk_1"].map(|it| format!("0 ALTER TABLE d.u {it}"));
     for (product, in_target, wanted) in [
         (Product::MySql, ["t", "u"], vec![]),
@@ -376,6 +387,7 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
             source: Capabilities::new(Product::MySql),
             target: Capabilities::new(product),
         };
+
         let [in_source, in_target] =
             [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
         let renamed = [RenamedTable { in_source, in_target, table_def }];
@@ -397,6 +409,7 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let long = "u".repeat(60);
     let create = format!("CREATE TABLE {long} (p INT, FOREIGN KEY (p) REFERENCES o (id))");
     let table_def = &parse_create(&create, SqlMode::default()).unwrap().2;
+
     let piece = pieces(&format!("RENAME TABLE t TO {long}"), &ParseContext::default(), "d")
         .unwrap()
         .remove(0);
@@ -404,6 +417,7 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
         source: Capabilities::new(Product::MariaDb),
         target: Capabilities::new(Product::TiDb),
     };
+
     let names = ["t", &long].map(|it| TableName::new("d", it));
     let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
     assert!(
@@ -437,6 +451,7 @@ fn engines_that_store_rows_elsewhere_are_refused_in_every_spelling() {
             "{sql}"
         );
     }
+
     for sql in [
         "ALTER TABLE t CHANGE engine spider INT",
         "ALTER TABLE t ENGINE='MyISAM'",

@@ -54,10 +54,12 @@ impl Credential<'_> {
             return Password::Same;
         }
         let Some(other) = self.existing.map(Account::login) else { return Password::Differs };
+
         let own = self.wanted.account.login();
         if other.is_expired || !self.target.plugins.contains(&other.plugin) {
             return Password::Differs;
         }
+
         let current = [own.fingerprint(), other.fingerprint()];
         let marks = self.marks();
         let is_current =
@@ -66,6 +68,7 @@ impl Credential<'_> {
             marks.iter().filter(is_current).map(|mark| mark.fingerprints.len()).max().unwrap_or(0);
         let is_comparable =
             own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
+
         match n_recorded {
             _ if current[0] == current[1] => Password::Same,
             _ if other.has_empty_password() || other.hash == NO_PASSWORD.as_bytes() => {
@@ -91,6 +94,7 @@ impl Credential<'_> {
         let Some(account) = self.existing.filter(|_| !self.wanted.is_role) else {
             return Vec::new();
         };
+
         let is_open = account.can_log_in() || is_listed(self.target.own_locks, account);
         let clauses = [
             (self.password() == Password::Differs, self.password_fault(account)),
@@ -101,6 +105,7 @@ impl Credential<'_> {
                 "it can log in, but is locked or expired in the source",
             ),
         ];
+
         clauses
             .into_iter()
             .filter(|(holds, _)| *holds)
@@ -135,6 +140,7 @@ impl Credential<'_> {
         let mut changes = Vec::new();
         let needs_password = self.needs_password();
         let alter = |clause: &str| self.change(format!("ALTER USER {name} {clause}"));
+
         if let Some(account) = self.existing.filter(|_| !self.wanted.is_role) {
             if self.has_other_tls(account) {
                 changes.push(alter(if own.tls.is_empty() { "REQUIRE NONE" } else { own.tls }));
@@ -143,6 +149,7 @@ impl Credential<'_> {
                 changes.push(alter("ACCOUNT LOCK"));
             }
         }
+
         let mut opening = Vec::new();
         match self.identified() {
             None if needs_password => opening.push(alter(&self.identified_by(PASSWORD))),
@@ -154,12 +161,14 @@ impl Credential<'_> {
             }
             None | Some(_) => {}
         }
+
         if !opening.is_empty() && self.existing.is_some() {
             opening.extend(self.replace_marks(&self.new_mark()));
         }
         if self.existing.map_or(needs_password, |account| self.must_unlock(account)) {
             opening.push(alter("ACCOUNT UNLOCK"));
         }
+
         let condition = if needs_password { Condition::Password } else { Condition::None };
         changes.extend(opening.into_iter().map(|change| change.waiting_for(condition)));
         changes
@@ -199,12 +208,14 @@ impl Credential<'_> {
         let is_same_product =
             self.wanted.source.catalog.platform.product == self.target.catalog.platform.product;
         let limits = own.limits.into_iter().filter(|_| is_same_product);
+
         let clauses = [own.tls]
             .into_iter()
             .chain(limits)
             .chain(identified.is_none().then_some("ACCOUNT LOCK"));
         let rest: String =
             clauses.filter(|clause| !clause.is_empty()).flat_map(|clause| [" ", clause]).collect();
+
         match identified {
             Some(clause) => self
                 .change(format!("CREATE USER {name} {clause}{rest}"))
@@ -228,6 +239,7 @@ impl Credential<'_> {
         let name = self.name;
         let mut old =
             self.existing.map(|account| Mark::of(account, self.request.task)).unwrap_or_default();
+
         // `acquire` has just added that one.
         old.extend(self.marks().is_empty().then(|| Mark::new(self.request.task, Vec::new())));
         let granted = (!old.contains(new)).then(|| Change::marking(name, new));
@@ -243,6 +255,7 @@ impl Credential<'_> {
         if own.has_empty_password() {
             return Some(self.identified_by("''"));
         }
+
         let is_understood =
             self.wanted.source.catalog.is_mariadb() == is_mariadb || own.native_hash().is_some();
         (is_understood && self.target.plugins.contains(&own.plugin))

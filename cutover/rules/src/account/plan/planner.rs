@@ -64,6 +64,7 @@ impl<'a> Planner<'a> {
     pub(super) fn run(&self) -> Plan {
         let mut plan = Plan::default();
         let mut outcomes = self.outcomes();
+
         for (name, wanted) in self.wanted.iter().filter(|(_, wanted)| wanted.logs_in) {
             plan.n_accounts += 1;
             let administrative = wanted.source.administrative(wanted.account);
@@ -71,6 +72,7 @@ impl<'a> Planner<'a> {
                 (!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))),
             );
         }
+
         for object in self
             .in_target
             .routes
@@ -82,6 +84,7 @@ impl<'a> Planner<'a> {
                 plan.writable.insert(object.clone());
             }
         }
+
         let counterparts =
             self.wanted.iter().filter_map(|(name, wanted)| self.counterpart(name, wanted));
         let known: BTreeSet<String> =
@@ -94,14 +97,17 @@ impl<'a> Planner<'a> {
                 None => plan.strangers.extend(self.is_stranger(account).then(|| account.name())),
             }
         }
+
         plan.changes
             .extend(outcomes.values().flat_map(|outcome| outcome.acquisition.iter().cloned()));
+
         for (name, Outcome { changes, faults, .. }) in outcomes {
             if let Some(wanted) =
                 self.wanted.get(&name).filter(|_| faults.contains(&Fault::NeedsPassword))
             {
                 plan.passwords.insert(name.clone(), (wanted.source_idx, wanted.account.clone()));
             }
+
             if let Some(wanted) = self.wanted.get(&name).filter(|_| !changes.is_empty()) {
                 let is_global = |privilege: &String| privilege.ends_with(" ON *.*");
                 plan.narrowed.extend(
@@ -112,12 +118,15 @@ impl<'a> Planner<'a> {
                         .any(is_global)
                         .then(|| name.clone()),
                 );
+
                 let is_open = wanted.logs_in && !is_listed(self.target.own_locks, wanted.account);
                 plan.writers.extend((is_open && wanted.can_write()).then(|| name.clone()));
             }
+
             plan.changes.extend(changes);
             plan.faults.extend(faults.into_iter().map(|fault| (name.clone(), fault)));
         }
+
         plan
     }
 
@@ -128,20 +137,24 @@ impl<'a> Planner<'a> {
                 || wanted.is_definer
                 || self.target.catalog.find(name).is_some_and(|role| self.is_marked(role))
         };
+
         let due = self.wanted.iter().filter(|(name, wanted)| is_due(name, wanted));
         let mut waiting: Vec<&String> = due.map(|(name, _)| name).collect();
         let mut outcomes: BTreeMap<String, Outcome> = BTreeMap::new();
+
         while let Some(name) = waiting.pop() {
             let Some(wanted) = self.wanted.get(name).filter(|_| !outcomes.contains_key(name))
             else {
                 continue;
             };
+
             let outcome = self.account(name, wanted);
             if outcome.needs_roles {
                 waiting.extend(&wanted.roles);
             }
             outcomes.insert(name.clone(), outcome);
         }
+
         self.settle(outcomes)
     }
 
@@ -155,6 +168,7 @@ impl<'a> Planner<'a> {
                 .map(|(name, _)| name.clone())
                 .collect()
         };
+
         let refused = names(|outcome| {
             outcome
                 .faults
@@ -163,6 +177,7 @@ impl<'a> Planner<'a> {
         });
         let changed =
             names(|outcome| !outcome.acquisition.is_empty() || !outcome.changes.is_empty());
+
         for (name, outcome) in &mut outcomes {
             let roles = self.with_roles(name);
             if outcome.needs_roles && !roles.is_disjoint(&refused) {
@@ -177,6 +192,7 @@ impl<'a> Planner<'a> {
                 }
             }
         }
+
         outcomes
     }
 
@@ -195,6 +211,7 @@ impl<'a> Planner<'a> {
                 );
             }
         }
+
         found
     }
 
@@ -205,10 +222,12 @@ impl<'a> Planner<'a> {
         if let Some(other) = existing.filter(|other| self.is_reserved(wanted, other)) {
             return self.reserved(wanted, other);
         }
+
         // An adopted account for one host is created beside the target's account for any host.
         let existing = if request.adopts { target.catalog.find(name) } else { existing };
         let credential = Credential { name, wanted, existing, target, request };
         let is_own = existing.is_none() || !credential.marks().is_empty();
+
         let is_in_use = |other: &Account| other.can_log_in() || is_listed(target.own_locks, other);
         let is_idle = !(wanted.logs_in
             || wanted.is_definer
@@ -217,19 +236,23 @@ impl<'a> Planner<'a> {
         if is_idle && !existing.is_some_and(|other| self.is_marked(other)) {
             return Outcome::default();
         }
+
         let grantee = Grantee { name, existing, reader: self.in_target, target };
         let mut clauses = grantee.differences(wanted);
         let needs_roles = !clauses.is_empty();
         clauses.extend(credential.differences());
+
         let mut outcome = Outcome { faults: self.remarks(&credential), ..Outcome::default() };
         if let Some(other) = existing.filter(|_| !is_own && !request.adopts) {
             clauses.extend(self.foreign_use(wanted, other));
             outcome.faults.extend((!clauses.is_empty()).then(|| Fault::Taken(clauses.join("; "))));
             return outcome;
         }
+
         outcome.acquisition = credential.acquire();
         outcome.changes = if needs_roles { grantee.align(wanted) } else { Vec::new() };
         outcome.changes.extend(credential.align().into_iter().chain(credential.record_verified()));
+
         if let Some(obstacle) = self.obstacle(wanted).filter(|_| !clauses.is_empty() || !is_own) {
             clauses.push(obstacle.to_owned());
             return Outcome {
@@ -237,11 +260,13 @@ impl<'a> Planner<'a> {
                 ..Outcome::default()
             };
         }
+
         if existing.is_none() {
             outcome.faults.push(Fault::Missing);
         } else if !clauses.is_empty() {
             outcome.faults.push(Fault::Differs(clauses.join("; ")));
         }
+
         outcome.faults.extend(credential.needs_password().then_some(Fault::NeedsPassword));
         Outcome { needs_roles, ..outcome }
     }
@@ -253,6 +278,7 @@ impl<'a> Planner<'a> {
         let for_any_host = quoted(&wanted.account.user, "%");
         let is_free =
             |other: &&Account| !self.is_marked(other) && !self.wanted.contains_key(&for_any_host);
+
         catalog.find(name).or_else(|| {
             catalog.find(&for_any_host).filter(|other| !wanted.is_role && is_free(other))
         })
@@ -270,6 +296,7 @@ impl<'a> Planner<'a> {
         if !wanted.logs_in && !wanted.is_definer && !wanted.is_role {
             return Outcome::default();
         }
+
         let needed = wanted.at_login.only(|right| right.privilege != GRANT_OPTION);
         let lacking = needed.without(&self.in_target.at_login(other));
         let is_closed =
@@ -286,6 +313,7 @@ impl<'a> Planner<'a> {
         } else {
             (wanted.logs_in && !is_same).then_some(Fault::Uncompared)
         };
+
         Outcome { faults: Vec::from_iter(fault), ..Outcome::default() }
     }
 
@@ -295,8 +323,10 @@ impl<'a> Planner<'a> {
         if wanted.is_role {
             return Some("DM would have to grant this role".to_owned());
         }
+
         let mut gained =
             &self.in_target.elsewhere(other) - &wanted.source.elsewhere(wanted.account);
+
         // The same hash proves the same owner, whose other databases may have other names in the
         // target.
         let own = wanted.account.login();
@@ -304,6 +334,7 @@ impl<'a> Planner<'a> {
         if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
             gained.retain(|privilege| privilege.ends_with(" ON *.*"));
         }
+
         (!gained.is_empty() && !self.request.is_return)
             .then(|| format!("only there it has {}", Vec::from_iter(gained).join(", ")))
     }
@@ -311,6 +342,7 @@ impl<'a> Planner<'a> {
     /// Why DM writes no statement for an account.
     fn obstacle(&self, wanted: &Wanted<'_>) -> Option<&'static str> {
         let Account { user, host, .. } = wanted.account;
+
         // Old servers do not escape these names, so nothing that they print about the account can
         // be trusted.
         let is_odd =
@@ -318,6 +350,7 @@ impl<'a> Planner<'a> {
         if is_odd(user) || is_odd(host) || !wanted.account.login().is_understood {
             return Some("its name or definition cannot be copied safely");
         }
+
         (*user == self.target.catalog.own_user)
             .then_some("it has the user name of DM's own account")
     }
@@ -328,6 +361,7 @@ impl<'a> Planner<'a> {
         let mut faults = Vec::from_iter(
             (credential.password() == Password::Unknown).then_some(Fault::Uncompared),
         );
+
         let own = wanted.account.login();
         let logins = wanted.namesakes.iter().map(|account| account.login());
         let others =
@@ -337,6 +371,7 @@ impl<'a> Planner<'a> {
                 && others.iter().any(|login| login.native_hash().is_some());
             faults.push(Fault::SourcesDisagree { is_certain });
         }
+
         let gained =
             Rights(self.shards.iter().flat_map(|shard| shard.gained_by(wanted).0).collect());
         if wanted.logs_in && !gained.is_empty() {
@@ -345,6 +380,7 @@ impl<'a> Planner<'a> {
         if wanted.logs_in && !own.tls.is_empty() && !self.target.has_tls {
             faults.push(Fault::NeedsTls);
         }
+
         if wanted.logs_in
             && self.target.is_remote
             && !self.request.is_return
@@ -352,6 +388,7 @@ impl<'a> Planner<'a> {
         {
             faults.push(Fault::OnlyLocal);
         }
+
         let on_columns =
             wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));
         if wanted.logs_in
@@ -360,6 +397,7 @@ impl<'a> Planner<'a> {
         {
             faults.push(Fault::OnlyOnColumns(on_columns.describe()));
         }
+
         faults
     }
 
@@ -382,6 +420,7 @@ impl<'a> Planner<'a> {
         if marks.is_empty() && !would_return {
             return None;
         }
+
         let clause = "the source does not have it".to_owned();
         let grantee = Grantee {
             name: &name,
@@ -391,6 +430,7 @@ impl<'a> Planner<'a> {
         };
         let mut changes = grantee.revoke_all();
         changes.extend(marks.iter().map(|mark| Change::unmarking(&name, mark)));
+
         let fault = if marks.is_empty() && !self.request.adopts {
             changes.clear();
             Fault::Taken(clause)
@@ -399,8 +439,10 @@ impl<'a> Planner<'a> {
         } else {
             Fault::Differs(clause)
         };
+
         if !marks.is_empty() && !self.serves_others(account, marks.len()) {
             let kind = if account.host.is_empty() { "ROLE" } else { "USER" };
+
             // A member's REVOKE of this role may come later, and would fail.
             let is_granted = self
                 .target
@@ -412,6 +454,7 @@ impl<'a> Planner<'a> {
                 changes = vec![Change::new(&name, format!("DROP {kind} {name}"))];
             }
         }
+
         Some(Outcome { changes, faults: vec![fault], ..Outcome::default() })
     }
 

@@ -34,6 +34,7 @@ impl Grantee<'_> {
         let mut surplus = at_login.without(&wanted.at_login);
         lacking.0.extend(wanted.attainable.without(&attainable).0);
         surplus.0.extend(attainable.without(&wanted.attainable).0);
+
         let inactive = &wanted.roles - &wanted.active_roles;
         let roles = &inactive - &self.target.catalog.roles(account);
         let mut clauses =
@@ -42,6 +43,7 @@ impl Grantee<'_> {
         clauses.extend(
             (!surplus.is_empty()).then(|| format!("only there it has {}", surplus.describe())),
         );
+
         clauses
     }
 
@@ -50,11 +52,13 @@ impl Grantee<'_> {
         let (mut changes, kept) = self.revoke_beyond(&wanted.at_login);
         let (of_roles, has_defaults) = self.align_roles(wanted);
         changes.extend(of_roles);
+
         let own = if has_defaults {
             wanted.at_login.without(&wanted.of_active_roles)
         } else {
             wanted.at_login.clone()
         };
+
         for (place, list) in own.without(&kept).only(|right| !self.opens_view(right)).lists() {
             let is_late =
                 matches!(place, Place::Object { name, .. } if self.target.missing.contains(name));
@@ -66,6 +70,7 @@ impl Grantee<'_> {
                 Condition::None
             }));
         }
+
         changes
     }
 
@@ -97,6 +102,7 @@ impl Grantee<'_> {
             changes.extend(revoked.lists().into_values().map(revoke));
             kept.0.extend(held.without(&revoked).0);
         }
+
         (changes, kept)
     }
 
@@ -119,13 +125,16 @@ impl Grantee<'_> {
                 .difference(&granted)
                 .map(|role| self.change(format!("GRANT {role} TO {name}"))),
         );
+
         if wanted.is_role {
             return (changes, true);
         }
+
         let current = self.existing.map(Account::default_roles).unwrap_or_default();
         let unrelated =
             current.iter().filter(|role| granted.contains(*role) && !self.reaches(role));
         let unrelated: BTreeSet<String> = unrelated.cloned().collect();
+
         let all = &unrelated | &wanted.active_roles;
         let has_defaults = all.len() <= 1 || !catalog.is_mariadb();
         let defaults = if has_defaults { all } else { unrelated };
@@ -135,10 +144,12 @@ impl Grantee<'_> {
             } else {
                 Vec::from_iter(defaults).join(", ")
             };
+
             let preposition =
                 if catalog.platform.product == Product::MariaDb { "FOR" } else { "TO" };
             changes.push(self.change(format!("SET DEFAULT ROLE {list} {preposition} {name}")));
         }
+
         (changes, has_defaults)
     }
 

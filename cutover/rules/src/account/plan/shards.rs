@@ -32,12 +32,14 @@ impl<'a> Shard<'a> {
                     .objects
                     .insert(from.clone(), to.clone());
             }
+
             for (from, to) in &routes.databases {
                 let mut own = of_database.remove(from).unwrap_or_default();
                 own.databases.insert(from.clone(), to.clone());
                 by_target.entry(to).or_default().push(Self { catalog, routes: own });
             }
         }
+
         by_target.into_values().filter(|shards| shards.len() > 1).flatten().collect()
     }
 
@@ -48,6 +50,7 @@ impl<'a> Shard<'a> {
             routes: &self.routes,
             has_history: wanted.source.has_history,
         };
+
         let held =
             self.catalog.find(&wanted.account.name()).map(|account| reader.attainable(account));
         let is_here = |right: &Right| match &right.place {
@@ -56,6 +59,7 @@ impl<'a> Shard<'a> {
         };
         let granted =
             wanted.attainable.only(|right| right.privilege != GRANT_OPTION && is_here(right));
+
         granted.without(&held.unwrap_or_default())
     }
 }

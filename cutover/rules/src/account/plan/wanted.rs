@@ -55,6 +55,7 @@ pub(super) fn collect<'a>(
             in_target,
             request,
         };
+
         for account in origin.catalog.accounts.iter().filter(|account| account.name() != PUBLIC) {
             let Some(wanted) = selection.wanted(account) else { continue };
             let name = selection.name_in_target(account);
@@ -66,12 +67,14 @@ pub(super) fn collect<'a>(
             {
                 continue;
             }
+
             match all.get_mut(&name) {
                 Some(known) => known.merge(wanted),
                 None => drop(all.insert(name, wanted)),
             }
         }
     }
+
     all
 }
 
@@ -130,34 +133,40 @@ impl<'a> Selection<'a, '_> {
         if is_role && !has_roles(&self.target.catalog) {
             return None;
         }
+
         let other = self.target.catalog.find(&self.name_in_target(account));
         let is_marked = |account: &Account| !Mark::of(account, request.task).is_empty();
         let copy = other.filter(|other| is_marked(other));
         let is_named = !is_role && account.is_among(request.named);
         let is_definer = request.definers.contains(&account.name());
+
         let is_application = match catalog.class(account) {
             Class::Application => true,
             // An earlier `dmctl prepare --accounts` has made such a copy.
             Class::Administrator => is_named || copy.is_some_and(Account::can_log_in),
             Class::Own | Class::System => false,
         };
+
         let reaches = !self.source.attainable(account).is_empty()
             || other.is_some_and(|other| !self.in_target.attainable(other).is_empty());
         if !(is_named || is_definer || copy.is_some() || (reaches && (is_application || is_role))) {
             return None;
         }
+
         let is_carried = |name: &String| {
             let is_role = catalog.find(name).is_some_and(|role| catalog.is_role(role));
             is_role
                 && has_roles(&self.target.catalog)
                 && !self.source.of_roles([name.clone()]).is_empty()
         };
+
         let roles: BTreeSet<String> =
             catalog.roles(account).into_iter().filter(is_carried).collect();
         let active_roles = &roles & &catalog.active_roles(account);
         let at_login = self.possible(&self.source.at_login(account));
         let mut attainable = self.possible(&self.source.of_roles(roles.clone()));
         attainable.0.extend(at_login.0.clone());
+
         // The operator may have locked a named account in order to stop the application.
         let is_open = account.can_log_in() || is_named || is_listed(self.own_locks, account);
         Some(Wanted {

@@ -99,6 +99,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         Command::SetDrained(SetDrained { worker: worker(1), drained: true }),
         Command::SetRebalancing(SetRebalancing { enabled: true }),
     ];
+
     for takeover in [SessionTakeover::Refuse, SessionTakeover::EndOther] {
         let instance_uuid = "i".into();
         let addr = text();
@@ -108,23 +109,28 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             OpenSession { worker: worker(1), instance_uuid, addr, version, takeover, keepalive_ms };
         all.push(Command::OpenSession(open));
     }
+
     for expect in [Expect::Absent, Expect::Present, Expect::Any, Expect::ChangedAt(Revision(7))] {
         all.push(Command::PutSource(PutSource { source: source(1), config: config(), expect }));
     }
+
     all.push(Command::SetRelay(SetRelay {
         source: source(1),
         config: config(),
         changed_at: Revision(7),
         is_paused: true,
     }));
+
     all.push(Command::PutSource(PutSource {
         source: source(2),
         config: config(),
         expect: Expect::Any,
     }));
+
     for expect in [None, Some(session)] {
         all.push(Command::Assign(Assign { source: source(1), session: SessionId(5), expect }));
     }
+
     let subtasks = vec![
         NewSubtask { source: source(1), start: Some(start()), take_over: true },
         NewSubtask { source: source(2), start: Some(start()), take_over: true },
@@ -136,11 +142,13 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         desired_stage: DesiredStage::Running,
         sharding: None,
     };
+
     all.push(Command::CreateTask(create.clone()));
     all.push(Command::ReplaceSubtasks(ReplaceSubtasks {
         remove: vec![source(1), source(2)],
         create,
     }));
+
     let subtasks = vec![
         NewSubtask { source: source(1), start: None, take_over: true },
         NewSubtask { source: source(2), start: Some(StartArguments::default()), take_over: true },
@@ -152,6 +160,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         desired_stage: DesiredStage::Paused,
         sharding: None,
     }));
+
     for desired_stage in DesiredStage::ALL {
         all.push(Command::SetDesiredStage(SetDesiredStage {
             task: task(),
@@ -159,6 +168,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             desired_stage,
         }));
     }
+
     for expect in [None, Some(Revision(fill.number))] {
         all.push(Command::UpdateTask(UpdateTask {
             task: task(),
@@ -168,10 +178,12 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             added: [].into(),
         }));
     }
+
     let expect = Revision(fill.number);
     let files = vec![(config(), vec![source(1)])];
     let throttle = ThrottleTask { task: task(), expect, config: config(), files };
     all.push(Command::ReportProgress(ReportProgress { reports: reports(fill, epoch) }));
+
     for at in places(fill) {
         for action in actions(fill) {
             all.push(Command::PutOperator(PutOperator {
@@ -180,22 +192,28 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
                 action,
             }));
         }
+
         let selection = Selection::At(at);
         all.push(Command::RemoveOperators(RemoveOperators { subtask: subtask(2), selection }));
     }
+
     let from = BinlogPosition::new("mysql-bin.000001", fill.number);
     for selection in [Selection::From(from), Selection::All] {
         all.push(Command::RemoveOperators(RemoveOperators { subtask: subtask(2), selection }));
     }
+
     let ids = vec![OperatorId(Revision(fill.number)), OperatorId(Revision(1))];
     all.push(Command::ConsumeOperators(ConsumeOperators { subtask: subtask(1), epoch, ids }));
     all.push(Command::ClearStartTime(ClearStartTime { subtask: subtask(1), epoch }));
+
     for to in [Some(worker(1)), None] {
         all.push(Command::BeginMove(BeginMove { source: source(1), to }));
     }
+
     all.push(Command::Release(Release { subtask: subtask(2), epoch }));
     all.push(Command::FenceOff(FenceOff { subtasks: vec![subtask(2)] }));
     all.push(Command::ConfirmFence(ConfirmFence { subtask: subtask(2), epoch }));
+
     for expect in [Some(fill.bytes.clone()), None, Some(Vec::new())] {
         all.push(Command::CasMeta(CasMeta {
             key: "cas".into(),
@@ -203,16 +221,19 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             value: fill.bytes.clone(),
         }));
     }
+
     all.push(Command::PutMeta(PutMeta { key: "k".into(), value: fill.bytes.clone() }));
     all.push(Command::DeleteMeta(DeleteMeta { key: "gone".into() }));
     all.push(Command::DeleteSubtasks(DeleteSubtasks { task: task(), sources: vec![source(2)] }));
     all.push(Command::DeleteSource(DeleteSource { source: source(2) }));
+
     let places = vec![Place { source: source(1), session }];
     all.push(Command::ExpireAndAssign(ExpireAndAssign {
         sessions: vec![session],
         places,
         reason: text(),
     }));
+
     all.push(Command::ExpireSessions(ExpireSessions {
         sessions: vec![session, SessionId(6)],
         reason: text(),
@@ -220,9 +241,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.push(Command::CloseSession(CloseSession { session }));
     all.push(Command::RetireWorker(RetireWorker { name: worker(2) }));
     all.push(Command::RetireMaster(RetireMaster { name: master(2) }));
+
     for tasks in [RestoredTasks::Keep, RestoredTasks::Pause] {
         all.push(Command::BumpIncarnation(BumpIncarnation { tasks }));
     }
+
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     all.extend(super::shards::examples(fill));
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
@@ -230,6 +253,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.push(Command::ThrottleTask(throttle));
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 5 }));
     all.extend(super::cutovers::examples(fill));
+
     all
 }
 
@@ -242,6 +266,7 @@ fn access(fill: &Fill) -> [Command; 2] {
         outcome: Outcome::Failed(7),
         ..Record::default()
     };
+
     [
         Command::ChangeAccess(ChangeAccess { changes, key }),
         Command::PutAuditRecord(PutAuditRecord { record }),
@@ -258,10 +283,12 @@ fn reports(fill: &Fill, epoch: Epoch) -> Vec<ProgressReport> {
         chunks: Chunks { done: fill.number, total: 9 },
         finished: true,
     };
+
     let [location, ..] = locations(fill);
     let units = [UnitKind::Check, UnitKind::Dump, UnitKind::Load, UnitKind::Sync, UnitKind::Relay];
     let mut reports: Vec<_> =
         units.map(|unit| report(Stage::Running, unit, location.clone())).into();
     reports.extend(Stage::ALL.map(|stage| report(stage, UnitKind::Sync, location.clone())));
+
     reports
 }

@@ -37,6 +37,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         }],
         target_address: text(),
     };
+
     let finding = Finding {
         severity: Severity::Blocks,
         code: 7,
@@ -45,9 +46,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         command: text(),
         id: None,
     };
+
     let accepted = FindingId::parse("7-0123456789").into_iter().collect();
     let checklist =
         Checklist { items: vec![Item::new(Topic::Data, text(), vec![finding])], accepted };
+
     let account = Account { user: text(), host: text() };
     let restrictions = vec![Restriction::ReadOnly, Restriction::LockedAccount(account.clone())];
     let block = WriteBlock {
@@ -56,6 +59,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         restrictions,
         writers: vec![account],
     };
+
     let [location, ..] = locations(fill);
     let sources = [(source(1), (text(), location.clone()))].into();
     let events = [
@@ -69,9 +73,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         }),
         Event::Undo(Cause::TimedOut { step: Step::Drain, waiting_for: text() }),
     ];
+
     let advances =
         events.map(|event| Command::AdvanceCutover(AdvanceCutover { task: task(), id, event }));
     let forget = Command::ForgetCutover(ForgetCutover { task: task(), revision: id });
+
     let servers =
         Some(Direction { task: task(), files: begin.subtasks[0].clone(), target_address: text() });
     let proxy = Proxy { name: text(), instance_uuid: text(), address: text() };
@@ -82,6 +88,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         is_new: true,
         servers,
     });
+
     let detach = Command::DetachProxies(DetachProxies { instances: vec![text()] });
     [vec![Command::BeginCutover(begin)], advances.into(), vec![forget, attach, detach]].concat()
 }

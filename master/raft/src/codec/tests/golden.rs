@@ -25,6 +25,7 @@ fn unescaped(text: &str) -> Vec<u8> {
             Some(quoted) => quoted,
         });
     }
+
     bytes
 }
 
@@ -37,6 +38,7 @@ fn the_bytes_of_each_release_are_read_and_written_unchanged() {
     let releases: Vec<_> =
         entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
     assert!(!releases.is_empty());
+
     for release in releases {
         for line in fs::read_to_string(release.join("golden_commands.txt")).unwrap().lines() {
             assert_eq!(
@@ -44,6 +46,7 @@ fn the_bytes_of_each_release_are_read_and_written_unchanged() {
                 line
             );
         }
+
         let state = fs::read_to_string(release.join("golden_state.txt")).unwrap().replace('\n', "");
         let mut written = Vec::new();
         write(&mut written, &read_last::<Parts>("snapshot", &unescaped(&state)).unwrap());
@@ -61,6 +64,7 @@ fn commands_are_written_as_they_always_were() {
             writeln!(text, "{}", escaped(&encode_command(&stamped(command, &fill)))).unwrap();
         }
     }
+
     expect_file!["golden_commands.txt"].assert_eq(&text);
 }
 

@@ -31,6 +31,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
     let session = SessionId(fill.number);
     let time = UnixMillis(fill.number.cast_signed());
     let config = ConfigText::new(text());
+
     Parts {
         // Omitted while empty, so that masters of version 3 can read the snapshot.
         access: Default::default(),
@@ -111,6 +112,7 @@ fn full_subtask(fill: &Fill, desired_stage: DesiredStage) -> Subtask {
         .flat_map(|at| actions(fill).map(|action| Operator { at: at.clone(), action }));
     let operators: BTreeMap<_, _> =
         (1..).map(|id| OperatorId(Revision(id))).zip(operators).collect();
+
     Subtask {
         id: subtask(1),
         created: Revision(fill.number),
@@ -165,6 +167,7 @@ fn replies(fill: &Fill) -> Vec<Reply> {
         Reply::OperatorPut(id),
         Reply::OperatorsRemoved(vec![id]),
     ];
+
     replies.extend(rejections(fill).into_iter().map(Reply::Rejected));
     replies
 }
@@ -174,12 +177,14 @@ fn rejections(fill: &Fill) -> Vec<Rejection> {
     let number = fill.number;
     let index = Revision(number);
     let applied = Revision(number);
+
     let session = SessionId(number);
     let expected = Revision(number);
     let present = Revision(8);
     let store_uuid = text();
     let source_id = source(1);
     let sources = vec![source(1), source(2)];
+
     vec![
         Rejection::IndexNotAbove { index, applied },
         Rejection::NotBootstrapped,

@@ -31,6 +31,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         since: UnixMillis(7),
         positions: Vec::new(),
     };
+
     let states = [MemberState::Active, MemberState::Waiting(announcement), MemberState::NeedsCopy];
     let member = |(n, state)| Member {
         table: table(n),
@@ -38,6 +39,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         table_def: Some(id.clone()),
         state,
     };
+
     let executing = Execution {
         target: table(0),
         member: Some(table(2)),
@@ -47,6 +49,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         sql_mode: 4,
         record: Record { version: 2, ..record.clone() },
     };
+
     ShardReport {
         version: fill.number,
         members: (1..=n_members).zip(states.into_iter().cycle()).map(member).collect(),
@@ -91,6 +94,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             commands: table_commands().into(),
         }),
     ];
+
     let shard = Shard { source: source(1), table: table(1) };
     let unlocks = [
         Unlock::Execute { member: Some(shard.clone()) },
@@ -104,9 +108,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             statements: vec![fill.text.clone()],
         },
     ];
+
     all.extend(unlocks.map(|unlock| {
         Command::UnlockShards(UnlockShards { task: task(), target: table(0), unlock })
     }));
+
     all
 }
 

@@ -37,13 +37,16 @@ impl Medium for Failing {
             self.n_after.fetch_add(1, Ordering::Relaxed);
             return RocksDbDisk.write_synced(database, batch);
         };
+
         self.writes_left = writes_left;
         if writes_left > 0 {
             return RocksDbDisk.write_synced(database, batch);
         }
+
         if self.left == Left::Everything {
             RocksDbDisk.write_synced(database, batch)?;
         }
+
         Err(io::Error::from_raw_os_error(nix::libc::EIO))
     }
 }
@@ -65,6 +68,7 @@ async fn nothing_is_acknowledged_from_a_failed_sync_on() {
             let mut acked = 0;
             let mut voted = None;
             let mut failed = false;
+
             for round in 0..10u64 {
                 let vote = Vote::new(round + 2, 1);
                 match store.save_vote(&vote).await {
@@ -74,6 +78,7 @@ async fn nothing_is_acknowledged_from_a_failed_sync_on() {
                     }
                     Err(_) => failed = true,
                 }
+
                 match append(&mut store, round * 3..round * 3 + 3).await {
                     Ok(()) => {
                         assert!(!failed, "an entry after a failed sync");
@@ -82,12 +87,14 @@ async fn nothing_is_acknowledged_from_a_failed_sync_on() {
                     Err(_) => failed = true,
                 }
             }
+
             assert!(failed);
             assert_eq!(n_after.load(Ordering::Relaxed), 0, "written again after a failed sync");
             store.close();
 
             let mut store = LogStore::open(dir.path()).unwrap();
             assert!(store.read_vote().await.unwrap() >= voted, "{left:?} {fails_at}");
+
             let found = log_of(&mut store).await;
             assert!(found.len() as u64 >= acked, "{left:?} {fails_at}: {found:?}");
             assert_eq!(

@@ -39,29 +39,35 @@ async fn a_leader_whose_sync_fails_ends_and_the_others_have_what_was_acknowledge
         switches.insert(name.clone(), broken);
         Node::open(options)
     });
+
     for (name, node) in
         names.iter().zip(futures::future::join_all(opening.collect::<Vec<_>>()).await)
     {
         cluster.nodes.insert(name.clone(), node.unwrap());
     }
+
     let leader = cluster.leader().await;
     leader.propose(bootstrap()).await.unwrap();
     leader.propose(put("before", "1")).await.unwrap();
 
     let name = cluster.name_of(&leader);
     switches[&name].store(true, Ordering::Relaxed);
+
     // the others may still agree on it without this disk
     let during = leader.propose(put("during", "1")).await;
     assert!(during.as_ref().err().is_none_or(|error| !error.is_before_append()), "{during:?}");
+
     let reason = timeout(LIMIT, leader.fatal()).await.unwrap();
     assert!(matches!(*reason, Error::Fatal(_)), "{reason}");
     assert!(leader.propose(put("after", "1")).await.is_err());
 
     drop(leader);
     cluster.stop(&name).await;
+
     let last = put_somewhere(&cluster, "later", "1").await;
     cluster.start(&name).await;
     applied(&cluster.nodes[&name], last.revision).await;
+
     let state = cluster.nodes[&name].state();
     assert_eq!(
         ["before", "later"].map(|key| value(&state, key).unwrap()),
@@ -79,23 +85,27 @@ async fn a_state_that_differs_ends_its_master_and_only_that_one() {
     let wrong = cluster.followers(&leader)[0].clone();
     let last = put_somewhere(&cluster, "k", "right").await;
     applied(&wrong, last.revision).await;
+
     // a bit in memory that has changed by itself
     let (meta, state) = wrong.shared.applied.snapshot_source();
     let mut parts = state.to_parts();
     parts.meta[0].1.value = b"wrong".to_vec();
     wrong.shared.applied.replace(&meta, State::from_parts(parts).unwrap());
+
     let writing = async {
         for n in 0.. {
             // whoever leads now; the wrong master may lead until it ends
             let _ = cluster.leader().await.propose(put("n", &n.to_string())).await;
         }
     };
+
     let reason = tokio::select! {
         () = writing => unreachable!(),
         reason = timeout(LIMIT, wrong.fatal()) => reason.unwrap(),
     };
     assert!(matches!(*reason, Error::Diverged { .. }), "{reason}");
     assert_eq!(dm_model::error::Coded::code(&*reason).number, 60107);
+
     for node in cluster.nodes.values().filter(|node| node.node_id() != wrong.node_id()) {
         // they notice it after one or two checks, and go on
         timeout(LIMIT, async {
@@ -111,6 +121,7 @@ async fn a_state_that_differs_ends_its_master_and_only_that_one() {
             node.alarms()
         );
     }
+
     let name = cluster.name_of(&wrong);
     cluster.stop(&name).await;
     put_somewhere(&cluster, "end", "1").await;
@@ -127,6 +138,7 @@ async fn equal_states_are_compared_all_the_time() {
             for node in cluster.nodes.values() {
                 let agreement = node.agreement();
                 assert!(agreement.differing.is_empty(), "{agreement:?}");
+
                 checked.extend(
                     agreement
                         .checked
@@ -134,6 +146,7 @@ async fn equal_states_are_compared_all_the_time() {
                         .map(|index| (node.node_id(), index)),
                 );
             }
+
             if checked.len() == 3 {
                 break;
             }
@@ -154,6 +167,7 @@ async fn snapshots_are_installed_while_writes_go_on_and_logs_stay_short() {
     cluster.snapshots = SnapshotLimits { every: 50, keep: 10, lag: 100 };
     cluster.start_all().await;
     cluster.leader().await.propose(bootstrap()).await.unwrap();
+
     let mut n = 0u64;
     let mut longest = 0;
     for _ in 0..3 {
@@ -161,21 +175,25 @@ async fn snapshots_are_installed_while_writes_go_on_and_logs_stay_short() {
         let follower = cluster.name_of(&cluster.followers(&leader)[0]);
         drop(leader);
         cluster.stop(&follower).await;
+
         for _ in 0..600 {
             n += 1;
             put_somewhere(&cluster, &format!("k{}", n % 10), &n.to_string()).await;
             longest = longest.max(longest_log(&cluster));
         }
+
         // entries for the unreachable master are dropped between two tries to reach it
         logs_are_short(&cluster).await;
         let missed = n;
         cluster.start(&follower).await;
+
         // it gets a snapshot, and then what was written in the meantime
         let mut last = None;
         for _ in 0..200 {
             n += 1;
             last = Some(put_somewhere(&cluster, &format!("k{}", n % 10), &n.to_string()).await);
         }
+
         applied(&cluster.nodes[&follower], last.unwrap().revision).await;
         logs_are_short(&cluster).await;
         let found = cluster.nodes[&follower].read().await.unwrap();
@@ -185,6 +203,7 @@ async fn snapshots_are_installed_while_writes_go_on_and_logs_stay_short() {
             "it got no snapshot"
         );
     }
+
     println!("{n} writes, longest log {longest} with one away");
     for node in cluster.nodes.values() {
         assert!(node.agreement().differing.is_empty());
@@ -218,8 +237,10 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
         options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes };
         cluster.nodes.insert(name.to_owned(), Node::open(options).await.unwrap());
     }
+
     let mut leader = cluster.leader().await;
     leader.propose(bootstrap()).await.unwrap();
+
     if cluster.name_of(&leader) == "m2" {
         let to = cluster.nodes["m1"].node_id();
         timeout(LIMIT, async {
@@ -229,6 +250,7 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
         .unwrap();
         leader = cluster.leader().await;
     }
+
     timeout(LIMIT, async {
         while leader.alarms().iter().all(|alarm| alarm.name != "m2") {
             tokio::task::yield_now().await;
@@ -237,12 +259,15 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
     .await
     .unwrap();
     leader.propose(put("k", "v")).await.unwrap();
+
     // the disk of the other one fills, too
     let third = if cluster.name_of(&leader) == "m1" { "m3" } else { "m1" };
     cluster.stop(third).await;
+
     let mut options = cluster.options(third, NodeStart::Bootstrap(cluster.initial.clone()));
     options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes: u64::MAX };
     cluster.nodes.insert(third.to_owned(), Node::open(options).await.unwrap());
+
     let refused = timeout(LIMIT, async {
         loop {
             if let Err(error) = cluster.leader().await.propose(put("k", "w")).await {
@@ -253,6 +278,7 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
     .await
     .unwrap();
     assert!(matches!(refused, ProposeError::DiskFull { .. }), "{refused}");
+
     // what keeps tasks running is still accepted
     let delete = entry(Command::DeleteMeta(dm_state::command::DeleteMeta { key: "k".into() }));
     cluster.leader().await.propose(delete).await.unwrap();
@@ -262,18 +288,22 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_few_large_entries_make_a_snapshot_and_go() {
     const LARGE: usize = 20_000;
+
     let cluster = Cluster::new(&["m1"]);
     let options = || {
         let mut options = cluster.options("m1", NodeStart::Bootstrap(cluster.initial.clone()));
         options.log_bytes = 5 * LARGE;
         options
     };
+
     let node = Node::open(options()).await.unwrap();
     timeout(LIMIT, node.leadership().wait_for(Leadership::is_leader)).await.unwrap().unwrap();
     node.propose(bootstrap()).await.unwrap();
+
     for n in 0..30 {
         node.propose(put(&format!("k{n}"), &n.to_string().repeat(LARGE))).await.unwrap();
     }
+
     timeout(LIMIT, async {
         loop {
             let stats = node.stats();
@@ -285,8 +315,10 @@ async fn a_few_large_entries_make_a_snapshot_and_go() {
     })
     .await
     .expect("the log becomes short");
+
     let state = node.state();
     node.shutdown().await;
+
     let node = Node::open(options()).await.unwrap();
     timeout(LIMIT, node.leadership().wait_for(Leadership::is_leader)).await.unwrap().unwrap();
     let value = node.read().await.unwrap().meta("k3").cloned();
@@ -302,6 +334,7 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
         options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes };
         cluster.nodes.insert(name.to_owned(), Node::open(options).await.unwrap());
     }
+
     let roomy = cluster.nodes["m3"].node_id();
     for name in ["m1", "m2"] {
         let node = &cluster.nodes[name];
@@ -312,16 +345,20 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
         })
         .await
         .unwrap();
+
         // nor to a master that must not lead
         assert!(!node.should_make_way(&[roomy].into()));
     }
+
     assert!(!cluster.nodes["m3"].should_make_way(&BTreeSet::new()));
+
     let handed_over = async {
         loop {
             let leader = cluster.leader().await;
             if leader.node_id() == roomy {
                 return;
             }
+
             if let Some(to) = leader.best_successor(&leader.full_members()) {
                 assert_eq!(to, roomy);
                 let _ = leader.transfer_leader(to, SlowDisk::Accept).await;
@@ -329,6 +366,7 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
         }
     };
     timeout(LIMIT, handed_over).await.unwrap();
+
     // no master with enough space is left
     cluster.stop("m3").await;
     for name in ["m1", "m2"] {
@@ -341,5 +379,6 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
         .await
         .unwrap();
     }
+
     cluster.shut_down().await;
 }

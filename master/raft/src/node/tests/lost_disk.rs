@@ -15,12 +15,14 @@ impl Cluster {
             .unwrap();
         cluster.nodes.insert("m1".into(), first);
         cluster.leader().await.propose(bootstrap()).await.unwrap();
+
         for name in &names[1..] {
             let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
             let node = Node::open(cluster.options(name, join)).await.unwrap();
             wait_until_voter(&node).await;
             cluster.nodes.insert((*name).to_owned(), node);
         }
+
         // it may vote already while both memberships still have to agree; until that is over, the
         // founder cannot be spared
         for node in cluster.nodes.values() {
@@ -31,6 +33,7 @@ impl Cluster {
             };
             node.shared.raft.wait(Some(LIMIT)).metrics(is_over, "all to vote").await.unwrap();
         }
+
         put_somewhere(&cluster, "k", "v").await;
         (cluster, founders)
     }
@@ -61,18 +64,22 @@ async fn a_wiped_founder_ends_when_the_others_answer_late() {
     for node in cluster.nodes.values() {
         applied(node, last.revision).await;
     }
+
     cluster.stop("m2").await;
     cluster.stop("m3").await;
     cluster.lose_disk("m1").await;
+
     // nobody knows better
     cluster.start("m1").await;
     cluster.start("m2").await;
     is_lost(&timeout(LIMIT, cluster.nodes["m1"].fatal()).await.unwrap());
+
     // a second try with the store that is not empty any more does not help either
     cluster.stop("m1").await;
     cluster.start("m1").await;
     is_lost(&timeout(LIMIT, cluster.nodes["m1"].fatal()).await.unwrap());
     cluster.stop("m1").await;
+
     // the others go on
     cluster.start("m3").await;
     put_somewhere(&cluster, "k", "w").await;
@@ -83,11 +90,13 @@ async fn a_wiped_founder_ends_when_the_others_answer_late() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_only_founder_founds_no_second_cluster_beside_the_others() {
     let (mut cluster, founders) = Cluster::founded_by_one(&["m1", "m2", "m3"]).await;
+
     // as founder of the same cluster, and of one with another id, which it has when the first one
     // was restored from a backup
     let renamed = InitialCluster { token: "another".into(), ..founders.clone() };
     for founders in [founders, renamed] {
         let mut found = None;
+
         // on a busy machine it may happen that nobody calls it in time
         for _ in 0..5 {
             cluster.lose_disk("m1").await;
@@ -99,8 +108,10 @@ async fn a_wiped_only_founder_founds_no_second_cluster_beside_the_others() {
                 }
             }
         }
+
         is_lost(&found.expect("the others call it while it listens"));
     }
+
     put_somewhere(&cluster, "k", "w").await;
     cluster.shut_down().await;
 }

@@ -10,11 +10,13 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
     let mut cluster = Cluster::started(&["m1", "m2", "m3"]).await;
     put_somewhere(&cluster, "k", "v").await;
     cluster.stop("m2").await;
+
     let moved = |start| {
         let mut options = cluster.options("m2", start);
         options.peer_addr = "127.0.0.1:1".into();
         options
     };
+
     for start in [NodeStart::Bootstrap(cluster.initial.clone()), NodeStart::Join(Vec::new())] {
         let error = Node::open(moved(start)).await.err().unwrap();
         assert!(
@@ -27,6 +29,7 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
         );
         assert_eq!(dm_model::error::Coded::code(&error).number, 60110);
     }
+
     // the tries have not damaged anything
     cluster.start("m2").await;
     let last = put_somewhere(&cluster, "k", "w").await;
@@ -49,13 +52,16 @@ async fn silent_sockets_push_each_other_out_and_no_peer() {
     for _ in 0..300 {
         flood.push(TcpStream::connect(addr).await.unwrap());
     }
+
     // closed by the other side, which limits its connections
     let ended = timeout(LIMIT, first.read(&mut [0; 64])).await.unwrap();
     assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
+
     let last = put_somewhere(&cluster, "k", "v").await;
     for node in cluster.nodes.values() {
         applied(node, last.revision).await;
     }
+
     drop(flood);
     cluster.shut_down().await;
 }

@@ -37,6 +37,7 @@ fn raised() -> Bytes {
 fn is_too_old(error: &Error) {
     assert!(matches!(error, Error::TooOld(_)), "{error}");
     assert_eq!(error.code().number, 60109);
+
     let cause = std::error::Error::source(error).unwrap().to_string();
     assert!(
         cause.contains(&format!("version {NEXT}")) && cause.contains("upgrade this dm-master"),
@@ -48,9 +49,11 @@ fn is_too_old(error: &Error) {
 async fn a_command_of_a_newer_version_ends_the_node() {
     let cluster = alone().await;
     let mut command = codec::encode_command(&entry(put("k", "v").command)).to_vec();
+
     // the first value of the label: the version that has introduced the command
     let at = command.iter().position(|byte| u32::from(*byte) == 1).unwrap();
     command[at] = u8::try_from(NEXT).unwrap();
+
     let reason = commit(&cluster.nodes["m1"], command.into()).await;
     is_too_old(&reason);
     cluster.shut_down().await;
@@ -62,6 +65,7 @@ async fn a_cluster_version_above_its_own_ends_the_node_and_each_that_is_started_
     let reason = commit(&cluster.nodes["m1"], raised()).await;
     is_too_old(&reason);
     cluster.stop("m1").await;
+
     // rolled back: the entry may be known as committed, or be committed again
     match cluster.open("m1").await {
         Err(error) => is_too_old(&error),
@@ -77,11 +81,14 @@ async fn a_snapshot_of_a_newer_cluster_is_not_taken_over() {
     let mut cluster = alone().await;
     let (mut meta, mut state) = cluster.nodes["m1"].shared.applied.snapshot_source();
     cluster.stop("m1").await;
+
     let command = SetClusterVersion { version: NEXT };
     let metadata = put("k", "v").metadata(Revision(state.applied().0 + 1));
     dm_state::apply(&mut state, metadata, Command::SetClusterVersion(command));
+
     let last = meta.last_log_id.as_mut().unwrap();
     last.index = state.applied().0;
+
     let snapshots = SnapshotStore::open(&cluster.dir.path().join("m1/raft/snapshots")).unwrap();
     snapshots.publish(&meta, &snapshot_store::encode(&meta, &state).unwrap()).unwrap();
     is_too_old(&cluster.open("m1").await.err().unwrap());
@@ -100,6 +107,7 @@ fn a_store_of_a_newer_version_is_not_reported_as_damaged() {
         },
         |db| db.create_cf("later", &rocksdb::Options::default()).unwrap(),
     ];
+
     for change in changes {
         let folder = tempfile::tempdir().unwrap();
         change(&mut database::open(&folder.path().join("db")).unwrap());
@@ -116,10 +124,12 @@ async fn messages_of_a_newer_protocol_are_refused() {
     let header = peers.header(peers.identity().node_id);
     let protocol = network::PROTOCOL + 1;
     client.ping(pb::PingRequest { header: Some(header.clone()) }).await.unwrap();
+
     let join = client
         .admit(pb::AdmitRequest { member: header.sender.clone(), protocol })
         .await
         .unwrap_err();
+
     let ping = client
         .ping(pb::PingRequest { header: Some(pb::Header { protocol, ..header }) })
         .await
@@ -130,5 +140,6 @@ async fn messages_of_a_newer_protocol_are_refused() {
             "{refusal}"
         );
     }
+
     cluster.shut_down().await;
 }

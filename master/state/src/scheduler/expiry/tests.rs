@@ -100,6 +100,7 @@ fn a_decision_never_goes_back_while_nothing_is_heard() {
         Expiry::Suspect { .. } => 1,
         Expiry::Expired(_) => 2,
     };
+
     for heard in [Heard::At(Millis(100)), Heard::NotSince(Millis(100))] {
         for silence in
             [Silence::Quiet, broken(150, Redial::Refused), broken(3_000, Redial::NoAnswer)]

@@ -12,6 +12,7 @@ pub const CUTOVER_ID: &str = "cutover-id";
 
 const OPTIONS: &[&str] =
     &["block", "accounts", "accept", "revoke", "skip", "max-downtime", "max-hold"];
+
 const SWITCHES: &[(&str, &str)] = &[
     ("stop-others", "Allow a write block that also stops clients outside the migration."),
     ("no-reverse", "Start no reverse task."),
@@ -145,6 +146,7 @@ pub static DISCARD: Verb = Verb {
     request: |it| {
         let method = Method::Discard.as_str().into();
         let accept_partial_repair = it.has("accept-partial-repair");
+
         Request::Rollback(pb::RollbackRequest {
             method,
             accept_partial_repair,
@@ -207,6 +209,7 @@ fn options(action: &Action) -> pb::CutoverOptions {
             .map(Into::into)
             .collect()
     };
+
     pb::CutoverOptions {
         block: action.get("block").into(),
         accounts: list("accounts"),
@@ -227,6 +230,7 @@ fn options(action: &Action) -> pb::CutoverOptions {
 fn start(action: &Action, options: pb::CutoverOptions) -> Request {
     let task = action.get("task").into();
     let options = Some(options);
+
     Request::StartCutover(pb::StartCutoverRequest {
         task,
         options,

@@ -46,6 +46,7 @@ pub static PREPARE: Verb = Verb {
 /// Adds what was entered into the confirmation's `form`. Any other request stays as it is.
 pub fn with_entries(request: Request, form: &Params) -> Request {
     let Request::Prepare(request) = request else { return request };
+
     let passwords =
         form.iter().filter(|(_, password)| !password.is_empty()).filter_map(|(name, password)| {
             Some(pb::AccountPassword {
@@ -53,6 +54,7 @@ pub fn with_entries(request: Request, form: &Params) -> Request {
                 password: password.into(),
             })
         });
+
     Request::Prepare(pb::PrepareRequest {
         plan: form.get("plan").into(),
         administrator: form.get("administrator").into(),

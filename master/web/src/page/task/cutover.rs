@@ -56,6 +56,7 @@ pub(super) fn render(
     if let Some(cutover) = last.filter(|it| !it.is_over() && !it.is_rolled_back()) {
         return record(frame, cutover, details);
     }
+
     // A dry run says nothing about a task that has been stopped and created again since.
     let ended_task =
         last.filter(|it| it.0.superseded || it.0.is_taken_back() || it.0.is_rollback());
@@ -63,6 +64,7 @@ pub(super) fn render(
         .dry_run
         .as_deref()
         .filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
+
     let attempt = last
         .filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
     let plan = plan::Plan::new(task.name, past, dry_run, attempt);
@@ -93,6 +95,7 @@ pub(super) fn render_stopped(
         ))
         (record(frame, cutover, details))
     };
+
     layout::document(frame, layout::Kind::Live, &status.task, body)
 }
 

@@ -31,12 +31,14 @@ pub(super) fn render(
         it.is_some_and(|it| it.mode() == Some(Mode::Full) && it.stage() != pb::Stage::Stopped)
     });
     let mode = validators().flatten().next().map_or("none", |it| it.mode.as_str());
+
     let verdict = match task.n_differences() {
         0 if task.is_valid() => "Valid",
         0 if task.has_stale_verdict() => "Stale",
         0 => "Incomplete",
         _ => "Different",
     };
+
     let n_tables = task.compared(|it| it.different_tables + it.not_compared_tables);
     html! {
         dl.stats id="totals" {
@@ -100,6 +102,7 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
             }
         };
     }
+
     let listing = Listing::new(&frame.url);
     let matches = |it: &&pb::ValidationError| {
         listing
@@ -107,12 +110,14 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
     };
     let mut shown: Vec<_> = response.error.iter().filter(matches).collect();
     shown.sort_by_key(|it| it.status);
+
     let tools = html! {
         (listing.search("Search differences"))
         @if response.error.iter().any(|it| it.state() == Some(DifferenceState::Open)) {
             (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name)))
         }
     };
+
     let table = html! {
         table.differences {
             thead {
@@ -128,6 +133,7 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
         (listing.pager(shown.len()))
         @if !response.msg.is_empty() { p.pad.muted { (response.msg) } }
     };
+
     ui::card("differences", "Rows", tools, table)
 }
 
@@ -138,6 +144,7 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
             &Action::on_task(verb, task.name).with("id", &row.id).with("source", &row.source),
         )
     };
+
     let tone = match row.state() {
         Some(DifferenceState::Open) => Tone::Bad,
         Some(DifferenceState::RepairRequested) => Tone::Busy,
@@ -173,6 +180,7 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
 fn values(row: &pb::ValidationError) -> Markup {
     let sides = [&row.src_data, &row.dst_data]
         .map(|it| serde_json::from_str::<Vec<Option<String>>>(it).unwrap_or_default());
+
     let columns = row
         .data_columns
         .iter()
@@ -204,6 +212,7 @@ fn values(row: &pb::ValidationError) -> Markup {
             }
         }
     };
+
     html! {
         @if columns.len() > MAX_OPEN_COLUMNS {
             details { summary { (plural(columns.len(), "column")) } (table) }

@@ -66,6 +66,7 @@ fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorR
         (Tone::Neutral, "Not checked", "Will the application work, and be fast enough?"),
         look,
     );
+
     let text = match report {
         None => {
             "dm-proxy tries the live traffic in the target for ten minutes, with the application's \
@@ -74,6 +75,7 @@ fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorR
         Some(report) if report.state() == Some(StatementCheckState::Failed) => "",
         Some(report) => report.summary.as_str(),
     };
+
     let start = Action::on_task(&verbs::MIRROR, task);
     let action =
         if tone == Tone::Busy { start.with_verb(&verbs::STOP_MIRROR) } else { start.clone() };
@@ -114,10 +116,12 @@ fn chart(report: &pb::MirrorReport) -> Markup {
             digest.target.as_ref()?.total_micros,
         ))
     });
+
     let rows = Vec::from_iter(timed.take(MAX_BARS));
     let Some(longest) = rows.iter().map(|(_, _, source, target)| *source.max(target)).max() else {
         return html! {};
     };
+
     let bar = |server: &str, tone: Tone, micros: u64| {
         let width = format!("{:.2}%", (micros as f64 * 100.0 / longest.max(1) as f64).max(0.2));
         html! {
@@ -126,6 +130,7 @@ fn chart(report: &pb::MirrorReport) -> Markup {
             span.num { (human::micros(micros)) }
         }
     };
+
     let body = html! {
         ol.bars data-chart="Added time" {
             @for (rank, digest, source, target) in &rows {
@@ -137,6 +142,7 @@ fn chart(report: &pb::MirrorReport) -> Markup {
             }
         }
     };
+
     ui::card("added-time", "Total time of the same calls", "", body)
 }
 
@@ -154,6 +160,7 @@ fn ranking(report: &pb::MirrorReport) -> Markup {
             }
         }
     };
+
     let body = html! {
         table {
             thead { tr {
@@ -183,6 +190,7 @@ fn ranking(report: &pb::MirrorReport) -> Markup {
             }
         }
     };
+
     let share = format!("{} of {}", count(shown.len()), plural(report.digests.len(), "digest"));
     html! { @if !shown.is_empty() { (ui::card("digests", "Digests by added time", share, body)) } }
 }

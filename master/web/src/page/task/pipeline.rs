@@ -23,6 +23,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     let listing = Listing::new(&frame.url);
     let shown: Vec<_> =
         task.subtasks.iter().filter(|it| listing.matches([it.source.source.as_str()])).collect();
+
     let tools = if task.subtasks.len() > FEW_SOURCES {
         listing.search("Search sources")
     } else {
@@ -32,6 +33,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         @for it in listing.page(&shown) { (pipeline(it, setup, past)) }
         (listing.pager(shown.len()))
     };
+
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
@@ -39,6 +41,7 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let source = &subtask.source.source;
     let sync = subtask.sync();
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
+
     let sample = past
         .timeline
         .series
@@ -47,6 +50,7 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
         .and_then(|it| it.samples.last());
     let read =
         subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
+
     let appliers = sync.filter(|it| subtask.load().is_none() || it.busy_appliers > 0);
     let written =
         appliers.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
@@ -56,6 +60,7 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
         Some(error) if error.is_in(Scope::Downstream) => Some(Component::Target),
         Some(_) | None => explanation.component(),
     };
+
     let node = |component: Component, name: &str, detail: Markup| {
         let is_limit = limit == Some(component);
         let component = component.as_str();
@@ -82,6 +87,7 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
             }
         }
     };
+
     html! {
         div.pipeline data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
@@ -186,12 +192,15 @@ fn notes(subtask: &Subtask) -> Vec<String> {
             .flat_map(|it| it.lines())
             .map(|line| format!("{line}.")),
     );
+
     let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());
     notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
+
     let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
     notes.extend(
         subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))),
     );
+
     if let Some(sync) = subtask.sync() {
         notes.extend(
             sync.prepared_transactions
@@ -205,5 +214,6 @@ fn notes(subtask: &Subtask) -> Vec<String> {
             ));
         }
     }
+
     notes
 }

@@ -26,6 +26,7 @@ pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
             }
         }
     };
+
     let manual = ui::manual::link("verify/dm-proxy.md", "dm-proxy in the manual");
     html! {
         @if setup.n_proxies == 0 && setup.suits_proxy() {

@@ -20,15 +20,18 @@ pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGri
                     which are awaited.";
         return html! { div.card { (ui::empty("No shard DDL is pending", hint)) } };
     }
+
     let listing = Listing::new(&frame.url);
     let mut rows: Vec<Row> =
         grids.iter().flat_map(|grid| grid.rows.iter().map(move |row| (grid, row))).collect();
     rows.retain(|(grid, row)| {
         listing.matches([&grid.target, &row.source, &row.table].map(String::as_str))
     });
+
     rows.sort_by_key(|&(grid, row)| {
         (&grid.lock_id, row.cells.iter().all(|cell| cell.state() != Some(ShardDdlState::Awaited)))
     });
+
     html! {
         div.toolbar id="toolbar" {
             p.muted { "Pending DDL in " (plural(grids.len(), "merged table")) }

@@ -30,6 +30,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     if !setup.replicates {
         return ui::steps(&phases(task, setup));
     }
+
     let last = past.cutover.as_deref().map(Cutover);
     let bar = Bar {
         frame,
@@ -39,6 +40,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         last,
         subject: last.map_or(task.name, |last| last.0.task.as_str()),
     };
+
     let steps = [
         ("Migrate", bar.migrate()),
         ("Prepare", bar.prepare()),
@@ -87,6 +89,7 @@ impl Bar<'_> {
                 }
             };
         };
+
         let has_moved =
             self.last.is_some_and(|last| last.is_on_target() || last.is_back_on_source());
         html! {
@@ -121,12 +124,14 @@ impl Bar<'_> {
             Step::Current(tone) => Some(*tone),
             Step::Done | Step::Pending => None,
         });
+
         let note = html! {
             @if self.setup.is_reverse {
                 "This task replicates from the target to the former source."
             }
             @for (title, _, state) in &phases { div { (title) ": " (state) } }
         };
+
         let command = format!("dmctl query-status {}", shell_word(self.task.name));
         let button =
             html! { a.button href=(Url::task(self.task.name, "tables")) { "Show tables" } };
@@ -148,6 +153,7 @@ impl Bar<'_> {
                  A missing account blocks the cutover.",
             )
         };
+
         (step, self.offer(note, &Action::on_task(&PREPARE, self.subject)))
     }
 
@@ -159,6 +165,7 @@ impl Bar<'_> {
                 body("Runs only before a cutover.", "", &action.command_line()),
             );
         }
+
         if !self.setup.suits_proxy() {
             let note =
                 "dm-proxy cannot serve merged sources. Check the recorded statements instead.";
@@ -167,6 +174,7 @@ impl Bar<'_> {
                 self.offer(note, &Action::on_task(&CHECK_STATEMENTS, self.subject)),
             );
         }
+
         let Some(report) = self.past.mirror.as_deref() else {
             let note = "Optional. Tries the live traffic in the target.";
             return match self.setup.n_proxies {
@@ -174,6 +182,7 @@ impl Bar<'_> {
                 _ => (Step::Pending, self.offer(note, &action)),
             };
         };
+
         let (step, note) = match mirror::look(report) {
             (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => (
                 Step::Done,
@@ -184,6 +193,7 @@ impl Bar<'_> {
             ),
             (tone, _, headline) => (Step::Current(tone), format!("{headline}.")),
         };
+
         (step, self.link(note, ("mirror", "Show the report"), &action))
     }
 
@@ -194,6 +204,7 @@ impl Bar<'_> {
         if self.is_on_target() {
             return (Step::Done, self.record("The cutover is complete."));
         }
+
         let is_in_sync = self.task.state() == State::Replicating
             && self.past.timeline.missing_for_cutover.is_empty();
         let (step, note) = if is_in_sync {
@@ -201,6 +212,7 @@ impl Bar<'_> {
         } else {
             (Step::Pending, "Follows when the task is in sync. You can run the checklist earlier.")
         };
+
         (step, self.offer(note, &Action::on_task(&DRY_RUN, self.subject)))
     }
 
@@ -219,6 +231,7 @@ impl Bar<'_> {
                         "Optional. Moves the application back to the former source.".to_owned(),
                     )
                 };
+
                 (step, self.offer(note, &last.action(verb)))
             }
             Some(last) if last.0.is_rollback() && !last.is_rolled_back() => self.progress(last),
@@ -280,6 +293,7 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
             .iter()
             .all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
     let keeps_up = task.subtasks.iter().all(|it| it.status.is_caught_up());
+
     let copy = match task.state() {
         _ if is_copied => (Step::Done, "Complete".into()),
         state if !task.is_copying() || matches!(state, State::CheckingDump | State::Indexing) => {
@@ -294,6 +308,7 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
             ),
         ),
     };
+
     let catch_up = match task.state() {
         _ if !is_copied && task.lag() >= 0 => {
             (Step::Pending, format!("{} behind", human::seconds(task.lag())))
@@ -305,6 +320,7 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
         }
         state => (current, state.look().1.into()),
     };
+
     let validate = match task.n_differences() {
         0 if task.is_valid() => (Step::Done, "No differences".into()),
         0 if task.has_stale_verdict() => (Step::Pending, "Stale".into()),
@@ -317,6 +333,7 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
         setup.replicates.then_some(("Replication", catch_up)),
         (!setup.dumps).then_some(("Validation", validate)),
     ];
+
     phases.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect()
 }
 

@@ -53,6 +53,7 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
             (Tone::Neutral, "Not checked", "DM could not check any statement", summary)
         }
     };
+
     let action = Action::on_task(&verbs::CHECK_STATEMENTS, task);
     let with_log =
         action.command_line().replacen("check-statements", "check-statements --log general.log", 1);
@@ -96,7 +97,9 @@ fn group(group: &pb::StatementGroup) -> Markup {
         )
         | None => Tone::Bad,
     };
+
     let pb::StatementCount { kinds, calls } = group.count.unwrap_or_default();
+
     // The ranking of a mirror shows these statements.
     let is_ranked = group.effect() == Some(StatementEffect::Slower);
     let (open, folded) = group.statements.split_at(group.statements.len().min(1));

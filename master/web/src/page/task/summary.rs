@@ -106,6 +106,7 @@ fn copy_statistics(task: &Task) -> Markup {
             (ui::stat("Dump size", bytes(total), "loaded after the check"))
         };
     }
+
     html! {
         (ui::stat(
             "Copied",
@@ -159,6 +160,7 @@ fn index_builds(task: &Task) -> Markup {
             }
         }
     };
+
     let done = html! { span { (count(n_done)) " of " (plural(n_tables, "table")) " done" } };
     html! { @if !running.is_empty() { (ui::card("indexes", "Building indexes", done, table)) } }
 }
@@ -167,6 +169,7 @@ fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
     let syncs = || task.subtasks.iter().map(Subtask::sync);
     let backlog: Option<i64> =
         syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
+
     let last_known = past
         .timeline
         .series
@@ -178,6 +181,7 @@ fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
         }
         _ => "behind the source".to_owned(),
     };
+
     let lacks_source = task
         .subtasks
         .iter()
@@ -187,6 +191,7 @@ fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
         ..0 => "of binlog to apply".to_owned(),
         seconds => format!("applied in about {}", human::seconds(seconds)),
     };
+
     html! {
         (ui::stat("Lag", human::seconds(task.lag()), lag_note))
         (ui::stat("Replication", count(task.rate()), "rows per second"))

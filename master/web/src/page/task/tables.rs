@@ -44,10 +44,12 @@ pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Markup {
         task.subtasks.iter().flat_map(|subtask| rows_of(subtask, tables)).collect();
     let n_tables = rows.len();
     rows.retain(|row| listing.matches([row.name]));
+
     match frame.param("sort") {
         "rows" => rows.sort_by_cached_key(|row| Reverse(row.n_rows())),
         _ => rows.sort_by_cached_key(|row| row.state().0.min(row.validation().0)),
     }
+
     let table = html! {
         @if n_tables == 0 {
             (ui::empty("No tables yet", "A table appears when it is copied, validated or changed."))
@@ -63,6 +65,7 @@ pub(super) fn render(frame: &Frame, task: &Task, tables: &Tables) -> Markup {
             (listing.pager(rows.len()))
         }
     };
+
     html! {
         @if task.is_copying() {
             (ui::freshness(frame, "the progress of the copy", &tables.copying))
@@ -79,6 +82,7 @@ fn rows_of<'a>(subtask: &'a Subtask<'a>, tables: &'a Tables) -> Vec<Row<'a>> {
     if subtask.load().is_some() && subtask.status.stage() != pb::Stage::Finished {
         let own = tables.copying.value.iter().filter(|it| it.source == *source);
         let detached = |name: &str| subtask.detached().iter().find(|it| it.table == name);
+
         return own
             .map(|it| Row {
                 name: &it.table,
@@ -88,6 +92,7 @@ fn rows_of<'a>(subtask: &'a Subtask<'a>, tables: &'a Tables) -> Vec<Row<'a>> {
             })
             .collect();
     }
+
     let known = &tables.known.value;
     let own = &known[known.partition_point(|it| it.source < *source)
         ..known.partition_point(|it| it.source <= *source)];
@@ -99,6 +104,7 @@ fn rows_of<'a>(subtask: &'a Subtask<'a>, tables: &'a Tables) -> Vec<Row<'a>> {
             Err(_) => rows.push(Row { name: &detached.table, detached: Some(detached), ..blank }),
         }
     }
+
     rows
 }
 
@@ -109,6 +115,7 @@ impl Row<'_> {
             .subtask
             .sync()
             .is_some_and(|it| it.detached_table_count > it.detached_tables.len() as i64);
+
         match (
             self.detached.map(pb::DetachedTable::state),
             self.copy.and_then(pb::CopyProgress::state),
@@ -139,12 +146,14 @@ impl Row<'_> {
         let Some(table) = self.known.filter(|table| !table.state.is_empty()) else {
             return (Tone::Good, "");
         };
+
         let tone = match table.state() {
             Some(ReportedState::Equal | ReportedState::Accepted) => Tone::Good,
             Some(ReportedState::Different) => Tone::Bad,
             Some(ReportedState::NotCompared) => Tone::Warn,
             Some(ReportedState::Pending) | None => Tone::Neutral,
         };
+
         (tone, &table.state)
     }
 
@@ -212,6 +221,7 @@ impl Row<'_> {
                 &Action::on_task(verb, task.name).with("table", self.name).with("source", source),
             )
         };
+
         let (tone, verdict) = self.validation();
         html! {
             td data-label="Validation" {

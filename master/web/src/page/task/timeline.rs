@@ -21,6 +21,7 @@ pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
     let listing = Listing::new(&frame.url);
     let mut events = events(past);
     events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
+
     let body = html! { (list(frame, listing.page(&events))) (listing.pager(events.len())) };
     html! {
         (charts(frame, past, &events))
@@ -44,9 +45,11 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
                 Tone::Neutral
             }
         };
+
         let is_ddl = it.kind() == Some(EventKind::Ddl);
         let kind =
             if is_ddl { "DDL".to_owned() } else { format::sentence(&it.kind.replace('-', " ")) };
+
         Event {
             time_ms: it.time_ms,
             tone,
@@ -56,6 +59,7 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
             text: it.text.clone(),
         }
     });
+
     let commands = past.commands.iter().map(|it| Event {
         time_ms: it.time_ms,
         tone: Tone::Neutral,
@@ -66,6 +70,7 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
     });
     let mut all: Vec<Event> = events.chain(commands).collect();
     all.sort_by_key(|event| Reverse(event.time_ms));
+
     all
 }
 
@@ -76,6 +81,7 @@ pub(super) fn charts(frame: &Frame, past: &Past, events: &[Event]) -> Markup {
     let (span, span_ms) =
         spans.into_iter().find(|(it, _)| *it == frame.param("span")).unwrap_or(whole);
     let chart = |measure| Chart::new(measure, &past.timeline, frame.now_ms, span_ms);
+
     let links = spans.map(|(name, _)| (name, Listing::new(&frame.url).link("span", name)));
     let body = html! {
         div.charts {
@@ -83,6 +89,7 @@ pub(super) fn charts(frame: &Frame, past: &Past, events: &[Event]) -> Markup {
             (chart(Measure::Rows).render("Rows/s", &[]))
         }
     };
+
     ui::card(
         "charts",
         "Lag and throughput",

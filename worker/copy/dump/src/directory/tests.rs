@@ -31,9 +31,11 @@ async fn stage(folder: &TempDir, owner: Owner) -> Attempt {
     let Opened::Begun(attempt) = open(storage(folder), owner).await.unwrap() else {
         panic!("already complete")
     };
+
     for name in NAMES {
         write(&attempt, name).await;
     }
+
     attempt
 }
 
@@ -60,12 +62,14 @@ async fn a_former_owner_can_neither_commit_nor_add_files() {
     let former = stage(folder, owner(1)).await;
     let successor = stage(folder, owner(2)).await;
     assert_eq!(contents(folder).await, "[2][2][2]");
+
     // It was frozen after its last look at the journal.
     assert!(matches!(
         former.directory.append(&commit_record(&former)).await,
         Err(Error::Superseded { .. })
     ));
     assert!(matches!(open(storage(folder), owner(1)).await, Err(Error::Superseded { .. })));
+
     successor.commit(Summary::default()).await.unwrap();
     write(&former, "d.t.1.sql").await;
     assert!(matches!(former.commit(Summary::default()).await, Err(Error::Superseded { .. })));
@@ -78,9 +82,11 @@ async fn a_successor_completes_an_interrupted_publication() {
         let folder = &tempdir().unwrap();
         let killed = stage(folder, owner(1)).await;
         killed.directory.append(&commit_record(&killed)).await.unwrap();
+
         for name in &NAMES[..n_published] {
             killed.directory.publish_file(&killed.record, name).await.unwrap();
         }
+
         // A rename that was interrupted before its deletion.
         write(&killed, NAMES[0]).await;
         let (one, other) =
@@ -96,6 +102,7 @@ async fn files_of_others_stay() {
     let attempt = stage(folder, owner(1)).await;
     let other_task = Owner { task: "other".into(), ..owner(2) };
     assert!(matches!(open(storage(folder), other_task).await, Err(Error::InUse { .. })));
+
     fs::write(folder.path().join(METADATA), "x").unwrap();
     assert!(matches!(attempt.commit(Summary::default()).await, Err(Error::NotEmpty { .. })));
     assert!(matches!(open(storage(folder), owner(2)).await, Err(Error::NotEmpty { .. })));
@@ -108,6 +115,7 @@ async fn a_new_task_needs_the_old_dump_removed() {
     stage(folder, owner(1)).await.commit(Summary::default()).await.unwrap();
     let new_task = Owner { created: 2, ..owner(2) };
     assert!(matches!(open(storage(folder), new_task.clone()).await, Err(Error::NotEmpty { .. })));
+
     NAMES.iter().for_each(|name| fs::remove_file(folder.path().join(name)).unwrap());
     stage(folder, new_task).await.commit(Summary::default()).await.unwrap();
     assert_eq!(contents(folder).await, "222");

@@ -49,6 +49,7 @@ pub fn open_storage(subtask: &SubtaskConfig) -> Result<(Storage, Option<String>)
         path.push_str(if full.rfind('/') == Some(0) { "/" } else { folder });
         file.to_owned()
     });
+
     Ok((Storage::open(&address)?, file))
 }
 
@@ -65,10 +66,12 @@ impl Dump {
         let (storage, file) = open_storage(subtask)?;
         let mut entries = storage.list().await?;
         entries.retain(|entry| file.as_ref().is_none_or(|file| entry.name == *file));
+
         let listing = Listing::new(entries.iter().map(|entry| entry.name.as_str()))?;
         if listing == Listing::default() {
             return Err(Error::NotFound(storage.describe(&file.unwrap_or_default())));
         }
+
         let options = Options {
             includes: Arc::new(subtask.table_filter().map_err(Box::new)?),
             time_zone: subtask.timezone.as_ref().map(ToString::to_string),
@@ -77,6 +80,7 @@ impl Dump {
             ..Options::default()
         };
         let size_bytes = entries.iter().map(|entry| entry.size_bytes).sum();
+
         Ok(Self {
             files: Files::new(storage, CancellationToken::new()),
             listing,
@@ -108,6 +112,7 @@ impl Dump {
         inspection.contents.has_other_objects = *has_other_objects;
         inspection.position_file =
             metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
+
         match metadata {
             Some(file) => self.inspect_folder(self.read_metadata(file).await?, inspection).await?,
             None if !tables.is_empty() => {
@@ -119,6 +124,7 @@ impl Dump {
                 inspection.has_all_tables = true;
             }
         }
+
         if inspection.contents.tables.is_empty() {
             Err(Error::NoTables(self.files.storage.to_string()))
         } else {
@@ -133,10 +139,12 @@ impl Dump {
         let read =
             blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes))
                 .await?;
+
         let bytes = read.map_err(|it| FileDefect::Read(it).at(name, 0))?;
         if bytes.len() as u64 > max_bytes {
             return Err(FileDefect::TooLong(max_bytes).at(name, 0).into());
         }
+
         Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
     }
 
@@ -149,13 +157,16 @@ impl Dump {
         inspection.contents.has_exact_floats = metadata.has_exact_floats;
         inspection.metadata = Some(metadata.clone());
         metadata.manifest.check_files(&self.listing, &*options.includes)?;
+
         let tables = self.read_definitions(&options, inspection).await?;
         inspection.has_all_tables = true;
+
         let mut jobs = Vec::new();
         for (key, file) in &self.listing.data {
             let prefix =
                 self.listing.table_of(key).ok_or_else(|| FileDefect::NoDefinition.at(file, 0))?;
             let Some(name) = tables.get(prefix) else { continue };
+
             let table = inspection
                 .contents
                 .tables
@@ -168,9 +179,11 @@ impl Dump {
             };
             jobs.push(Job::new((key, file), scope));
         }
+
         let scanned: Vec<String> = jobs.iter().map(|job| job.file.clone()).collect();
         self.scan_all(jobs, &options, inspection, |_, _| Ok(())).await?;
         metadata.manifest.check_rows(&scanned, &inspection.contents.segments)?;
+
         check_row_counts(&metadata, &tables, &inspection.contents)
     }
 
@@ -181,6 +194,7 @@ impl Dump {
         inspection: &mut Inspection,
     ) -> Result<BTreeMap<String, TableName>, Error> {
         const NO_CREATE: FileDefect = FileDefect::Truncated("its CREATE statement");
+
         let mut databases = BTreeMap::new();
         let mut tables = BTreeMap::new();
         let jobs =
@@ -190,6 +204,7 @@ impl Dump {
             Ok(())
         };
         self.scan_all(jobs, options, inspection, on_database).await?;
+
         let scope =
             |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
         let jobs = self.listing.tables.iter().map(|file| Job::new(file, scope(file.0))).collect();
@@ -202,6 +217,7 @@ impl Dump {
             }
         };
         self.scan_all(jobs, options, inspection, on_table).await?;
+
         Ok(tables)
     }
 
@@ -223,6 +239,7 @@ impl Dump {
             result?;
             added.map_err(|problem| problem.at(&job.file, 0))?;
         }
+
         Ok(())
     }
 
@@ -266,6 +283,7 @@ fn check_row_counts(
         .segments
         .iter()
         .for_each(|(table, segment)| *counts.entry(table).or_default() += segment.n_rows);
+
     for (prefix, table) in tables {
         let n_found = counts.get(table).copied().unwrap_or(0);
         if let Some(&n_expected) =
@@ -274,5 +292,6 @@ fn check_row_counts(
             return Err(Error::MissingRows { table: table.clone(), n_expected, n_found });
         }
     }
+
     Ok(())
 }

@@ -14,6 +14,7 @@ const NOT_FOUND: Code = Code::new(
     "Check `dir` in `loaders`. If the dump is on another worker's disk, copy it to the same path \
      here, or move the source back with `transfer-source`. DM retries by itself.",
 );
+
 const INCOMPLETE: Code = Code::new(
     61311,
     Class::LoadUnit,
@@ -22,6 +23,7 @@ const INCOMPLETE: Code = Code::new(
     "Check that the dump tool has finished, and that `dir` has all files of one dump and no \
      others. Then start or resume the task.",
 );
+
 const NO_TABLES: Code = Code::new(
     61312,
     Class::LoadUnit,
@@ -30,6 +32,7 @@ const NO_TABLES: Code = Code::new(
     "Check `dir` and `block-allow-list` in the task file. The list applies to the names \
      in the dump.",
 );
+
 const GTIDS: Code = Code::new(
     61313,
     Class::LoadUnit,
@@ -37,6 +40,7 @@ const GTIDS: Code = Code::new(
     Level::High,
     "Check that the dump belongs to this source, and check `flavor` in the source file.",
 );
+
 const NO_POSITION: Code = Code::new(
     11123,
     Class::Functional,

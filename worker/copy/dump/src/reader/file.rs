@@ -42,6 +42,7 @@ impl Files {
             reader => reader?,
         };
         let blocks = Blocks { files: self.clone(), reader, block: Bytes::new() };
+
         Ok(match Compression::split(name).1 {
             Compression::None => Box::new(blocks),
             // The constructor reads the header.
@@ -76,9 +77,11 @@ impl Read for Blocks {
             let next = next.ok_or(Error::Interrupted).and_then(|block| Ok(block?));
             self.block = next.map_err(io::Error::other)?.unwrap_or_default();
         }
+
         let part = self.block.split_to(buffer.len().min(self.block.len()));
         buffer[..part.len()].copy_from_slice(&part);
         self.files.n_bytes_read.fetch_add(part.len() as u64, Ordering::Relaxed);
+
         Ok(part.len())
     }
 }

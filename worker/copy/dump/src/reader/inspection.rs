@@ -34,11 +34,13 @@ impl Inspection {
             }
             Err(_) => Err(Error::Gtids(flavor)),
         };
+
         let own = match (&self.metadata, self.contents.positions.as_slice()) {
             (Some(Metadata { position, .. }), _) | (None, [position]) => Some(position),
             (None, [_, _, ..]) if subtask.mode.has_sync() => return Err(Error::SeveralPositions),
             (None, _) => None,
         };
+
         // mysqldump also writes a GTID set without --source-data, but then it need not match the
         // rows.
         if let Some(own) = own.filter(|position| !position.binlog.is_empty()) {
@@ -49,6 +51,7 @@ impl Inspection {
                 .transpose()?;
             return Ok(Start { location: locate(own)?, consistent_from: later, is_meta: false });
         }
+
         let location = match subtask.meta.as_ref().filter(|meta| !meta.is_empty()) {
             Some(meta) => locate(&Position {
                 binlog: BinlogPosition::new(
@@ -62,6 +65,7 @@ impl Inspection {
             }
             None => Location::default(),
         };
+
         Ok(Start { is_meta: !location.is_empty(), location, consistent_from: None })
     }
 }

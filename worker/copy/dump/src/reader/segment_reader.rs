@@ -43,6 +43,7 @@ impl SegmentReader {
         if size_bytes == 0 {
             return Ok(Vec::new());
         }
+
         let start =
             if Compression::split(&segment.file).1 == Compression::None { offset } else { 0 };
         let (mut file, next) = match self.open.take() {
@@ -53,6 +54,7 @@ impl SegmentReader {
             }
             Some(_) | None => (self.files.open(&segment.file, start).await?, start),
         };
+
         let read = blocking(move || {
             io::copy(&mut file.by_ref().take(offset - next), &mut io::sink())?;
             let mut bytes = Vec::new();
@@ -62,6 +64,7 @@ impl SegmentReader {
         });
         let (file, bytes) = read.await?.map_err(|problem| problem.at(&segment.file, offset))?;
         self.open = Some((file, offset + size_bytes));
+
         Ok(bytes)
     }
 }

@@ -24,6 +24,7 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     let mut summary = Summary::default();
     let report = |error: Error| Report::of(&error, error.retry());
     let is_folder = matches!(subtask.load.address(), Ok(Address::Folder(_)));
+
     match read(subtask, &mut inspection).await {
         Ok(()) => {}
         Err(
@@ -38,14 +39,17 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
         Err(error @ Error::NotFound(_)) if is_folder => summary.unreachable = Some(report(error)),
         Err(error) => summary.errors.push(report(error)),
     }
+
     if inspection.has_all_tables {
         match inspection.start(subtask, flavor) {
             Ok(start) => summary.start = Some(start),
             Err(error) => summary.errors.push(report(error)),
         }
     }
+
     summary.notices.extend(notices(&inspection));
     let Inspection { contents, has_all_tables, .. } = inspection;
+
     Summary {
         databases: contents
             .databases
@@ -69,6 +73,7 @@ async fn read(subtask: &SubtaskConfig, inspection: &mut Inspection) -> Result<()
         read = &mut reading => return read,
         () = tokio::time::sleep(READ_LIMIT) => dump.interrupt(),
     }
+
     reading.await
 }
 
@@ -81,6 +86,7 @@ fn notices(inspection: &Inspection) -> Vec<Notice> {
         "tables have empty data files, and the dump records no row counts",
         "Unless mydumper ran with --build-empty-files, these files are truncated: copy them again.",
     );
+
     let contents = &inspection.contents;
     let losses =
         contents.losses().into_iter().map(|(loss, tables)| notice(loss.explanation(), tables));

@@ -63,9 +63,11 @@ impl Locator {
             plan: LiteralPlan::of_source(table, &table.columns[at]),
             cast,
         };
+
         let columns = Vec::from_iter(comparisons(table)?.into_iter().map(column));
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let fits = bounds.all(|bound| bound.literals.len() == columns.len());
+
         fits.then(|| Arc::new(Self { columns, ranges: ranges.to_vec() }))
     }
 
@@ -88,7 +90,9 @@ impl Locator {
         for column in &self.columns {
             literals.push(|out| column.write(row, out))?;
         }
+
         let key = Key { locator: Arc::clone(self), literals };
+
         Ok(if self.ranges.iter().any(|range| key.is_in(range) == Some(true)) {
             Placement::Inside
         } else if self.ranges.iter().any(|range| key.is_in(range).is_none()) {
@@ -147,6 +151,7 @@ impl Key {
         let own = self.literals.get(at);
         let limit = bound.literals.get(at);
         let rest = self.above(bound, at + 1);
+
         let Some((before, after)) = &column.cast else {
             return match self.compare(bound, at) {
                 Ordering::Less => b"0".to_vec(),
@@ -154,7 +159,9 @@ impl Key {
                 Ordering::Greater => b"1".to_vec(),
             };
         };
+
         let cast = |literal| [before.as_bytes(), literal, after.as_bytes()].concat();
+
         // MySQL converts a string to TIME only for the comparison with a column.
         let limit = if column.plan.charset().is_some() { limit.to_vec() } else { cast(limit) };
         let is = |operator: &[u8]| [b"(", &cast(own)[..], operator, &limit, b")"].concat();

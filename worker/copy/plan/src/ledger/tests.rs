@@ -39,6 +39,7 @@ fn a_half_copied_chunk_is_split_behind_its_last_key() {
     let mut ledger = plan();
     set(&mut ledger, 0, ChunkState::Done, None, 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
+
     let jobs = ledger.jobs(&table()).unwrap();
     let split = jobs.iter().find(|job| job.split_from.is_some()).expect("a split");
     assert_eq!(split.row.chunk, 3, "a number that is not taken");
@@ -47,6 +48,7 @@ fn a_half_copied_chunk_is_split_behind_its_last_key() {
         (split.row.state, split.row.n_rows, &split.row.snapshot),
         (ChunkState::Planned, 0, &None)
     );
+
     let done = split.split_from.as_ref().expect("checked above");
     assert_eq!((done.chunk, done.state, done.n_rows), (1, ChunkState::Done, 5));
     assert_eq!(
@@ -66,11 +68,13 @@ fn assert_covers(ledger: &Ledger, ranges: &[(Option<i128>, Option<i128>)]) {
 fn adjacent_chunks_form_one_range_that_a_new_copy_keeps() {
     let mut ledger = plan();
     assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::Restart(Restart::Empty));
+
     set(&mut ledger, 0, ChunkState::Done, None, 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
     set(&mut ledger, 2, ChunkState::Done, None, 100);
     let again = Ledger::new(ledger.to_overwrite(&table()).unwrap());
     assert_eq!(again.jobs(&table()).unwrap().len(), 4);
+
     for ledger in [ledger, again] {
         assert_covers(&ledger, &[(None, Some(14)), (Some(20), None)]);
     }
@@ -82,13 +86,16 @@ fn a_cut_changes_no_coverage_and_its_parts_join_again() {
     let mut ledger = plan();
     set(&mut ledger, 0, ChunkState::Done, None, 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
+
     let mut job = ledger.jobs(&table()).unwrap().remove(0);
     let mut rest = job.split_off(Bound::of_integer(17), 4);
     [job.take_rows(), rest.take_rows()].concat().into_iter().for_each(|row| ledger.put(row));
     assert_covers(&ledger, &[(None, Some(14))]);
     assert!(ledger.has_reached(&job) && !ledger.has_reached(&rest));
+
     set(&mut ledger, rest.row.chunk, ChunkState::Done, None, 200);
     assert_covers(&ledger, &[(None, Some(14)), (Some(17), Some(20))]);
+
     set(&mut ledger, job.row.chunk, ChunkState::Done, None, 200);
     assert_covers(&ledger, &[(None, Some(20))]);
 }
@@ -99,6 +106,7 @@ fn a_chunk_that_lacks_only_its_checkpoint_is_whole() {
     set(&mut ledger, 0, ChunkState::Copying, Some(10), 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(20), 100);
     assert_covers(&ledger, &[(None, Some(20))]);
+
     let job = ledger.jobs(&table()).unwrap().remove(0);
     ledger.put(job.split_from.unwrap());
     ledger.put(ChunkRow { state: ChunkState::Done, ..job.row });
@@ -120,6 +128,7 @@ fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
         let set = GtidSet::parse(Flavor::MariaDb, &format!("0-1-{last}")).unwrap();
         Some(Location::new(BinlogPosition::new("b.000001", offset), Some(set)))
     };
+
     let mut ledger = plan();
     let rows: Vec<ChunkRow> = ledger.chunks(&table()).cloned().collect();
     for (row, (server, snapshot)) in
@@ -132,6 +141,7 @@ fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
             ..row
         });
     }
+
     let oldest = SnapshotPosition { server: "old".to_owned(), location: at(700, 5).unwrap() };
     assert_eq!(ledger.oldest_position(), Some((oldest, true)));
 }
@@ -144,6 +154,7 @@ fn a_shared_scan_is_kept_only_if_all_its_shares_are_done() {
         let mut ledger = Ledger::new(planned(&table(), &[Chunk::ALL, Chunk::ALL]));
         set(&mut ledger, 0, first, None, 100);
         set(&mut ledger, 1, second, None, 100);
+
         let is_kept = first == second && first != ChunkState::Copying;
         assert_eq!(ledger.must_begin_again(&table()), !is_kept, "{first:?}, {second:?}");
         assert_eq!(
@@ -175,6 +186,7 @@ fn an_exchanged_partition_is_read_again_in_the_covered_ranges_only() {
     set(&mut ledger, 0, ChunkState::Done, None, 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
     exchange(&mut ledger, "p0");
+
     let mut planned = Ledger::new(ledger.to_copy_exchanged(&table()).unwrap());
     for ledger in [&ledger, &planned] {
         assert_eq!(
@@ -182,6 +194,7 @@ fn an_exchanged_partition_is_read_again_in_the_covered_ranges_only() {
             Coverage::after_exchange(Some(&covered), "p0")
         );
     }
+
     assert_eq!(partitions_to_read(&planned), ["p0", "p0", "*", "*"]);
 
     // The next exchange comes before the first partition is complete.
@@ -190,6 +203,7 @@ fn an_exchanged_partition_is_read_again_in_the_covered_ranges_only() {
     exchange(&mut planned, "p1");
     let mut planned = Ledger::new(planned.to_copy_exchanged(&table()).unwrap());
     assert_eq!(partitions_to_read(&planned), ["p1", "p1", "*", "*", "p0 p1"]);
+
     for chunk in [0, 1, 4] {
         set(&mut planned, chunk, ChunkState::Done, None, 300);
     }

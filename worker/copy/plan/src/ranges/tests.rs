@@ -36,6 +36,7 @@ impl Server {
         let estimate = Estimate { n_rows: believed_rows, n_bytes: believed_rows * 100 };
         let mut ranges = Ranges::new(&name, &table_def, &key, estimate, chunk_rows * 100);
         let mut n_questions = 0;
+
         while let Some(question) = ranges.question() {
             n_questions += 1;
             match question {
@@ -52,6 +53,7 @@ impl Server {
                 }
             }
         }
+
         Plan { chunks: ranges.finish(), n_questions }
     }
 
@@ -88,6 +90,7 @@ fn figures(keys: Vec<i128>, noise: u64) -> (f64, u64, usize) {
     let plan = server.plan(server.keys.len() as u64, 1000);
     let mut sizes = server.sizes(&plan);
     sizes.sort_unstable();
+
     let median = sizes[sizes.len() / 2].max(1);
     let largest = *sizes.last().expect("chunks");
     assert_eq!(sizes.iter().sum::<usize>(), server.keys.len(), "every row is in a closed chunk");
@@ -97,11 +100,14 @@ fn figures(keys: Vec<i128>, noise: u64) -> (f64, u64, usize) {
 #[test]
 fn skewed_and_holey_keys_make_balanced_chunks() {
     const N: u64 = 40_000;
+
     let clusters = |at: u64| if at % 10_000 == 9_999 { 1 << 50 } else { 1 };
     let mut outlier = keys(0, N - 1, |_| 1);
     outlier.push(i128::from(i64::MAX));
+
     let mut sparse_head = keys(i128::from(i64::MIN), 100, |_| 1 << 55);
     sparse_head.extend(keys(1 << 62, N - 100, |_| 1));
+
     let worlds: [(&str, Vec<i128>); 7] = [
         ("dense", keys(0, N, |_| 1)),
         ("negative, every seventh", keys(-100_000, N, |_| 7)),
@@ -111,6 +117,7 @@ fn skewed_and_holey_keys_make_balanced_chunks() {
         ("sparse, then dense", sparse_head),
         ("random gaps", keys(0, N, |at| i128::from(at.wrapping_mul(2_654_435_761) % 100_000))),
     ];
+
     let mut lines = Vec::new();
     for (name, keys) in worlds {
         for noise in [0, 100] {
@@ -118,6 +125,7 @@ fn skewed_and_holey_keys_make_balanced_chunks() {
             lines.push(format!(
                 "{name}, {noise} % wrong: {ratio:.2} of {n_chunks} chunks, {n_questions} questions"
             ));
+
             // A cell is half a chunk, so a chunk is at most half too large; wrong estimates may
             // double that.
             let limit = if noise == 0 { 1.6 } else { 2.6 };
@@ -126,6 +134,7 @@ fn skewed_and_holey_keys_make_balanced_chunks() {
             assert!((25..=90).contains(&n_chunks), "{}", lines.join("\n"));
         }
     }
+
     println!("{}", lines.join("\n"));
 }
 
@@ -162,6 +171,7 @@ fn a_server_that_does_not_answer_gets_equal_ranges() {
         Estimate { n_rows: 10_000, n_bytes: 1_000_000 },
         100_000,
     );
+
     let mut is_first = true;
     while ranges.question().is_some() {
         if std::mem::take(&mut is_first) {
@@ -170,6 +180,7 @@ fn a_server_that_does_not_answer_gets_equal_ranges() {
             ranges.answer(&[])
         }
     }
+
     let chunks = ranges.finish();
     assert!((8..=14).contains(&chunks.len()), "{chunks:?}");
     assert_eq!(chunks.last().and_then(|chunk| chunk.lower.as_ref()).map(integer), Some(10_000));
@@ -188,11 +199,13 @@ proptest! {
         drawn.extend(near);
         drawn.sort_unstable();
         drawn.dedup();
+
         let server = Server { keys: drawn.into_iter().map(i128::from).collect(), noise };
         let plan = server.plan(believed, chunk_rows);
         for key in server.keys.iter().copied().chain([i128::from(probe), i128::from(u64::MAX)]) {
             prop_assert_eq!(plan.chunks.iter().filter(|chunk| holds(chunk, key)).count(), 1);
         }
+
         prop_assert_eq!(server.sizes(&plan).iter().sum::<usize>(), server.keys.len());
         let last = plan.chunks.last().expect("a chunk");
         prop_assert!(last.upper.is_none());

@@ -24,12 +24,14 @@ fn a_target_table_of_an_older_definition_is_made_again() {
         is_empty: true,
         needs_binary: false,
     };
+
     assert_eq!(clear(&Leftover { now: &old, needs_binary: true, ..left }), Clearing::Drop);
     assert_eq!(clear(&left), Clearing::Drop);
     assert_eq!(
         clear(&Leftover { is_partially_copied: true, is_empty: false, ..left }),
         Clearing::Drop
     );
+
     for kept in [
         Leftover { is_empty: false, ..left },
         Leftover { is_alone: false, ..left },
@@ -40,6 +42,7 @@ fn a_target_table_of_an_older_definition_is_made_again() {
     ] {
         assert_eq!(clear(&kept), Clearing::Nothing, "{kept:?}");
     }
+
     let copied =
         Leftover { target: Some(&new), is_partially_copied: true, is_empty: false, ..left };
     assert_eq!(clear(&copied), Clearing::Delete);
@@ -56,6 +59,7 @@ fn what_one_server_makes_of_another_servers_table_has_its_layout() {
          ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
     );
     assert!(same_layout(&here, &there));
+
     for other in [
         "CREATE TABLE `t` (`a` bigint NOT NULL, `v` varchar(9), PRIMARY KEY (`a`))",
         "CREATE TABLE `t` (`a` int NOT NULL, `v` varchar(10), PRIMARY KEY (`a`))",

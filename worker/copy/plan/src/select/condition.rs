@@ -66,12 +66,14 @@ fn of_bound(
         literal: bound.literals.get(at),
         unsafe_date: None,
     }));
+
     let disables_pruning = guard_against_pruning(table, &mut parts);
     let leading = match parts.as_slice() {
         [] => return Vec::new(),
         [only] => return only.compare(last),
         [leading, ..] => leading.compare(first),
     };
+
     let mut alternatives = Vec::new();
     for (at, part) in parts.iter().enumerate() {
         let mut terms =
@@ -79,7 +81,9 @@ fn of_bound(
         terms.push(part.compare(if at + 1 == parts.len() { last } else { strict }));
         alternatives.push(terms);
     }
+
     let mut range = vec![vec![leading, any_of(&alternatives)]];
+
     // The alternative `c<5 AND c>5` is false, and the range optimizer discards it, but the rest of
     // the server does not. Without it, the server takes an ENUM or SET of which one member is left
     // for a constant, and sorts all its rows.
@@ -89,6 +93,7 @@ fn of_bound(
             plain.map(|part| vec![part.compare(Operator::Less), part.compare(Operator::Greater)]),
         );
     }
+
     any_of(&range)
 }
 
@@ -104,9 +109,11 @@ fn guard_against_pruning(table: &Table, parts: &mut [Part<'_>]) -> bool {
     if parts.iter().any(|part| part.is_plain() && !partitioning.may_use(part.column)) {
         return true;
     }
+
     for part in parts {
         part.unsafe_date = UnsafeDate::of(part.column, part.literal);
     }
+
     false
 }
 
@@ -137,6 +144,7 @@ impl Part<'_> {
         let name = quote_identifier(&self.column.name);
         let plain =
             |left: &str| [left.as_bytes(), operator.sql().as_bytes(), self.literal].concat();
+
         match self.prefix {
             // An upper bound cannot limit the scan: longer values with the bound as their prefix
             // would be lost.
@@ -185,6 +193,7 @@ impl Part<'_> {
         let bound: u64 = std::str::from_utf8(self.literal).ok()?.parse().ok()?;
         let values = (0..=largest).filter(|value| operator.accepts(value.cmp(&bound)));
         let values = Vec::from_iter(values.map(|value| value.to_string()));
+
         Some(if values.is_empty() {
             b"FALSE".to_vec()
         } else {
@@ -207,6 +216,7 @@ impl Part<'_> {
             self.literal,
             b",'!','!!'),'%','!%'),'_','!_'),'%') ESCAPE '!')",
         ];
+
         pieces.concat()
     }
 

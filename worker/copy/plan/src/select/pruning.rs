@@ -26,6 +26,7 @@ impl UnsafeDate {
         if !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
             return None;
         }
+
         let text = std::str::from_utf8(literal).ok()?;
         let month: u8 = text.get(6..8)?.parse().ok()?;
         let day: u8 = text.get(9..11)?.parse().ok()?;

@@ -19,6 +19,7 @@ impl CascadeStep {
         if self.reads.is_empty() {
             return None;
         }
+
         let selected = |name: &String| {
             let quoted = quote_identifier(name);
             // Selected directly, a FLOAT or BIT value would not compare equal to the stored one.
@@ -30,6 +31,7 @@ impl CascadeStep {
         };
         let columns = self.reads.iter().map(selected).collect::<Vec<_>>().join(", ");
         let head = format!("SELECT {columns} FROM {}", self.link.target);
+
         Some([head.as_bytes(), &self.condition(), b" FOR UPDATE"].concat())
     }
 
@@ -39,10 +41,12 @@ impl CascadeStep {
         let CascadeAction::Set(values) = &self.action else {
             return [format!("DELETE FROM {target}").into_bytes(), self.condition()].concat();
         };
+
         let mut set: Vec<_> = values
             .iter()
             .map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL")))
             .collect();
+
         // Assign ON UPDATE CURRENT_TIMESTAMP columns to themselves, because the source's cascade
         // did not change them.
         for column in
@@ -52,6 +56,7 @@ impl CascadeStep {
                 set.push(equal(&column.name, quote_identifier(&column.name).as_bytes()));
             }
         }
+
         [format!("UPDATE {target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()]
             .concat()
     }
@@ -65,6 +70,7 @@ impl CascadeStep {
             "SET @dm_doubtful_child = (SELECT 1 UNION ALL SELECT 1 FROM (SELECT 1 FROM {}",
             self.link.target
         );
+
         Some(
             [
                 head.as_bytes(),
@@ -106,6 +112,7 @@ impl CascadeStep {
         };
         let agreements: Vec<_> = self.link.comparisons.iter().map(of_column).collect();
         agreements.iter().flatten().next()?;
+
         let of_parent = |key: &Vec<Vec<u8>>| {
             let mut parts = Vec::new();
             for (at, ((name, value), agreement)) in
@@ -118,8 +125,10 @@ impl CascadeStep {
                     [between(&quote_identifier(name), &self.collated(at, value)), agrees].concat(),
                 );
             }
+
             parts.join(&b" AND "[..])
         };
+
         Some(
             [
                 &b"("[..],
@@ -150,19 +159,23 @@ impl CascadeStep {
                         .collect();
                     each.join(&b" AND "[..])
                 };
+
                 (
                     " WHERE (".to_owned(),
                     keys.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]),
                 )
             }
         };
+
         let mut sql = [head.as_bytes(), &parents, b")"].concat();
+
         // If several source tables feed the target table, these columns identify the rows of this
         // one.
         for (column, value) in &self.link.shard {
             sql.extend_from_slice(format!(" AND {} = ", quote_identifier(column)).as_bytes());
             push_quoted(&mut sql, value);
         }
+
         sql
     }
 }

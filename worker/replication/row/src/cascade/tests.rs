@@ -24,6 +24,7 @@ fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> 
     );
     let mut answers = answers.iter();
     let mut all = Vec::new();
+
     while let Some(step) = walk.take_step() {
         if let Some(read) = step.read_sql() {
             all.push(read);
@@ -35,6 +36,7 @@ fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> 
         }
         all.push(step.write_sql());
     }
+
     all.into_iter().map(|sql| String::from_utf8(sql).unwrap().replace('`', "")).collect()
 }
 
@@ -60,6 +62,7 @@ fn only_the_changed_part_of_a_key_is_set_and_only_in_the_own_shard() {
     let mut child =
         links("c", "t INT, p INT, FOREIGN KEY (t, p) REFERENCES p (tenant, id) ON UPDATE CASCADE");
     child[0].shard = vec![("shard".to_owned(), "01".to_owned())];
+
     let action = CascadeAction::Set(vec![("TENANT".to_owned(), Some(b"3".to_vec()))]);
     assert_eq!(
         statements(child, &action, &[]),
@@ -71,6 +74,7 @@ fn only_the_changed_part_of_a_key_is_set_and_only_in_the_own_shard() {
 fn nothing_follows_a_null_key_or_a_filtered_kind_of_change() {
     let by_code = links("c", "p INT, FOREIGN KEY (p) REFERENCES p (code) ON DELETE CASCADE");
     assert!(statements(by_code, &CascadeAction::Delete, &[]).is_empty());
+
     for (rule, n_statements) in [("CASCADE", 0), ("SET NULL", 1), ("SET DEFAULT", 0)] {
         let mut child =
             links("c", &format!("p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE {rule}"));

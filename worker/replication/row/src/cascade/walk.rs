@@ -100,10 +100,12 @@ impl Walk {
         let is_followed =
             |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
         let mut steps = Vec::new();
+
         for (link, action) in self.cascades.followers(parent, action).filter(is_followed) {
             let below = self.cascades.followers(&link.child, &action).filter(is_followed);
             let reads: BTreeSet<&String> =
                 below.flat_map(|(link, _)| &link.key.parent_columns).collect();
+
             // No row refers to a key with a NULL in it.
             let key_of = |row: &Vec<Literal>| {
                 let index_of = |name: &str| {
@@ -115,6 +117,7 @@ impl Walk {
                     .map(|name| row.get(index_of(name)?)?.clone())
                     .collect()
             };
+
             for rows in rows.chunks(MAX_PARENTS) {
                 let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
                 if !parents.is_empty() {
@@ -130,6 +133,7 @@ impl Walk {
                 }
             }
         }
+
         self.stack.extend(steps.into_iter().rev());
     }
 }

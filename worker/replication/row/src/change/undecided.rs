@@ -16,6 +16,7 @@ const QUERY_BYTES: usize = 256 << 10;
 pub trait Condition: fmt::Debug + Send + Sync {
     /// A constant expression that yields 0 or 1 in the source.
     fn sql(&self) -> Vec<u8>;
+
     /// The memory held.
     fn n_bytes(&self) -> usize;
 }
@@ -43,6 +44,7 @@ pub fn queries<'a>(changes: impl Iterator<Item = &'a RowChange>) -> impl Iterato
     let conditions: Vec<_> =
         changes.flat_map(|it| &it.undecided).flat_map(|it| it.conditions()).cloned().collect();
     let mut conditions = conditions.into_iter();
+
     std::iter::from_fn(move || {
         let mut sql = [b"SELECT CONCAT(", &conditions.next()?.sql()[..]].concat();
         while sql.len() < QUERY_BYTES
@@ -51,6 +53,7 @@ pub fn queries<'a>(changes: impl Iterator<Item = &'a RowChange>) -> impl Iterato
             sql.push(b',');
             sql.extend(condition.sql());
         }
+
         sql.push(b')');
         Some(sql)
     })
@@ -67,6 +70,7 @@ pub fn decide(
         Some(_) => answers.next().filter(|digit| b"01".contains(digit)).map(|digit| digit == b'1'),
     };
     let mut kept = Vec::with_capacity(changes.len());
+
     for mut change in changes {
         if let Some(undecided) = change.undecided.take() {
             let old = holds(&undecided.old)?;
@@ -82,7 +86,9 @@ pub fn decide(
                 }
             };
         }
+
         kept.push(change);
     }
+
     Some(kept)
 }

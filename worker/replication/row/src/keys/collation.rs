@@ -14,6 +14,7 @@ use crate::literal::{Dialect, charset::name_of};
 /// the table definition contains none.
 pub fn fold_of(table: &Table, column: &Column, dialect: Dialect) -> Fold {
     let charset = name_of(table, column).map(str::to_ascii_lowercase);
+
     // A column with a charset but without a collation has the charset's default, even if the table
     // has the same charset: MySQL writes it like this when the table's collation was changed later.
     let inherited = table.collation.as_deref().filter(|_| column.charset.is_none());

@@ -16,10 +16,12 @@ impl Hasher {
         for word in words {
             self.mix(u64::from_le_bytes(*word));
         }
+
         let mut last = [0; 8];
         for (to, from) in last.iter_mut().zip(rest) {
             *to = *from;
         }
+
         self.mix(u64::from_le_bytes(last));
         self.mix(bytes.len() as u64);
     }

@@ -53,12 +53,14 @@ fn a_column_with_a_charset_alone_compares_by_the_charsets_default() {
              COLLATE=latin1_bin"
         )
     };
+
     let hashes =
         |column: &str| (keys(&table(column), &[text("b")]), keys(&table(column), &[text("B")]));
     for column in ["CHARACTER SET latin1", "CHARACTER SET latin1 COLLATE latin1_swedish_ci"] {
         let (small, large) = hashes(column);
         assert_eq!(small, large, "{column}");
     }
+
     let (small, large) = hashes("");
     assert_ne!(small, large, "the table's collation");
 }
@@ -82,6 +84,7 @@ fn rows_with_keys_of_any_script_share_statements() {
              UNIQUE (k))"
         );
         let mapping = mapping(Dialect::MySql, &sql);
+
         for first in ['一', 'а', 'α'] {
             // without letters that contract or equal others
             let letters: Vec<char> = (0..20)
@@ -95,9 +98,11 @@ fn rows_with_keys_of_any_script_share_statements() {
                     mapping.change(None, Some(&[int(id as i64), text(&name)])).expect("change")
                 })
                 .collect();
+
             let keys: std::collections::BTreeSet<_> =
                 changes.iter().flat_map(|change| change.keys()).collect();
             assert_eq!(keys.len(), 2 * changes.len(), "{collation} {first}: no two rows conflict");
+
             let statements = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL);
             assert_eq!(statements.len(), 1, "{collation} {first}: {} rows", changes.len());
         }
@@ -119,6 +124,7 @@ fn numbers_are_equal_across_scales_and_spellings() {
     };
     let two = hash("CREATE TABLE t (a DECIMAL(9,2) NOT NULL PRIMARY KEY)", decimal("5.50"));
     assert_eq!(two, hash(target, decimal("5.500")));
+
     let whole = hash("CREATE TABLE t (a BIGINT NOT NULL PRIMARY KEY)", int(5));
     assert_eq!(whole, hash(target, decimal("5.000")));
     assert_eq!(hash(target, decimal("-0.000")), hash(target, decimal("0.000")));

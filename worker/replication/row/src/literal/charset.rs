@@ -53,6 +53,7 @@ impl CharsetName {
             *to = from.to_ascii_lowercase();
             name.len += 1;
         }
+
         name
     }
 
@@ -168,6 +169,7 @@ impl Charset {
             "macroman" => Some(encoding_rs::MACINTOSH),
             _ => None,
         };
+
         // MySQL and MariaDB convert the charsets that they have; TiDB takes only UTF-8.
         let transcode =
             dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
@@ -199,6 +201,7 @@ impl Charset {
             }
             Self::Other { transcode: false, .. } => None,
         };
+
         match direct {
             Some(text) => push_quoted(out, &text),
             None => {
@@ -213,6 +216,7 @@ impl Charset {
                     Self::Utf32 => out.extend_from_slice(b"_utf32 "),
                     Self::Utf8 | Self::Latin1 | Self::Binary => {}
                 }
+
                 push_hex(out, bytes, 0);
             }
         }

@@ -32,6 +32,7 @@ impl LiteralPlan {
             }
             _ => {}
         }
+
         self
     }
 }

@@ -34,6 +34,7 @@ fn push_u64(out: &mut Vec<u8>, mut value: u64) {
             break;
         }
     }
+
     out.extend_from_slice(&digits[start..]);
 }
 
@@ -68,6 +69,7 @@ pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
         let day = seconds / 86_400;
         let second = seconds % 86_400;
         let (year, month, day) = civil(day);
+
         let hour = second / 3600;
         let minute = second / 60 % 60;
         let second = second % 60;
@@ -76,6 +78,7 @@ pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
             format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"),
         );
     }
+
     fraction(micros, fsp, out);
     out.push(b'\'');
 }
@@ -89,6 +92,7 @@ fn civil(days: u32) -> (u32, u32, u32) {
     let year_of_era =
         (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+
     let shifted_month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
@@ -100,12 +104,14 @@ pub(super) fn vector(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     if !bytes.len().is_multiple_of(4) {
         return Err(Error::Vector { n_bytes: bytes.len() });
     }
+
     out.extend_from_slice(b"'[");
     for (index, element) in bytes.chunks_exact(4).enumerate() {
         let comma = if index == 0 { "" } else { "," };
         let element = f32::from_le_bytes([element[0], element[1], element[2], element[3]]);
         write_to(out, format_args!("{comma}{element:e}"));
     }
+
     out.extend_from_slice(b"]'");
     Ok(())
 }
@@ -133,6 +139,7 @@ pub(super) fn inet4(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 
 pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let whole: [u8; 16] = padded(bytes)?;
+
     // Format exactly as MariaDB does: in a string column, the literal must match the value that the
     // full copy wrote.
     let groups = Ipv6Addr::from(whole).segments();
@@ -142,6 +149,7 @@ pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":")
     };
     let [.., a, b, c, d] = whole;
+
     match (start, zeros(&start)) {
         (_, 0) => write_to(out, format_args!("'{}'", hex(&groups))),
         (0, 6) => write_to(out, format_args!("'::{a}.{b}.{c}.{d}'")),
@@ -151,5 +159,6 @@ pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
             format_args!("'{}::{}'", hex(&groups[..start]), hex(&groups[start + n..])),
         ),
     }
+
     Ok(())
 }

@@ -81,6 +81,7 @@ fn members_are_written_as_the_target_counts_them() {
         to("VARCHAR(9)", Value::Enum(4)),
         Err(Error::Member { number: 4, n_members: 3 })
     ));
+
     let set = literal_to(Dialect::MySql, "SET('a','b','c')", "SET('c','b','a')", &Value::Set(5))
         .expect("literal");
     expect!["'a,c'"].assert_eq(&set);
@@ -94,6 +95,7 @@ fn times_keep_zero_partial_and_negative_values_and_all_digits() {
         '2024-02-00'
         '2023-02-31'"]]
     .assert_eq(&list("DATE", &[date(0, 0, 0), date(2024, 2, 0), date(2023, 2, 31)]));
+
     let time = |negative, hours, micros, fsp| Value::Time {
         negative,
         hours,
@@ -110,6 +112,7 @@ fn times_keep_zero_partial_and_negative_values_and_all_digits() {
         "TIME(6)",
         &[time(true, 838, 900_000, 1), time(false, 0, 0, 0), time(true, 0, 10_000, 6)],
     ));
+
     let datetime = Value::DateTime {
         year: 0,
         month: 0,
@@ -121,6 +124,7 @@ fn times_keep_zero_partial_and_negative_values_and_all_digits() {
         fsp: 3,
     };
     expect!["'0000-00-00 00:00:00.000'"].assert_eq(&literal("DATETIME(3)", &datetime));
+
     let timestamp = |seconds, micros, fsp| Value::Timestamp { seconds, micros, fsp };
     expect![[r"
         '0000-00-00 00:00:00.00'
@@ -136,6 +140,7 @@ fn times_keep_zero_partial_and_negative_values_and_all_digits() {
             timestamp(i32::MAX as u32, 0, 0),
         ],
     ));
+
     let late = timestamp(u32::MAX, 999_999, 6);
     let of_late = |dialect, target| literal_to(dialect, "TIMESTAMP(6)", target, &late).ok();
     let text = Some("'2106-02-07 06:28:15.999999'".to_owned());
@@ -153,9 +158,11 @@ fn text_is_escaped_and_transcoded_or_kept_in_hexadecimal() {
     expect!["'a\u{10348}'"]
         .assert_eq(&literal("TEXT CHARACTER SET utf16", &Value::Bytes(b"\0a\xd8\x00\xdf\x48")));
     expect!["'é'"].assert_eq(&literal("TEXT CHARACTER SET utf32", &Value::Bytes(b"\0\0\0\xe9")));
+
     // If the charset is not known, the second byte is a backslash.
     let gbk = Value::Bytes(b"\x81\x5c");
     expect!["_gbk x'815c'"].assert_eq(&literal("TEXT CHARACTER SET gbk", &gbk));
+
     let tidb = |column| literal_to(Dialect::TiDb, column, column, &gbk).expect("literal");
     expect!["'乗'"].assert_eq(&tidb("TEXT CHARACTER SET gbk"));
     expect!["'plain'"].assert_eq(&literal("TEXT CHARACTER SET sjis", &Value::Bytes(b"plain")));
@@ -175,15 +182,18 @@ fn bytes_are_hexadecimal_and_binary_is_padded() {
 fn json_vectors_and_addresses() {
     expect![[r#"'{"a": "\'\\n"}'"#]]
         .assert_eq(&literal("JSON", &Value::OwnedJsonText(r#"{"a": "'\n"}"#.into())));
+
     let mut bytes = Vec::new();
     for element in [1.0f32, 2.5] {
         bytes.extend_from_slice(&element.to_le_bytes());
     }
+
     let vector = |dialect| {
         literal_to(dialect, "VECTOR(2)", "VECTOR(2)", &Value::Vector(&bytes)).expect("literal")
     };
     expect!["x'0000803f00002040'"].assert_eq(&vector(Dialect::MySql));
     expect!["'[1e0,2.5e0]'"].assert_eq(&vector(Dialect::TiDb));
+
     let maria =
         |column, value| literal_to(Dialect::MariaDb, column, column, &value).expect("literal");
     let uuid = Value::Bytes(b"\x01\x23\x45\x67\x89\xab\xcd\xef\x01\x23\x45\x67\x89\xab\xcd");

@@ -67,6 +67,7 @@ mod tests {
         ] {
             assert_eq!(range.check(seconds, micros).is_ok(), fits, "{text}");
             assert_eq!(range.check_text(text).is_ok(), fits, "{text}");
+
             let older = TimestampRange::MariaDbToYear2038;
             let is_in = fits || seconds == 0;
             assert_eq!(

@@ -48,17 +48,20 @@ impl Strictness {
         let targets = &spec.target_table_def.columns;
         let mut may_be_rejected = targets.iter().any(|column| column.generated.is_some());
         let mut narrow = Vec::new();
+
         for target in targets {
             let quoted = quote_identifier(&target.name);
             let Some(at) = written.iter().position(|column| column.quoted == quoted) else {
                 continue;
             };
+
             let source = match &written[at].from {
                 ValueOrigin::Row { column, .. } => spec.source_table_def.columns.get(*column),
                 ValueOrigin::Constant { .. } => None,
             };
             may_be_rejected |=
                 source.is_some() && matches!(target.data_type, DataType::Enum { .. });
+
             let room = match source {
                 Some(source) if holds_all(spec, source, target) => continue,
                 Some(source) if holds_all_but_null(spec, source, target) => Room::All,
@@ -68,6 +71,7 @@ impl Strictness {
             };
             narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
         }
+
         match may_be_rejected {
             true => Self::Lenient { dialect: spec.dialect, narrow },
             false => Self::Strict,
@@ -99,6 +103,7 @@ impl Strictness {
     pub(crate) fn make_strict(&self, sql: &mut [u8]) {
         let Self::Lenient { dialect, .. } = self else { return };
         let option = option(*dialect);
+
         // Only the verb can precede the option, and REPLACE is the longest verb.
         let starts_at =
             |at: &usize| sql.get(*at..).is_some_and(|rest| rest.starts_with(option.as_bytes()));
@@ -129,8 +134,10 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
     if let (Some(from), Some(to)) = (integer_range(source), integer_range(target)) {
         return to.0 <= from.0 && from.1 <= to.1;
     }
+
     let from_charset = charset(spec.source_table_def, source);
     let to_charset = charset(spec.target_table_def, target);
+
     // utf8mb4 has every character, but may need more bytes for it, and the limit of a TEXT type is
     // in bytes.
     let is_widened = to_charset == "utf8mb4"
@@ -172,6 +179,7 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
         (_, DataType::Binary { .. }) => false,
         (from, to) => binary_size(from).zip(binary_size(to)).is_some_and(|(from, to)| from <= to),
     };
+
     is_wide && has_sign && has_charset
 }
 
@@ -191,6 +199,7 @@ mod tests {
             .expect("a table")
             .2
         };
+
         let name = TableName::new("s", "t");
         let spec = Spec {
             source: &name,
@@ -205,6 +214,7 @@ mod tests {
             ignored_columns: &Default::default(),
             ends_in_2038: true,
         };
+
         Mapping::build(&spec).expect("a mapping").strictness.clone()
     }
 

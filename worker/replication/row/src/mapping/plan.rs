@@ -24,6 +24,7 @@ pub(super) fn has_rising_key(target: &Table) -> bool {
     }
     let Some(key) = target.primary_key() else { return true };
     let first = index_columns(key).and_then(|names| target.column(names.first()?));
+
     first.is_some_and(|(_, column)| {
         column.auto_increment
             || matches!(
@@ -44,10 +45,12 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
                 let quoted = quote_identifier(&column.name);
                 columns.iter().position(|column| column.quoted == quoted)
             };
+
             let not_null = names
                 .iter()
                 .all(|name| target.column(name).is_some_and(|(_, column)| !column.nullable));
             let primary = index.kind == dm_ddl::table::IndexKind::Primary;
+
             Some(UniqueKey {
                 columns: names.iter().map(position).collect::<Option<_>>()?,
                 not_null: not_null || primary,
@@ -56,6 +59,7 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
         .filter(|key| !key.columns.is_empty())
         .collect();
     found.sort_by_key(|key| !key.not_null);
+
     found
 }
 
@@ -65,6 +69,7 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     let source = spec.source_table_def;
     let target = spec.target_table_def;
     let mut columns = Vec::new();
+
     for index in target.unique_keys() {
         for name in index_columns(index)? {
             match source.column(name) {
@@ -82,6 +87,7 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
             }
         }
     }
+
     columns.sort_unstable();
     columns.dedup();
     Some(columns)
@@ -97,6 +103,7 @@ pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
         keys.any(|key| key.is_none_or(|names| names.iter().any(|it| it.eq_ignore_ascii_case(name))))
     };
     let names = source.columns.iter().map(|column| &column.name);
+
     names
         .filter(|name| is_in_key(name) && Agreement::of_column(source, target, name).is_some())
         .cloned()
@@ -117,18 +124,21 @@ pub(super) fn upsertable(
     if dialect == Dialect::TiDb && target.columns.iter().any(is_reversed) {
         return false;
     }
+
     let one_key =
         target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
     let given = |column: &TableColumn| {
         let quoted = quote_identifier(&column.name);
         columns.iter().any(|known| known.quoted == quoted)
     };
+
     let not_needed = |column: &TableColumn| {
         column.generated.is_some()
             || column.nullable
             || column.default.is_some()
             || column.auto_increment
     };
+
     one_key && target.columns.iter().all(|column| given(column) || not_needed(column))
 }
 

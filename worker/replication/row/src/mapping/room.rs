@@ -50,6 +50,7 @@ impl Room {
         if let Some(n_bytes) = binary_size(&target.data_type) {
             return Self::Bytes(n_bytes);
         }
+
         let (last_char, is_utf8) = match charset(table, target) {
             "utf8mb4" => (char::MAX, true),
             "utf8mb3" => ('\u{ffff}', true),
@@ -57,6 +58,7 @@ impl Room {
             "swe7" | "binary" => ('\0', false),
             _ => ('\u{7f}', false),
         };
+
         match (&target.data_type, text_size(&target.data_type)) {
             (_, Some(n_bytes)) => Self::Text {
                 n_chars: if is_utf8 { n_bytes } else { n_bytes / 4 },
@@ -91,6 +93,7 @@ impl Room {
         };
         let number = || std::str::from_utf8(between(literal, b"'").unwrap_or(literal)).ok();
         let is_digits = || !literal.is_empty() && literal.iter().all(u8::is_ascii_digit);
+
         match self {
             Self::All => true,
             Self::Integer { min, max } => number()

@@ -25,6 +25,7 @@ impl Mapping {
         let is_missing = |column: &MappedColumn| {
             mapping.columns.iter().all(|written| written.quoted != column.quoted)
         };
+
         let filled: Vec<MappedColumn> =
             spec.target_table_def.columns.iter().filter_map(filled).filter(is_missing).collect();
         mapping.n_filled = filled.len();
@@ -44,6 +45,7 @@ impl Mapping {
                 && spec.target_table_def.unique_keys().all(|it| it.parts != key.parts)
         };
         target.indexes.extend(spec.source_table_def.indexes.iter().filter(may_come).cloned());
+
         let spec = &Spec { target_table_def: &target, ..*spec };
         mapping.keys = RowKeys::new(spec);
         mapping.key_columns = plan::key_columns(spec);
@@ -51,6 +53,7 @@ impl Mapping {
         mapping.upsertable = !mapping.may_merge_keys()
             && plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
         mapping.replaceable &= mapping.upsertable;
+
         Ok(Arc::new(mapping))
     }
 
@@ -63,6 +66,7 @@ impl Mapping {
             .filter_map(|key| source.index_columns(key))
             .flatten()
             .collect();
+
         for (at, column) in source.columns.iter_mut().enumerate() {
             let target = spec.target_table_def.column(&column.name);
             if !target
@@ -72,6 +76,7 @@ impl Mapping {
                 (column.name, column.left_out) = (String::new(), true);
             }
         }
+
         let mapping = Self::of_shard(&Spec { source_table_def: &source, ..*spec })?;
         let is_key = |at: &usize| match &mapping.columns[*at].from {
             ValueOrigin::Row { column, .. } => keys.contains(column),
@@ -87,6 +92,7 @@ impl Mapping {
                 target: spec.target.clone(),
             });
         }
+
         Ok(mapping)
     }
 
@@ -107,6 +113,7 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
     {
         return None;
     }
+
     let from = ValueOrigin::Constant { literal: implicit_default(&column.data_type)?.into() };
     Some(MappedColumn {
         quoted: quote_identifier(&column.name),
@@ -119,6 +126,7 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
 /// The value that existing rows get when a NOT NULL column of this type is added without a DEFAULT.
 fn implicit_default(data_type: &DataType) -> Option<&'static str> {
     use DataType as T;
+
     Some(match data_type {
         T::TinyInt
         | T::SmallInt

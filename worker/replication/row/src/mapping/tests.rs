@@ -27,6 +27,7 @@ fn columns_are_paired_by_name_and_generated_ones_left_out() {
     )
     .expect("mapping");
     assert_eq!(mapping.columns().collect::<Vec<_>>(), ["`ID`", "`B`", "`shard`"]);
+
     let change = mapping.change(None, Some(&[int(1), int(2), int(3)])).expect("change");
     let Edit::Insert { after } = change.edit() else { panic!("an insert was asked for") };
     expect![[r"1 | 2 | 's\'1'"]].assert_eq(&show(after));
@@ -59,11 +60,13 @@ fn identity_is_primary_then_not_null_then_valued_unique_then_all() {
         before_of(&mapping(Dialect::MySql, sql), &[int(7), int(8)]),
         (Identity::Key(0), "7".into())
     );
+
     let sql = "CREATE TABLE t (a INT, b INT NOT NULL, UNIQUE (a), UNIQUE (b))";
     assert_eq!(
         before_of(&mapping(Dialect::MySql, sql), &[int(7), int(8)]),
         (Identity::Key(0), "8".into())
     );
+
     let sql = "CREATE TABLE t (a INT, b INT, UNIQUE (a), UNIQUE (b))";
     let loose = mapping(Dialect::MySql, sql);
     assert_eq!(before_of(&loose, &[Value::Null, int(8)]), (Identity::Key(1), "8".into()));
@@ -82,12 +85,14 @@ fn rows_conflict_by_any_key_of_either_image_and_never_by_null() {
     };
     assert!(shared(&insert(1, int(5)), &insert(2, int(5))));
     assert!(!shared(&insert(1, Value::Null), &insert(2, Value::Null)));
+
     let update = mapping.change(Some(&[int(1), int(5)]), Some(&[int(2), int(6)])).expect("change");
     for other in
         [insert(1, Value::Null), insert(2, Value::Null), insert(9, int(5)), insert(9, int(6))]
     {
         assert!(shared(&update, &other));
     }
+
     assert!(!shared(&update, &insert(3, int(7))));
 }
 
@@ -115,6 +120,7 @@ fn a_child_shares_its_parents_key() {
         ends_in_2038: true,
     })
     .expect("mapping");
+
     let child = mapping(
         Dialect::MySql,
         "CREATE TABLE t (id INT PRIMARY KEY, p INT, CONSTRAINT f FOREIGN KEY (p) \
@@ -168,6 +174,7 @@ fn of_shard(source: &str, target: &str) -> std::sync::Arc<Mapping> {
         ignored_columns: &Default::default(),
         ends_in_2038: true,
     };
+
     Mapping::of_shard(&spec).expect("mapping")
 }
 
@@ -177,9 +184,11 @@ fn a_shard_fills_the_columns_that_the_target_needs_and_finds_rows_without_them()
         "CREATE TABLE t (a INT, n INT NOT NULL, s TEXT NOT NULL, d INT NOT NULL DEFAULT 7, e INT)";
     let mapping = of_shard("CREATE TABLE t (a INT)", target);
     assert_eq!(mapping.columns().collect::<Vec<_>>(), ["`a`", "`n`", "`s`"]);
+
     let change = mapping.change(None, Some(&[int(1)])).expect("change");
     let Edit::Insert { after } = change.edit() else { panic!("an insert was asked for") };
     assert_eq!(show(after), "1 | 0 | ''");
+
     let delete = mapping.change(Some(&[int(1)]), None).expect("change");
     let statements = crate::sqlgen::statements(&[&delete], crate::sqlgen::WriteMode::SINGLE);
     let sql = String::from_utf8_lossy(&statements[0].sql);

@@ -33,12 +33,14 @@ pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
     if !statements.iter().any(comes_back) {
         return statements;
     }
+
     let set = |value: &str| Dml {
         sql: format!("SET SESSION foreign_key_checks = {value}").into_bytes(),
         n_rows: 0,
         affected: Affected { min: 0, max: 0 },
         walk: None,
     };
+
     let mut all = vec![set(on)];
     for statement in statements {
         if comes_back(&statement) {
@@ -47,6 +49,7 @@ pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
             all.push(statement);
         }
     }
+
     all
 }
 
@@ -62,11 +65,13 @@ mod tests {
             affected: Affected { min: 1, max: 1 },
             walk: None,
         };
+
         let texts = |statements: Vec<Dml>| -> Vec<String> {
             let text = |statement: Dml| String::from_utf8(statement.sql).unwrap();
             spare_children(statements, "ON").into_iter().map(text).collect()
         };
         assert_eq!(texts(vec![statement(1, "DELETE 1")]), ["DELETE 1"]);
+
         let off = "SET SESSION foreign_key_checks = 0";
         let on = "SET SESSION foreign_key_checks = ON";
         assert_eq!(

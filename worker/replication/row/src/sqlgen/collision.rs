@@ -37,10 +37,12 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
             as_text(after)
         }
     };
+
     let of_key = |key: &UniqueKey| {
         let mut columns = Vec::new();
         let mut condition = other_row.clone();
         let mut is_identical = b"TRUE".to_vec();
+
         for &at in &key.columns {
             let column = mapping.column(at)?;
             let literal = Some(after.get(at)).filter(|it| *it != b"NULL")?;
@@ -49,10 +51,12 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
             is_identical.extend_from_slice(b" AND ");
             push_identical(&mut is_identical, column, literal, mapping.dialect());
         }
+
         let [condition, is_identical] =
             [condition, is_identical].map(|sql| String::from_utf8(sql).ok());
         Some(Collision { columns, condition: condition?, is_identical: is_identical? })
     };
+
     mapping.unique_keys().iter().filter_map(of_key).collect()
 }
 
@@ -67,14 +71,18 @@ fn as_text(row: &LiteralRow) -> LiteralRow {
             text.push_literal(literal);
             continue;
         };
+
         let mut rest = escaped.iter().copied();
         let mut bytes = Vec::new();
         let mut hex = Vec::new();
+
         while let Some(byte) = rest.next() {
             bytes.extend(if byte == b'\\' { rest.next().map(unescape) } else { Some(byte) });
         }
+
         push_hex(&mut hex, &bytes, 0);
         text.push_literal(&hex);
     }
+
     text
 }

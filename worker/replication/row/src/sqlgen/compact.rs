@@ -57,6 +57,7 @@ pub(super) enum StepEdit<'a> {
 
 pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOperation<'a>> {
     let mut steps: Vec<RowOperation<'a>> = Vec::with_capacity(changes.len());
+
     // The last step that used a key.
     let mut touched = KeyMap::<usize>::with_capacity(changes.len());
     for change in changes {
@@ -69,6 +70,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             }
             Edit::Delete { before } => StepEdit::Delete { before, existed: true },
         };
+
         // The change may join only the last step that it conflicts with.
         let last = change.keys.iter().filter_map(|key| touched.get(*key)).max().filter(|_| enabled);
         let at = if let Some(at) = last
@@ -78,12 +80,14 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             step.edit = joined;
             step.n_changes += 1;
             step.changes_row = false;
+
             if *step.keys != *change.keys {
                 let keys = step.keys.to_mut();
                 keys.extend_from_slice(&change.keys);
                 keys.sort_unstable();
                 keys.dedup();
             }
+
             at
         } else {
             let changes_row = matches!(change.edit, Edit::Update { changes_row: true, .. });
@@ -94,17 +98,21 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
                 n_changes: 1,
                 changes_row,
             });
+
             steps.len() - 1
         };
+
         for key in &change.keys {
             touched.insert(*key, at);
         }
     }
+
     // Omit the DELETE of a shard's row that was never written: a target row with that key belongs
     // to another shard.
     steps.retain(|step| {
         !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. }))
     });
+
     steps
 }
 
@@ -156,6 +164,7 @@ fn is_same_row(step: &RowOperation<'_>, mapping: &Mapping, next: StepEdit<'_>) -
             return false;
         }
     };
+
     let Some(key) = mapping.unique_keys().first().filter(|key| key.not_null) else { return false };
     std::ptr::eq(step.mapping, mapping)
         && before.identity == Identity::Key(0)

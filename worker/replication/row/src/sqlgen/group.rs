@@ -44,6 +44,7 @@ pub(super) fn group<'a, 's>(
     mode: WriteMode,
 ) -> Vec<StatementGroup<'a, 's>> {
     let mut groups: Vec<StatementGroup<'a, 's>> = Vec::new();
+
     // Indexes into `groups`: the latest group of each table and shape (`open`), and of each key
     // hash (`last`).
     let mut open: BTreeMap<(*const Mapping, StatementShape), usize> = BTreeMap::new();
@@ -53,6 +54,7 @@ pub(super) fn group<'a, 's>(
         let n_bytes = n_bytes(step);
         let slot = (std::ptr::from_ref(step.mapping), shape);
         let floor = step.keys.iter().filter_map(|key| last.get(*key)).max();
+
         // A server inserts the rows of an INSERT in their order, so these may have common keys (a
         // table without a key).
         let keeps_order = shape == StatementShape::Insert && !mode.safe;
@@ -65,6 +67,7 @@ pub(super) fn group<'a, 's>(
                         && group.n_bytes.saturating_add(n_bytes) <= MAX_BYTES
                 })
         };
+
         let at = match open.get(&slot).copied().filter(fits) {
             Some(at) if shape != StatementShape::Single => at,
             Some(_) | None => {
@@ -72,15 +75,18 @@ pub(super) fn group<'a, 's>(
                 groups.len() - 1
             }
         };
+
         if let Some(group) = groups.get_mut(at) {
             group.steps.push(step);
             group.n_bytes += n_bytes;
         }
+
         open.insert(slot, at);
         for key in step.keys.iter() {
             last.insert(*key, at);
         }
     }
+
     groups
 }
 
@@ -91,6 +97,7 @@ fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
     if !mode.multi_row {
         return StatementShape::Single;
     }
+
     match step.edit {
         StepEdit::Insert { .. } => StatementShape::Insert,
         // The key is unchanged, so REPLACE alone overwrites the old row.
@@ -112,6 +119,7 @@ fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
         StepEdit::Replace { .. } => StatementShape::Upsert,
         StepEdit::Delete { before, .. } => {
             let by_key = step.mapping.has_row_key() && before.identity == Identity::Key(0);
+
             // `IN` would also find another row whose key is equal only in the target.
             let merges =
                 |at: &usize| step.mapping.column(*at).is_some_and(|it| it.agreement.is_some());
@@ -119,6 +127,7 @@ fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
                 .mapping
                 .unique_key(before.identity)
                 .is_some_and(|key| key.columns.iter().any(merges));
+
             if by_key && !may_merge { StatementShape::DeleteByKey } else { StatementShape::Single }
         }
     }

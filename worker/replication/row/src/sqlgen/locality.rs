@@ -17,6 +17,7 @@ pub(super) fn sort(groups: &mut [StatementGroup<'_, '_>]) {
         // The sort is stable, which keeps the order of each table's statements.
         groups.sort_by_key(scope);
     }
+
     // The rows of an upsert never conflict. Those of an INSERT may, and the server sorts the keys
     // of a DELETE itself.
     for group in groups.iter_mut().filter(|group| group.shape == StatementShape::Upsert) {

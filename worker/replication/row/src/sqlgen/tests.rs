@@ -85,6 +85,7 @@ fn rows_of_one_kind_share_a_statement() {
         (Some([5, 5, 5]), Some([5, 5, 6])),
         (Some([6, 6, 5]), Some([6, 6, 6])),
     ];
+
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(2,2,2)  -- 2 rows, affects 2..=2
         DELETE FROM `dst`.`t` WHERE `id` IN (7,8)  -- 2 rows, affects 2..=2
@@ -151,6 +152,7 @@ fn a_row_that_is_deleted_and_comes_back_is_upserted_with_the_updated_ones() {
         change(&mapping, Some([2, 2, 2]), None),
         change(&mapping, None, Some([2, 3, 4])),
     ];
+
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,2),(2,3,4) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 3 rows, affects 2..=4
     "]]
@@ -159,6 +161,7 @@ fn a_row_that_is_deleted_and_comes_back_is_upserted_with_the_updated_ones() {
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (2,3,4) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 2 rows, affects 0..=2
     "]]
     .assert_eq(&print(&changes[1..], WriteMode::NORMAL));
+
     // a foreign key may act on the delete, or another unique key may refuse the row
     for kept in [crate::mapping::sample::mapping(Dialect::MySql, ONE_KEY), unchecked(TWO_KEYS)] {
         let changes = [change(&kept, Some([2, 2, 2]), None), change(&kept, None, Some([2, 3, 4]))];
@@ -322,6 +325,7 @@ fn execute(model: &mut Model, changes: &[&RowChange], mode: WriteMode) -> Result
             }
         }
     }
+
     Ok(())
 }
 
@@ -340,10 +344,12 @@ proptest! {
         let mappings: Vec<_> = (0..shards)
             .map(|_| if checked { mapping(Dialect::MySql, sql) } else { unchecked(sql) })
             .collect();
+
         let mut model = Model { unique, ..Model::default() };
         for (id, u) in start {
             let _taken = model.insert([id, u, 0]);
         }
+
         let mut folded = model.clone();
         let mut changes = Vec::new();
         for (index, (kind, id, to, u, v)) in draws.into_iter().enumerate() {
@@ -357,11 +363,13 @@ proptest! {
                 (4 | 5, Some(old)) => (Some([id, old[1], v]), next.update(id, [id, old[1], v])),
                 (_, Some(_)) => (Some([id, u, v]), next.update(id, [id, u, v])),
             };
+
             if outcome.is_ok() && before != after {
                 model = next;
                 changes.push(change(mapping, before, after));
             }
         }
+
         let mode = WriteMode { compact: compacted, ..WriteMode::NORMAL };
         let outcome = execute(&mut folded, &changes.iter().collect::<Vec<_>>(), mode);
         prop_assert_eq!(outcome, Ok(()));

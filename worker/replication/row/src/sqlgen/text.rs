@@ -41,6 +41,7 @@ fn put<'a>(
     if !(mode.safe && mapping.may_merge_keys()) {
         return vec![insert(mapping, rows, n_changes, mode.safe)];
     }
+
     // With `n_rows: 0` the statements run without foreign key checks, as REPLACE does.
     let delete = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
     let literals: Vec<Vec<&[u8]>> = rows.clone().map(|row| row.iter().collect()).collect();
@@ -82,6 +83,7 @@ pub(super) fn insert<'a>(
     write_to(&mut sql, format_args!("{} INTO {} (", mapping.verb(verb), mapping.target()));
     push_joined(&mut sql, mapping.columns().map(str::as_bytes));
     sql.extend_from_slice(b") VALUES ");
+
     let mut n_written = 0;
     for row in rows {
         sql.extend_from_slice(if n_written == 0 { b"(" } else { b",(" });
@@ -90,6 +92,7 @@ pub(super) fn insert<'a>(
         mapping.guard_row(&mut sql, row);
         n_written += 1;
     }
+
     let max = if replace { u64::MAX } else { n_written };
     Dml { sql, n_rows: n_changes, affected: Affected { min: n_written, max }, walk: None }
 }
@@ -100,12 +103,15 @@ fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml 
     {
         return update(step, before, after);
     }
+
     let mut statement = insert(mapping, steps.iter().filter_map(|step| after(step)), n_rows, false);
     statement.sql.extend_from_slice(b" ON DUPLICATE KEY UPDATE ");
+
     for (index, column) in mapping.columns().enumerate() {
         let comma = if index == 0 { "" } else { "," };
         write_to(&mut statement.sql, format_args!("{comma}{column}=VALUES({column})"));
     }
+
     // An updated row counts as 2 affected rows, and one that keeps its values as 0 or 1.
     let n_sure = steps.iter().filter(|step| step.changes_row).count() as u64;
     statement.affected = Affected { min: 2 * n_sure, max: 2 * steps.len() as u64 };
@@ -120,12 +126,14 @@ fn delete_by_key(
 ) -> Dml {
     let mut sql = Vec::with_capacity(64 + steps.len() * 12);
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", mapping.target()));
+
     let keys = || {
         steps.iter().filter_map(|step| match step.edit {
             StepEdit::Delete { before, .. } => Some(before),
             StepEdit::Insert { .. } | StepEdit::Update { .. } | StepEdit::Replace { .. } => None,
         })
     };
+
     let columns: Vec<&str> = key_columns(mapping, Identity::Key(0));
     match columns.as_slice() {
         [column] if steps.len() > 1 => {
@@ -158,12 +166,14 @@ fn delete_by_key(
             sql.extend_from_slice(b" LIMIT 1");
         }
     }
+
     let n_existed = steps.iter().filter(|step| existed(step)).count() as u64;
     let affected = if mode.safe {
         Affected { min: 0, max: steps.len() as u64 }
     } else {
         Affected { min: n_existed, max: n_existed }
     };
+
     Dml { sql, n_rows, affected, walk: None }
 }
 
@@ -190,12 +200,14 @@ fn delete(step: &RowOperation<'_>, before: &RowKey, n_rows: usize, mode: WriteMo
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", step.mapping.target()));
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
+
     let n_existed = u64::from(existed(step));
     let affected = if mode.safe {
         Affected { min: 0, max: 1 }
     } else {
         Affected { min: n_existed, max: n_existed }
     };
+
     Dml { sql, n_rows, affected, walk: None }
 }
 
@@ -205,15 +217,18 @@ fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
         &mut sql,
         format_args!("{} {} SET ", step.mapping.verb("UPDATE"), step.mapping.target()),
     );
+
     for (index, column) in step.mapping.columns().enumerate() {
         let comma = if index == 0 { "" } else { "," };
         write_to(&mut sql, format_args!("{comma}{column}="));
         sql.extend_from_slice(after.get(index));
     }
+
     step.mapping.guard_row(&mut sql, after);
     sql.extend_from_slice(b" WHERE ");
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
+
     let affected = Affected { min: u64::from(step.changes_row), max: 1 };
     Dml { sql, n_rows: step.n_changes, affected, walk: None }
 }
@@ -257,6 +272,7 @@ fn push_key<'a>(
     {
         let and = if index == 0 { "" } else { " AND " };
         sql.extend_from_slice(and.as_bytes());
+
         if let Some(agreement) = column.agreement {
             sql.extend(between(&column.quoted, literal));
             sql.extend(agreement.condition(&column.quoted, literal));
@@ -272,6 +288,7 @@ pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey)
         push_key(sql, mapping, unique, key.literals.iter());
         return;
     }
+
     for (index, literal) in key.literals.iter().enumerate() {
         let Some(column) = mapping.column(index) else { break };
         let quoted = &column.quoted;
@@ -280,6 +297,7 @@ pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey)
             write_to(sql, format_args!("{and}{quoted} IS NULL"));
             continue;
         }
+
         sql.extend_from_slice(and.as_bytes());
         push_identical(sql, column, literal, mapping.dialect());
     }
@@ -296,12 +314,14 @@ pub(super) fn push_identical(
     /// alone.
     const WITHOUT_POINT_ZERO: &str =
         r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
+
     let quoted = &column.quoted;
     let mut compare = |before: std::fmt::Arguments<'_>, after: &str| {
         write_to(sql, before);
         sql.extend_from_slice(literal);
         sql.extend_from_slice(after.as_bytes());
     };
+
     match column.equality {
         ColumnComparison::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
         ColumnComparison::JsonText => compare(
@@ -322,6 +342,7 @@ pub(super) fn push_identical(
             } else {
                 compare(format_args!("{quoted}="), " AND ");
             }
+
             compare(
                 format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("),
                 "",

@@ -28,13 +28,16 @@ impl Since {
         let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
         let pieces = self.before_drop(known);
         let target = known.lineage.without_extra_columns(target);
+
         // `start` is the target's definition without the columns that only the target has, and with
         // the source table's default charset at the position, if that is known
         // (`with_default_then`).
         let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
+
         // `written_out` makes the charset and collation explicit that a column inherits from its
         // table.
         start.columns = (0..target.columns.len()).map(|idx| target.written_out(idx)).collect();
+
         // Whether the target may have been created from `table`. Columns that no later DDL
         // redefines or drops (`kept`) are compared by name only. For the others, `may_be_copy`
         // allows the differences that translation or a dump can cause, such as CHAR(36) for UUID.
@@ -47,16 +50,19 @@ impl Since {
                             || known.may_be_copy(&target, there, &own))
                 })
         };
+
         // The target resembles the source's current definition, so it may include every piece.
         if known.now.is_some_and(may_be) && !known.lineage.is_dropped {
             return pieces;
         }
+
         // Replay the pieces on the target's own definition. If the result after a piece still
         // resembles the target, the target may already include that piece. The tracker's `true`
         // makes table names case-sensitive.
         let mut tracker = Tracker::new(true);
         let mut n_applied = 0;
         tracker.put(known.table.clone(), start.clone());
+
         for (n, piece) in (1..).zip(pieces) {
             tracker.apply(piece);
             match tracker.get(known.table) {
@@ -71,6 +77,7 @@ impl Since {
                 Tracked::Known(_) | Tracked::Stale | Tracked::Unknown => {}
             }
         }
+
         &pieces[..n_applied]
     }
 
@@ -78,11 +85,13 @@ impl Since {
     /// another table.
     pub(super) fn before_drop(&self, known: TableFacts<'_>) -> &[Piece] {
         let Self::Changed(pieces, _) = self else { return &[] };
+
         let is_end = |piece: &Piece| {
             known.lineage.is_dropped
                 && drops(piece)
                 && piece.target().is_none_or(|name| name == *known.table)
         };
+
         &pieces[..pieces.iter().position(is_end).unwrap_or(pieces.len())]
     }
 }
@@ -96,15 +105,18 @@ impl TableFacts<'_> {
             metadata.map_or((false, false), |it| (it.names.is_some(), it.members.is_some()));
         let added: Vec<&str> = applied.iter().flat_map(Piece::added_columns).collect();
         let is_added = |name: &str| added.iter().any(|it| it.eq_ignore_ascii_case(name));
+
         // `table` may have a column that the source added only after the position.
         let may_have_gained = table.columns.iter().any(|column| is_added(&column.name));
         let mut moved = None;
+
         // Without logged names, only one column may move: two moved and redefined columns may have
         // been swapped.
         let mut has_one_position = |idx: usize| {
             has_names
                 || (*moved.get_or_insert(idx) == idx && !self.fits_elsewhere(table, idx, applied))
         };
+
         for piece in applied {
             // A change is harmless if what it may have overwritten is still known: the column's
             // position from logged names or as the only one that fits the table map, and its ENUM
@@ -144,6 +156,7 @@ impl TableFacts<'_> {
                 Change::NotModelled => false,
                 _ => true,
             });
+
             if !is_determined {
                 let sql = shorten(piece.text());
                 return Err(format!(
@@ -151,6 +164,7 @@ impl TableFacts<'_> {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -162,6 +176,7 @@ impl TableFacts<'_> {
             let mut moved = table.clone();
             let column = moved.columns.remove(idx);
             moved.columns.insert(other, column);
+
             for (at, column) in moved.columns.iter_mut().enumerate() {
                 if applied
                     .iter()
@@ -181,6 +196,7 @@ impl TableFacts<'_> {
                     column.data_type = before.unwrap_or_else(|| column.data_type.clone());
                 }
             }
+
             self.fits(&moved)
         })
     }

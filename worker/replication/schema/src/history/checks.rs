@@ -22,6 +22,7 @@ impl Lineage {
                     | Change::ChangeColumn { .. }
             )
         };
+
         let mut behind_ignore =
             self.pieces.iter().skip_while(|piece| !piece.is_alter_ignore()).skip(1);
         match &self.last {

@@ -59,6 +59,7 @@ impl KeysThen {
     /// the position.
     pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
+
         // If the table was renamed since, start from its current definition under the new name.
         let renamed = lineage
             .last
@@ -67,6 +68,7 @@ impl KeysThen {
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
         let mut then =
             renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
+
         // The keys that the pieces undone so far drop, and whose ADD has not been reached. Those
         // left at the end existed, or may have existed, at the position.
         let mut dropped = Vec::new();
@@ -74,6 +76,7 @@ impl KeysThen {
             it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded))
         };
         let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
+
         // Walk backwards from the current definition. After each iteration, `name` and `then` are
         // the table's name and foreign keys before that piece.
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
@@ -89,6 +92,7 @@ impl KeysThen {
             {
                 then = Self::Hidden;
             }
+
             then = match piece
                 .target()
                 .filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name))
@@ -103,12 +107,14 @@ impl KeysThen {
                             key.follow_table(&name.table, &former.table);
                         }
                     }
+
                     name = former;
                     then.before_change(&name, piece, &mut dropped)
                 }
                 None => then.before(&name, piece, is_guarded, &mut dropped),
             };
         }
+
         let is_certain = dropped.iter().any(|it| it.is_foreign_key);
         match then {
             _ if dropped.is_empty() => then,
@@ -138,17 +144,20 @@ impl KeysThen {
                         .indexes
                         .iter()
                         .any(|it| key.columns.is_empty() || key.is_served_by(it));
+
                     // MariaDB does not let a CHECK share a foreign key's name, and MySQL could not
                     // drop such a name.
                     let is_check = |name: &str| {
                         target.foreign_key(name).is_none()
                             && target.check_names.iter().any(|it| it.eq_ignore_ascii_case(name))
                     };
+
                     has_no_key
                         || key.name.as_deref().is_some_and(|it| {
                             target.key_of_constraint(it).is_some() || is_check(it)
                         })
                 };
+
                 target
                     .is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key)))
                     .then_some(kept)
@@ -186,6 +195,7 @@ impl KeysThen {
             changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
         let is_created = piece.kind() == StatementKind::CreateTable
             && (self.needs_target() || !dropped.is_empty());
+
         // `makes`: a CREATE or RENAME brings the name into existence, so there were no keys before
         // it.
         let makes = is_own && (is_created || piece.renamed_to().as_ref() == Some(table));
@@ -214,8 +224,10 @@ impl KeysThen {
     ) -> Self {
         let is_own = piece.target().as_ref() == Some(table);
         let mut added = piece.added_foreign_keys();
+
         // With IF NOT EXISTS the key may have been there.
         let is_certain = is_own && !piece.is_guarded();
+
         // A key that this piece adds and a later one drops did not exist before, so the ADD and the
         // DROP cancel out.
         let mut gone = Vec::new();
@@ -226,9 +238,11 @@ impl KeysThen {
             (gone, added) =
                 added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
             dropped.retain(|it| !gone.iter().any(|key| is_new(key, it)));
+
             // A later DROP CONSTRAINT of a CHECK that this piece adds was not about a foreign key.
             dropped.retain(|it| it.is_foreign_key || !adds_check(piece, it.name));
         }
+
         let then = match self {
             Self::Known(mut keys) => {
                 // MariaDB may have ignored the later DROP CONSTRAINT, so a cancelled key can still
@@ -248,19 +262,23 @@ impl KeysThen {
                         }
                     }
                 }
+
                 let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
                 let may_not_be_renamed = keys != renamed && piece.is_guarded();
+
                 // An `ALTER TABLE … RENAME TO` that copies the table may silently lose all its
                 // keys. It did not if a key remains, or if a later statement drops one explicitly.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
                     && is_own;
+
                 if may_be_lost || may_not_be_renamed { Self::Hidden } else { Self::Known(keys) }
             }
             Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::Hidden => self,
         };
+
         // A key added with IF NOT EXISTS may have existed before, so it becomes doubtful.
         for key in added.into_iter().filter(|key| is_own && key.if_not_exists) {
             dropped.extend(key.name.as_deref().map(|name| DroppedName {
@@ -269,6 +287,7 @@ impl KeysThen {
                 columns: &key.columns,
             }));
         }
+
         dropped.extend(dropped_names(piece).filter(|_| is_own));
         then
     }
@@ -283,6 +302,7 @@ impl Lineage {
         // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name
         // for one of them.
         let mut rivals: Vec<&ForeignKey> = Vec::new();
+
         // Follow the key's name forwards: a later DROP proves that the key survived, and an ADD of
         // that name proves that it did not. If neither occurs, the current definition decides.
         for (at, piece) in self.pieces.iter().enumerate() {
@@ -290,33 +310,39 @@ impl Lineage {
             let added = piece.added_foreign_keys();
             let is_it = |other: &str| other.eq_ignore_ascii_case(name);
             let is_certain = at == 0 || !piece.is_guarded();
+
             if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
                 return (is_certain && rivals.is_empty()).then_some(true);
             }
             if added.iter().any(|new| new.name.as_deref().is_some_and(is_it)) {
                 return is_certain.then_some(false);
             }
+
             rivals.extend(
                 added
                     .into_iter()
                     .filter(|new| at > 0 && new.name.is_none() && number(name).is_some()),
             );
+
             // If a later `ALTER TABLE … RENAME TO` may have lost all keys, their absence now proves
             // nothing.
             let shows_none = self.last.as_ref().is_none_or(|it| it.foreign_keys.is_empty());
             if at > 0 && piece.may_lose_foreign_keys() && shows_none {
                 return None;
             }
+
             if let Some((old, new)) = piece.target().zip(piece.renamed_to()) {
                 key.follow_table(&old.table, &new.table);
             }
         }
+
         let Some(current) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else {
             return Some(false);
         };
         if rivals.is_empty() {
             return Some(true);
         }
+
         // The current key of that name is ours or a rival. Its columns decide, unless a rival has
         // the same ones or columns were renamed.
         let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
@@ -348,6 +374,7 @@ fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
         number.is_some_and(|it| it.parse::<u32>().is_ok())
     };
     let is_certain = !piece.is_guarded();
+
     piece.alter_changes().filter_map(move |change| match change {
         Change::DropForeignKey { name } => {
             Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] })
@@ -386,6 +413,7 @@ fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
     let is_alike = |key: &ForeignKey| {
         added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key)
     };
+
     // Among similar keys, the newest has the highest number in its generated name.
     let number = |key: &ForeignKey| number(key.name.as_ref()?);
     let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
@@ -393,6 +421,7 @@ fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
         ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key))
     });
     let at = keys.iter().position(has_name).or(newest.map(|(at, _)| at));
+
     at.map(|at| keys.remove(at)).is_some()
 }
 
@@ -408,6 +437,7 @@ fn number(name: &str) -> Option<u32> {
 /// Gives the columns and the parent of a key the names that they had before the piece.
 fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
     let Some(subject) = piece.target() else { return };
+
     let former_names = |columns: &mut Vec<String>| {
         for column in columns {
             if let Some((old, _)) =
@@ -417,9 +447,11 @@ fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
             }
         }
     };
+
     if subject == *child {
         former_names(&mut key.columns);
     }
+
     if piece.renamed_to().as_ref().unwrap_or(&subject) == &key.parent(child) {
         key.set_parent(child, &subject);
         former_names(&mut key.parent_columns);
@@ -444,6 +476,7 @@ mod tests {
     #[test]
     fn the_source_shows_whether_a_table_without_an_engine_has_got_its_key() {
         use dm_ddl::ForeignKeyFate::{Ignored, Kept};
+
         let add =
             "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
         for (later, engine, n_current_keys, expected) in [
@@ -468,6 +501,7 @@ mod tests {
     #[test]
     fn later_statements_are_undone() {
         const DROPPED: KeysThen = KeysThen::Dropped { n_kept: 1 };
+
         let unclear = KeysThen::MayBeDropped {
             kept: child("(a) REFERENCES p (id)").foreign_keys,
             doubtful: vec![ForeignKey { name: Some("g".to_owned()), ..ForeignKey::default() }],
@@ -545,11 +579,13 @@ mod tests {
     #[test]
     fn later_statements_show_whether_the_source_has_ignored_a_drop_constraint() {
         const KEY: &str = "FOREIGN KEY (a) REFERENCES p (id)";
+
         let table = |name: &str| {
             let key =
                 if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
             parse_create(&format!("CREATE TABLE c (a INT{key})"), SqlMode::default()).unwrap().2
         };
+
         for (later, current, expected) in [
             (String::new(), "c_ibfk_1", Some(true)),
             (String::new(), "", Some(false)),
@@ -573,6 +609,7 @@ mod tests {
                 .into_iter()
                 .chain(later.split_terminator("; "));
             let statements: Vec<_> = all.map(LaterStatement::of_sql).collect();
+
             let lineage =
                 Lineage::of(&TableName::new("d", "c"), Some(&table(current)), &statements);
             assert_eq!(
@@ -590,6 +627,7 @@ mod tests {
         };
         let later = [LaterStatement::of_sql("ALTER TABLE c DROP CONSTRAINT g")];
         let then = KeysThen::of(&TableName::new("d", "c"), Some(&table("")), &later);
+
         for (keys, is_known, is_shown) in [
             ("", true, false),
             (", KEY (a), CONSTRAINT g CHECK (a > 0)", true, false),
@@ -622,6 +660,7 @@ mod tests {
         let keys = |sql| {
             parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2
         };
+
         let key = "FOREIGN KEY (a) REFERENCES p (id)";
         let then = keys(key.to_owned());
         let now = keys(format!("{key}, {key}"));
@@ -638,6 +677,7 @@ mod tests {
             "RENAME TABLE c TO o.n",
             "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)",
         ];
+
         let last = child("(a) REFERENCES d.p (id), CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)");
         let statements = later.map(|sql| LaterStatement {
             renamed_table: Some(last.clone().into()),

@@ -38,6 +38,7 @@ impl Lineage {
     ) -> Result<Table, String> {
         let with_default = self.with_default_then(target);
         let mut table = with_default.clone().unwrap_or_else(|| target.clone());
+
         // A column that later DDL left unchanged takes its current source definition. Any other
         // column that has the target's default charset is assumed to have inherited the source's.
         for (idx, column) in target.columns.iter().enumerate() {
@@ -50,6 +51,7 @@ impl Lineage {
                 (table.columns[idx].charset, table.columns[idx].collation) = (None, None);
             }
         }
+
         // A later clause such as `ADD c TEXT` inherits the default (`uses_default`), which the
         // source no longer shows. The target's default serves only if it leaves no doubt about the
         // source's.
@@ -63,6 +65,7 @@ impl Lineage {
                 return Err(unknown("the table", &possible));
             }
         }
+
         Ok(table)
     }
 
@@ -91,6 +94,7 @@ impl Lineage {
             possible
                 .extend(servers.source.charsets.keys().filter(|name| *name != "binary").cloned());
         }
+
         possible
     }
 
@@ -118,6 +122,7 @@ impl Lineage {
                     || !is_same(kept.charset.as_deref(), then.column_charset(idx))
             })
         };
+
         // `leads_elsewhere`: replaying the pieces yields other column names, or another order, than
         // the current ones. `with_same_default` returns `last` if no piece changed the default
         // charset.
@@ -155,8 +160,10 @@ impl Lineage {
         if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
             return keys;
         }
+
         let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
         let of_target = |name: &str| target?.index(name).cloned();
+
         // Undo the pieces, newest first: remove added indexes, restore former names, then restore
         // dropped indexes. Idle clauses are those that IF EXISTS or IF NOT EXISTS made a no-op.
         // Without `last`, `keys` are already those of `then`, and nothing is undone.
@@ -172,6 +179,7 @@ impl Lineage {
                 Body::DropIndex { name, .. } => dropped.extend(of_target(name)),
                 _ => {}
             }
+
             for change in piece.alter_changes() {
                 match change {
                     Change::DropIndex { name, .. } => dropped.extend(of_target(name)),
@@ -182,6 +190,7 @@ impl Lineage {
                     other => undo_key(&mut keys, other),
                 }
             }
+
             for part in keys.iter_mut().flat_map(|key| &mut key.parts) {
                 if let IndexOn::Column(name) = &mut part.on
                     && let Some((old, _)) =
@@ -190,11 +199,13 @@ impl Lineage {
                     *name = old.to_owned();
                 }
             }
+
             // DROP with IF EXISTS may have found no such index, and the target's index of that name
             // may be newer.
             dropped.retain(|old| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(&old.name)));
             keys.extend(dropped);
         }
+
         // DROP COLUMN shrinks or removes indexes without naming them, so those are taken from the
         // target too.
         let is_dropped = |name| {
@@ -206,6 +217,7 @@ impl Lineage {
             keys.retain(|other| !other.name.eq_ignore_ascii_case(&key.name));
             keys.push(key.clone());
         }
+
         // A foreign key always has a supporting index. If none is left, a later index replaced the
         // implicit one.
         for foreign_key in target.iter().flat_map(|it| &it.foreign_keys) {
@@ -220,6 +232,7 @@ impl Lineage {
                 keys.extend(target.iter().flat_map(|it| &it.indexes).find(fits).cloned());
             }
         }
+
         keys.retain(|key| columns(key).all(|name| then.column(name).is_some()));
         keys
     }
@@ -230,6 +243,7 @@ impl Lineage {
         let (ColumnFate::Kept(name), Some(last)) = (self.fate(column), &self.last) else {
             return None;
         };
+
         let (idx, current) = last.column(&name)?;
         let [charset, collation] =
             [last.column_charset(idx), last.column_collation(idx)].map(|it| it.map(str::to_owned));
@@ -273,6 +287,7 @@ fn remove(keys: &mut Vec<Index>, added: &Index) {
         }
         _ => key.name.eq_ignore_ascii_case(&added.name),
     };
+
     if let Some(at) = keys.iter().rposition(is_it) {
         keys.remove(at);
     }
@@ -302,12 +317,15 @@ pub(super) fn only_charset(possible: &BTreeSet<String>) -> Option<&str> {
 /// The error text for a table or column whose former charset is ambiguous.
 pub(super) fn unknown(what: &str, possible: &BTreeSet<String>) -> String {
     const N_NAMES: usize = 5;
+
     let mut names: Vec<&str> = possible.iter().map(String::as_str).collect();
     names.sort_by_key(|name| !["utf8mb4", "latin1"].contains(name));
+
     let others = match names.len() {
         0 => "it is not the target's".to_owned(),
         1..=N_NAMES => format!("it may have been {}", names.join(" or ")),
         _ => format!("it may have been {} or another one", names[..N_NAMES].join(", ")),
     };
+
     format!("the source no longer shows which charset {what} had; {others}")
 }

@@ -37,6 +37,7 @@ impl Lineage {
         let possible: Vec<(usize, &Table)> = judged.collect();
         let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
         let is_alone = possible.iter().filter(|(n_wrong, _)| *n_wrong == fewest).count() == 1;
+
         // A tie is accepted if the current indexes were compared, or if the table is dropped later
         // anyway.
         (is_alone || self.last.is_some() || self.is_dropped).then_some(best)
@@ -54,6 +55,7 @@ impl Lineage {
         let has_foreign_keys =
             [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
                 || self.pieces.iter().any(Piece::adds_foreign_key);
+
         let guess = Table {
             indexes: target.indexes.clone(),
             foreign_keys: target.foreign_keys.clone(),
@@ -78,11 +80,13 @@ impl Lineage {
                 let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
                 effective = alter.without_guards(Some(&table)).unwrap_or(effective);
             }
+
             // If this piece cannot be replayed on the target's indexes, the remaining pieces are
             // still evaluated.
             table = after(table.clone(), piece).unwrap_or(table);
             pieces.extend(effective);
         }
+
         pieces
     }
 
@@ -92,6 +96,7 @@ impl Lineage {
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
         let mut tables: Vec<(usize, Table)> =
             variants.into_iter().map(|table| (0, table)).collect();
+
         // Replay all candidates in step. Each may branch into variants before a piece, and is
         // discarded if the piece fails on it. A DROP INDEX of an index that it lacks counts as one
         // difference.
@@ -111,9 +116,11 @@ impl Lineage {
                         .filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))),
                 );
             }
+
             next.truncate(MAX_VARIANTS);
             tables = next;
         }
+
         let at_end = |table| self.last.as_deref().map_or(0, |current| n_other_keys(table, current));
         tables.iter().map(|(n_wrong, table)| n_wrong + at_end(table)).min()
     }
@@ -136,11 +143,13 @@ fn after(mut table: Table, piece: &Piece) -> Option<Table> {
                 .push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
         }
     }
+
     // `true`: table names are case-sensitive.
     let name = piece.target()?;
     let mut tracker = Tracker::new(true);
     tracker.put(name.clone(), table);
     tracker.apply(piece);
+
     tracker.table(&piece.renamed_to().unwrap_or(name)).cloned()
 }
 
@@ -186,6 +195,7 @@ mod tests {
             "ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)",
             "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1",
         ];
+
         let lineage = Lineage::of(
             &TableName::new("d", "t"),
             Some(&current),
@@ -197,6 +207,7 @@ mod tests {
     #[test]
     fn the_keys_of_today_tell_whether_a_key_was_implicit() {
         const ADD: &str = "ALTER TABLE t ADD UNIQUE (p)";
+
         for (later, current, is_implicit) in [
             ("", Some("UNIQUE p (p)"), Some(true)),
             ("", Some("KEY p (p), UNIQUE p_2 (p)"), Some(false)),
@@ -212,6 +223,7 @@ mod tests {
                 .chain(later.split_terminator("; "))
                 .map(LaterStatement::of_sql)
                 .collect();
+
             let lineage =
                 Lineage::of(&TableName::new("d", "t"), current.map(table).as_ref(), &statements);
             let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);

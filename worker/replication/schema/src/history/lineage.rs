@@ -68,6 +68,7 @@ impl Lineage {
             may_be_created_later: false,
         };
         let mut has_exchanged = false;
+
         // Collect the pieces (single DDL operations) of the table, following its renames. A DROP, a
         // creation or an unparsable statement ends the trace without `last`, because the current
         // definition is then no evidence.
@@ -75,13 +76,16 @@ impl Lineage {
             if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
                 return lineage;
             }
+
             for piece in statement.pieces.as_deref().unwrap_or_default() {
                 let name = &lineage.last_name;
                 let is_own = piece.target().as_ref() == Some(name);
                 if drops(piece) && (is_own || piece.database() == Some(&name.schema)) {
                     return Self { is_dropped: name == table && !has_exchanged, ..lineage };
                 }
+
                 has_exchanged |= exchanges(piece) && changed_tables(piece).contains(name);
+
                 // `makes`: a CREATE or RENAME brings the name into existence, which proves that it
                 // was free unless the statement is guarded. DM adds IF NOT EXISTS to every CREATE
                 // piece, so the statement must be asked.
@@ -93,6 +97,7 @@ impl Lineage {
                 if makes && !statement.is_guarded {
                     return Self { is_created_later: true, ..lineage };
                 }
+
                 lineage.may_be_created_later |= makes && lineage.pieces.is_empty();
                 if is_own
                     && !matches!(
@@ -105,12 +110,14 @@ impl Lineage {
                 }
             }
         }
+
         lineage.last = if lineage.last_name == *table {
             now.cloned().map(Arc::new)
         } else {
             // The lookup attaches the current definition of a renamed table to the last statement.
             later.last().and_then(|statement| statement.renamed_table.clone())
         };
+
         lineage
     }
 
@@ -149,6 +156,7 @@ impl Lineage {
         if !self.changes().any(sets_engine) {
             return last.engine.as_deref().map(ForeignKeyFate::in_engine);
         }
+
         // The engine was changed later, so count keys instead. An InnoDB table with a foreign key
         // cannot change its engine, so if keys are missing that no DROP or IF NOT EXISTS explains,
         // the earlier engine ignored them.
@@ -158,6 +166,7 @@ impl Lineage {
         let may_lack = |piece: &Piece| {
             piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded())
         };
+
         // An inline REFERENCES on a column is not counted, because some servers ignore it.
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);
@@ -167,6 +176,7 @@ impl Lineage {
         if n_current < at_least && !self.pieces.iter().any(may_lack) {
             return Some(ForeignKeyFate::Ignored);
         }
+
         (n_current >= at_most).then_some(ForeignKeyFate::Kept)
     }
 
@@ -194,6 +204,7 @@ impl Lineage {
             .iter()
             .take_while(|piece| !piece.alter_changes().any(sets_default))
             .zip(1..);
+
         before.find_map(|(piece, n)| {
             // `rest` is the lineage after this piece. Its `kept` returns a column's current
             // definition, unless one of the remaining pieces redefines or drops it.
@@ -206,6 +217,7 @@ impl Lineage {
                 last: self.last.clone(),
                 ..*self
             };
+
             piece.alter_changes().find_map(|change| match change {
                 Change::AddColumn { def, if_not_exists: false, .. }
                 | Change::ModifyColumn { def, if_exists: false, .. }
@@ -224,6 +236,7 @@ impl Lineage {
         let mut name = column.name.as_str();
         let mut is_redefined = false;
         let mut is_converted = false;
+
         for piece in &self.pieces {
             let is_it = move |other: &str| other.eq_ignore_ascii_case(name);
             for change in piece.alter_changes() {
@@ -236,8 +249,10 @@ impl Lineage {
                     _ => false,
                 };
             }
+
             name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
         }
+
         // The target may store JSON, UUID and INET columns as strings, but CONVERT TO does not
         // affect them in the source.
         let current =
@@ -264,6 +279,7 @@ impl Lineage {
         for piece in self.pieces.iter().filter(|piece| !piece.keeps_columns()) {
             tracker.apply(piece);
         }
+
         let names = |table: &Table| {
             table.columns.iter().map(|it| it.name.to_lowercase()).collect::<Vec<_>>()
         };
@@ -305,11 +321,13 @@ pub(crate) fn change_of_schema(schema: &str, later: &[LaterStatement]) -> Option
         }
         _ => drops(piece),
     };
+
     let first = later.iter().find(|statement| match &statement.pieces {
         Some(pieces) => {
             pieces.iter().any(|piece| piece.database() == Some(schema) && changes(piece))
         }
         None => has_word(&statement.sql, "DATABASE") || has_word(&statement.sql, "SCHEMA"),
     });
+
     first.map(|statement| super::shorten(&statement.sql))
 }

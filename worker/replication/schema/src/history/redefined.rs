@@ -58,12 +58,14 @@ impl Since {
             if known.lineage.kept(column).is_some() || in_copy.contains_key(&column.name) {
                 continue;
             }
+
             // Wrong values in a column that is dropped later are harmless, unless a filter may skip
             // that DROP (`may_keep_dropped`) or the column identifies rows. `drops_rows` says the
             // same of the whole table.
             let is_dropped = known.lineage.fate(column) == ColumnFate::Dropped
                 && !known.may_keep_dropped
                 && !finds_rows(known.target.unwrap_or(&table), column);
+
             match known.column_then(&table, idx, applied) {
                 Ok(then) => table.columns[idx] = then,
                 Err(_) if known.rows.is_none() => table.columns[idx].charset_guessed = true,
@@ -71,6 +73,7 @@ impl Since {
                 // every byte is valid.
                 Err(Unknown { charsets, .. }) if is_dropped || known.drops_rows() => {
                     let there = known.target.and_then(|target| target.column(&column.name));
+
                     // A different type in the target is taken to be a widened one, with room for
                     // the converted text.
                     let has_room =
@@ -85,6 +88,7 @@ impl Since {
                 Err(Unknown { why, .. }) => return Err(why),
             }
         }
+
         Ok(table)
     }
 
@@ -97,14 +101,17 @@ impl Since {
         else {
             return target;
         };
+
         for column in &mut target.columns {
             if let Some(then) = in_copy.remove(&column.name) {
                 *column = then;
             }
         }
+
         if !pieces.iter().flat_map(Piece::alter_changes).any(sets_default) {
             (target.charset, target.collation) = (now.charset.clone(), now.collation.clone());
         }
+
         target
     }
 
@@ -117,14 +124,17 @@ impl Since {
         else {
             return BTreeMap::new();
         };
+
         // CONVERT TO CHARACTER SET changes columns without naming them, so the marks below would
         // miss it.
         if pieces.iter().any(converts) {
             return BTreeMap::new();
         }
+
         // Mark each column with a COMMENT: MODIFY and CHANGE remove it, whereas RENAME COLUMN keeps
         // it.
         const MARK: &str = "dm's mark of ";
+
         let mut marked = table.clone();
         let mut tracker = Tracker::new(true);
         marked
@@ -132,9 +142,11 @@ impl Since {
             .iter_mut()
             .for_each(|column| column.comment = Some(format!("{MARK}{}", column.name)));
         tracker.put(known.table.clone(), marked);
+
         for piece in pieces {
             tracker.apply(piece);
         }
+
         let kept = |after: &Column| {
             let (_, then) = table.column(after.comment.as_deref()?.strip_prefix(MARK)?)?;
             let Column { data_type, unsigned, charset, collation, .. } =
@@ -144,6 +156,7 @@ impl Since {
                 Column { data_type, unsigned, charset, collation, ..then.clone() },
             ))
         };
+
         tracker
             .table(known.table)
             .iter()
@@ -165,6 +178,7 @@ impl TableFacts<'_> {
         if !needs_sign && !is_string(column) {
             return Ok(column.clone());
         }
+
         // The table map has lengths in bytes. Once the charset is known, convert them to
         // characters.
         let with_charset = |data_type: &DataType, charset: &str, collation: Option<&str>| {
@@ -181,12 +195,15 @@ impl TableFacts<'_> {
                 ) => DataType::Char { n_chars: u32::from(max_bytes) / u32::from(width) },
                 _ => data_type.clone(),
             };
+
             let charset = Some(charset.to_owned());
             let collation = collation.map(str::to_owned);
             Column { data_type, charset, collation, ..column.clone() }
         };
+
         let without_charset =
             |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };
+
         // A collation in the table map decides without the target.
         let logged_collation = self.logged_collation(idx);
         match (logged_collation, logged.and_then(text_type)) {
@@ -203,6 +220,7 @@ impl TableFacts<'_> {
             }
             (None, _) | (_, None) => {}
         }
+
         // Otherwise use the target's column (`there`), unless it may already include the
         // redefinition.
         let fails = |why: String| Err(Unknown { why, charsets: BTreeSet::new() });
@@ -211,10 +229,12 @@ impl TableFacts<'_> {
                 "column `{name}` was changed later, and the target has no such table"
             ));
         };
+
         // If the target lacks the column, its values are not written and their decoding does not
         // matter.
         let Some((at, there)) = target.column(name) else { return Ok(column.clone()) };
         let charset = target.column_charset(at);
+
         // A binary column in the target stores the bytes unchanged, so their charset does not
         // matter.
         let is_bytes = !needs_sign
@@ -222,6 +242,7 @@ impl TableFacts<'_> {
             && !there.data_type.has_charset()
             && !is_address(&there.data_type)
             && !applied.iter().any(Piece::may_change_charsets);
+
         let may_be_newer =
             applied.iter().flat_map(Piece::alter_changes).any(|change| replaces(change, name))
                 || (there.data_type.has_charset()
@@ -234,6 +255,7 @@ impl TableFacts<'_> {
                  the target's column may be from after a later statement"
             ));
         }
+
         if needs_sign && there.data_type == column.data_type {
             return Ok(Column {
                 unsigned: there.unsigned,
@@ -241,11 +263,13 @@ impl TableFacts<'_> {
                 ..column.clone()
             });
         }
+
         // The target's column has a different type, so it is no evidence about signedness or
         // charset.
         if needs_sign || !is_string(there) {
             return Ok(column.clone());
         }
+
         // The source's type, if the target uses a substitute for it, such as CHAR(36) for UUID.
         let behind = logged.and_then(|logged| type_behind(&there.data_type, logged, self.servers));
         let Some(charset) = charset else {
@@ -255,19 +279,23 @@ impl TableFacts<'_> {
                 without_charset(behind.unwrap_or_else(|| there.data_type.clone()))
             });
         };
+
         let data_type = match &behind {
             Some(address) if is_address(address) => return Ok(without_charset(address.clone())),
             _ if column.data_type.has_charset() => &column.data_type,
             _ => behind.as_ref().unwrap_or(&there.data_type),
         };
+
         if logged_collation == Some("binary") {
             return Ok(without_charset(data_type.as_binary()));
         }
+
         // Without a table map, a CHAR(36) in the target may stand for either a string or MariaDB's
         // UUID; likewise for the substitutes of INET4 and INET6.
         if logged.is_none() && address_behind(&there.data_type, self.servers).is_some() {
             return fails(format!("column `{name}` may have been a UUID or an address"));
         }
+
         // List the source charsets that can explain the target's, and keep those that match the
         // logged byte length. One charset must be able to decode all that remain.
         let collation = target.column_collation(at);
@@ -275,6 +303,7 @@ impl TableFacts<'_> {
         if let Some(width) = logged.and_then(|logged| width(&there.data_type, logged)) {
             possible.retain(|charset| max_bytes_per_char(charset) == Some(width));
         }
+
         match only_charset(&possible) {
             Some(only) if only == standard_name(charset) => {
                 Ok(with_charset(data_type, only, collation))
@@ -338,6 +367,7 @@ fn width(there: &DataType, logged: ColumnType) -> Option<u8> {
 /// integers.
 fn is_string(column: &Column) -> bool {
     use DataType::{Binary, Blob, Inet4, Inet6, LongBlob, MediumBlob, TinyBlob, Uuid, VarBinary};
+
     (column.data_type.has_charset() && !has_members(column))
         || matches!(
             column.data_type,

@@ -37,6 +37,7 @@ impl StatementIndex {
                 }
                 None => self.general.push(self.statements.len()),
             }
+
             self.statements.push(statement);
         }
     }
@@ -54,6 +55,7 @@ impl StatementIndex {
         let first = self.statements.len() - self.after(from).len();
         let general = &self.general[self.general.partition_point(|idx| *idx < first)..];
         let mut related = BTreeSet::from([lower(table)]);
+
         for idx in general {
             let Some(pieces) = &self.statements[*idx].pieces else {
                 return self.after(from).to_vec();
@@ -63,6 +65,7 @@ impl StatementIndex {
                 related.extend(in_schema(&self.local, &schema).map(|(name, _)| name.clone()));
             }
         }
+
         let local = related.iter().filter_map(|name| self.local.get(name)).flatten();
         let selected: BTreeSet<usize> = local.chain(general).copied().collect();
         selected.range(first..).map(|idx| self.statements[*idx].clone()).collect()
@@ -73,11 +76,13 @@ impl StatementIndex {
 /// foreign keys of child tables, and dropping a key reveals a former child.
 pub fn only_table(piece: &Piece) -> Option<TableName> {
     use StatementKind::{AlterTable, CreateIndex, DropIndex, TruncateTable};
+
     let is_local = matches!(piece.kind(), AlterTable | CreateIndex | DropIndex | TruncateTable)
         && piece.is_modelled()
         && piece.tables().count() == 1
         && piece.renamed_columns().next().is_none()
         && !may_drop_key(piece);
+
     piece.target().filter(|_| is_local)
 }
 
@@ -104,11 +109,13 @@ mod tests {
             ("ALTER TABLE gone.parent ADD w INT", true),
             ("DROP DATABASE gone", true),
         ];
+
         let mut index = StatementIndex::default();
         let at = |offset| BinlogPosition::new("binlog.000001", offset);
         for ((sql, _), offset) in script.iter().zip(10..) {
             index.append(vec![LaterStatement { end: at(offset), ..LaterStatement::of_sql(sql) }]);
         }
+
         let found = index.about(&TableName::new("d", "t"), &at(10));
         let expected: Vec<&str> =
             script.iter().filter(|(_, is_kept)| *is_kept).map(|(sql, _)| *sql).collect();

@@ -27,6 +27,7 @@ pub(super) fn type_behind(
     servers: &Servers,
 ) -> Option<DataType> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Varchar};
+
     match (there, logged) {
         (DataType::LongText, ColumnType::Json { .. }) => Some(DataType::Json),
         (DataType::LongBlob, ColumnType::Geometry { .. }) => {
@@ -80,6 +81,7 @@ impl TableFacts<'_> {
     /// must have explicit charsets.
     pub(super) fn may_be_copy(&self, target: &Table, there: &Column, own: &Column) -> bool {
         let Servers { source, target: server } = self.servers;
+
         // Servers and DDL translation may change the nullability of these columns implicitly.
         let is_implicit = own.generated.is_some()
             || own.auto_increment
@@ -87,6 +89,7 @@ impl TableFacts<'_> {
         let comment = |it: &Column| {
             Some(it.comment.clone().unwrap_or_default()).filter(|text| is_plain(text, " .,:-()"))
         };
+
         self.may_have_type(there, own)
             && (there.unsigned || there.zerofill) == (own.unsigned || own.zerofill)
             && (there.nullable == own.nullable || is_implicit)
@@ -103,6 +106,7 @@ impl TableFacts<'_> {
         let is_recoded = !is_same(there.charset.as_deref(), own.charset.as_deref())
             || (self.servers.target.product == Product::TiDb
                 && own.charset.as_deref().is_some_and(|charset| !charset.starts_with("utf8")));
+
         match (&there.data_type, &own.data_type) {
             (a, b) if a == b => true,
             (DataType::Enum { members }, DataType::Enum { members: own })
@@ -138,13 +142,16 @@ impl TableFacts<'_> {
         let Some((name, own_name)) = collation(server, there).zip(collation(source, own)) else {
             return true;
         };
+
         // TiDB changes a charset only to utf8mb4, so `latin1_bin` may have become `utf8mb4_bin`.
         let rules = own_name.split_once('_').filter(|_| server.product == Product::TiDb);
         let changed = rules.map(|(_, rules)| format!("utf8mb4_{rules}"));
+
         // Whether `there` has the collation `it`, the nearest one that the target supports, or a
         // binary collation of that one's charset.
         let leads_there = |it: &String| {
             let nearest = server.nearest_collation(it);
+
             // Keys, and ENUM or SET members that would compare as equal, may need a binary
             // collation.
             let needs_binary = nearest.as_ref() != Some(it) || has_members(own);
@@ -152,15 +159,18 @@ impl TableFacts<'_> {
                 .as_deref()
                 .and_then(of_collation)
                 .filter(|_| needs_binary && name.ends_with("_bin"));
+
             *it == name
                 || nearest.as_ref() == Some(&name)
                 || binary.is_some_and(|it| of_collation(&name) == Some(it))
         };
+
         // A dump may name only the charset. Then each server takes its own default.
         let is_unnamed = of_collation(&own_name).is_some_and(|charset| {
             (source.charsets.get(charset), server.charsets.get(charset))
                 == (Some(&own_name), Some(&name))
         }) && !is_same(target.collation.as_deref(), Some(&own_name));
+
         is_unnamed || leads_there(&own_name) || changed.as_ref().is_some_and(leads_there)
     }
 
@@ -173,6 +183,7 @@ impl TableFacts<'_> {
             collation: table.collation.clone(),
             ..own.clone()
         };
+
         // Build (target, source) pairs of what no later DDL changes. The table defaults are wrapped
         // in columns, so that the same comparison applies to them.
         let default =
@@ -182,6 +193,7 @@ impl TableFacts<'_> {
         };
         let mut untouched = (0..target.columns.len()).filter_map(kept).chain(default);
         let server = &self.servers.target;
+
         untouched.any(|(other, own)| {
             collation(server, &other) == collation(server, there)
                 && !self.may_have_collation(target, &other, &own)

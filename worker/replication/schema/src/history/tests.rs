@@ -21,6 +21,7 @@ fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog:
     let types: Vec<u8> = columns.iter().map(|(number, _)| *number).collect();
     let metadata: Vec<u8> =
         columns.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
+
     let mut raw = b"\x1d\0\0\0\0\0\x01\0\x01d\0\x01t\0".to_vec();
     raw.push(types.len() as u8);
     raw.extend(types);
@@ -28,6 +29,7 @@ fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog:
     raw.extend(metadata);
     raw.push(0);
     raw.extend(optional_metadata);
+
     let event_size = (Header::BYTES + raw.len()) as u32;
     let header = Header {
         timestamp: 1,
@@ -37,10 +39,12 @@ fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog:
         log_pos: 99,
         flags: 0,
     };
+
     let raw = [&header.to_bytes()[..], &raw].concat();
     let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else {
         panic!()
     };
+
     Tables::new().learn(&map).unwrap()
 }
 
@@ -70,6 +74,7 @@ fn servers(target: Product) -> Servers {
             .collect();
         Capabilities { charsets, collations: names.collect(), ..Capabilities::new(product) }
     };
+
     let n_all = COLLATIONS.len();
     Servers {
         source: server(Product::MariaDb, n_all),
@@ -110,6 +115,7 @@ fn read(
         collations: &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into(),
         may_keep_dropped: false,
     };
+
     let found = since(changes).table_def(known)?;
     Ok(found.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>().join(" "))
 }
@@ -125,6 +131,7 @@ fn only_what_changes_the_columns_of_the_table_counts() {
     ] {
         assert!(matches!(since(&[sql]), Since::Changed(..)), "{sql}");
     }
+
     for sql in [
         "ALTER TABLE u MODIFY a INT AFTER b",
         "ALTER TABLE t ADD INDEX (a), COMMENT 'x'",
@@ -137,6 +144,7 @@ fn only_what_changes_the_columns_of_the_table_counts() {
     ] {
         assert!(matches!(since(&[sql]), Since::Unchanged), "{sql}");
     }
+
     assert!(matches!(since(&["what is `T` about"]), Since::Unclear(_)));
 }
 
@@ -145,8 +153,10 @@ fn the_target_has_the_older_definition_if_the_changes_lead_from_it_to_the_newer_
     let swap = ["ALTER TABLE t MODIFY a INT AFTER b"];
     let ints = map(&[INT, INT]);
     assert_eq!(read(&swap, &ints, "b INT, a INT", Some("a INT, b INT")).as_deref(), Ok("a b"));
+
     // It may be the newer one.
     assert!(read(&swap, &ints, "b INT, a INT", Some("b INT, a INT")).is_err());
+
     // Something else happened, too.
     assert!(read(&swap, &ints, "b INT, x INT", Some("a INT, b INT")).is_err());
     let member = ["ALTER TABLE t MODIFY e ENUM('new', 'old')"];
@@ -172,6 +182,7 @@ fn utf8_and_utf8mb3_are_one_charset() {
 fn ddl_that_changed_nothing_stops_nobody_where_the_table_map_tells() {
     let all = ["id INT, v VARCHAR(20), w BIGINT"; 2];
     let three = map(&[INT, VARCHAR_80_BYTES, BIGINT]);
+
     // The collation of `v`, as MySQL 8.0 logs it.
     let with_collation = map_with(&[INT, VARCHAR_80_BYTES, BIGINT], &[3, 1, 45]);
     for (sql, keeps_charset) in [
@@ -190,6 +201,7 @@ fn ddl_that_changed_nothing_stops_nobody_where_the_table_map_tells() {
         );
         assert_eq!(read(&[sql], &three, all[0], Some(all[1])).is_ok(), keeps_charset, "{sql}");
     }
+
     // It may have been latin1: 80 characters.
     let sql = "ALTER TABLE t MODIFY v VARCHAR(80) CHARACTER SET utf8mb4";
     assert!(read(&[sql], &three, "id INT, v VARCHAR(80), w BIGINT", None).is_err());
@@ -205,8 +217,10 @@ fn new_columns_and_names_are_undone() {
     ];
     assert_eq!(read(&changes, &two, now, None).as_deref(), Ok("id v"));
     assert_eq!(read(&changes, &two, now, Some(now)).as_deref(), Ok("id v"));
+
     // Which column was dropped, and where it stood, nobody knows.
     assert!(read(&["ALTER TABLE t DROP c, ADD d INT"], &two, "id INT, d INT", None).is_err());
+
     // It may have had other members.
     let member = map(&[ENUM]);
     let changes = ["ALTER TABLE t MODIFY e ENUM('new', 'old'), ADD c INT"];
@@ -276,6 +290,7 @@ fn find_in(
     let is_dropped = changes.contains("DROP TABLE");
     let now = Some(&last).filter(|_| is_dropped || FinalName::of(&name, &later).name == name);
     later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
+
     let lineage = &Lineage::of(&name, now, &later);
     let rows = map.map(|map| (map, Flavor::MariaDb));
     let servers = &servers(to);
@@ -290,6 +305,7 @@ fn find_in(
         collations,
         may_keep_dropped,
     };
+
     Since::of(&name, &later).table_def_with_keys(known)
 }
 
@@ -304,6 +320,7 @@ fn then(
     let Some(found) = find(changes, map, [last, target], Product::TiDb)? else {
         return Ok("none".to_owned());
     };
+
     let mark = |idx: usize| if found.columns[idx].charset_guessed { "?" } else { "" };
     let column = |idx: usize| {
         format!(
@@ -313,8 +330,10 @@ fn then(
             mark(idx)
         )
     };
+
     let keys = found.indexes.iter().map(|key| format!("key:{}", key.name));
     let default = found.default_charset().map(str::to_owned);
+
     Ok((0..found.columns.len())
         .map(column)
         .chain(keys)
@@ -344,6 +363,7 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
             "{changes}"
         );
     }
+
     for (changes, last) in [
         ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
         (
@@ -367,6 +387,7 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
     let mut types = Vec::new();
     let mut collations = Vec::new();
     let mut signs = Vec::new();
+
     for (idx, column) in table.columns.iter().enumerate() {
         let width = table
             .column_charset(idx)
@@ -387,11 +408,13 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
             DataType::LongText | DataType::LongBlob => (0xfc, vec![4]),
             other => panic!("{other:?}"),
         };
+
         types.push(logged);
         if column.data_type == DataType::Int {
             signs.push(column.unsigned);
             continue;
         }
+
         let is_it = |name: &str| match (table.column_collation(idx), table.column_charset(idx)) {
             (Some(collation), _) => name == collation,
             (None, charset) => name.starts_with(charset.unwrap_or("binary")),
@@ -402,6 +425,7 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
             0,
         ]);
     }
+
     let mut metadata = Vec::new();
     if has_metadata && !signs.is_empty() {
         metadata.extend([
@@ -410,9 +434,11 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
             signs.iter().zip(0..).map(|(unsigned, n)| u8::from(*unsigned) << (7 - n)).sum(),
         ]);
     }
+
     if has_metadata && !collations.is_empty() {
         metadata.extend([3, collations.len() as u8].into_iter().chain(collations));
     }
+
     map_with(
         &types.iter().map(|(number, bytes)| (*number, &bytes[..])).collect::<Vec<_>>(),
         &metadata,
@@ -436,9 +462,11 @@ fn changed(table: &Table, changes: &str) -> Table {
     let name = TableName::new("d", "t");
     let mut tracker = Tracker::new(true);
     tracker.put(name.clone(), table.clone());
+
     for piece in foreign_keys::pieces(&later(&changes.split("; ").collect::<Vec<_>>())) {
         tracker.apply(piece);
     }
+
     tracker.table(&name).unwrap().clone()
 }
 
@@ -461,6 +489,7 @@ fn definitions() -> Vec<String> {
     let texts = collations.flat_map(|it| {
         ["VARCHAR(15)", "TINYTEXT", "TEXT"].map(|text| format!("{text} COLLATE {it}"))
     });
+
     let others = [
         "VARCHAR(20000) CHARSET latin1",
         "TEXT",
@@ -471,6 +500,7 @@ fn definitions() -> Vec<String> {
         "POINT",
         "BINARY(16)",
     ];
+
     texts
         .chain(others.into_iter().chain(["LONGBLOB", "INT", "INT UNSIGNED"]).map(str::to_owned))
         .collect()
@@ -486,6 +516,7 @@ fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
         let then = table(&format!("(a {old}, b {old}) COLLATE utf8mb4_general_ci"));
         let older = translated(&then, to);
         let maps = [false, true].map(|it| map_of(&then, it));
+
         let redefine =
             |new: String| [format!("MODIFY a {new}"), format!("CHANGE a a {new} AFTER b")];
         let clauses = definitions().into_iter().flat_map(redefine);
@@ -495,12 +526,14 @@ fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
             let change = format!("ALTER TABLE t {clause}");
             let now = changed(&then, &change);
             let newer = translated(&now, to);
+
             for (has_metadata, map) in [false, true].into_iter().zip(&maps) {
                 let case = format!("{old}, then {clause}, in {to}, with metadata: {has_metadata}");
                 let read = |target: &Table| {
                     find_in(&change, Some(map), [now.clone(), target.clone()], to, false)
                         .map(|it| meaning(&it.unwrap()))
                 };
+
                 match read(&older) {
                     Ok(found) => assert_eq!(found, meaning(&then), "{case}"),
                     Err(why) => {
@@ -513,6 +546,7 @@ fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
                         assert!(is_unlogged && (is_substitute || may_be_newer), "{case}: {why}");
                     }
                 }
+
                 // Bytes that stay bytes arrive whatever they mean.
                 let keeps_bytes = !clause.contains("AFTER")
                     && (clause.contains("BLOB") || clause.contains("BINARY"));
@@ -547,12 +581,14 @@ fn any_sure_difference_shows_that_the_target_is_older() {
             let map = map_of(&then, false);
             let found =
                 find_in(&change, Some(&map), [now.clone(), translated(&then, to)], to, false);
+
             let found =
                 found.unwrap_or_else(|why| panic!("{old} becomes {new} in {to}: {why}")).unwrap();
             assert_eq!(
                 (meaning(&found), found.column_collation(0)),
                 (meaning(&then), then.column_collation(0))
             );
+
             assert!(
                 find_in(&change, Some(&map), [now.clone(), translated(&now, to)], to, false)
                     .is_err(),
@@ -624,9 +660,11 @@ fn a_dropped_column_needs_its_charset_only_if_the_target_may_keep_it() {
                     Product::TiDb,
                     may_keep,
                 );
+
                 found.map(|it| meaning(&it.unwrap()))
             };
             let found = read(false, false).unwrap();
+
             // The target would refuse these bytes as UTF-8.
             assert!(
                 !old.contains("TEXT COLLATE utf16") || found[1].contains("latin1"),
@@ -661,6 +699,7 @@ fn a_collation_that_is_no_substitute_tells_the_charset() {
     };
     let text = map(&[(0xfc, &[2])]);
     assert_eq!(with(Some(&text), "utf8mb4_0900_ai_ci").as_deref(), Ok("v:utf8mb4 utf8mb4"));
+
     let error = with(Some(&text), "utf8mb4_general_ci").unwrap_err();
     assert!(error.contains("may have been latin1, utf8mb4, "), "{error}");
     assert_eq!(with(None, "utf8mb4_general_ci").as_deref(), Ok("v:utf8mb4? utf8mb4"));
@@ -671,6 +710,7 @@ fn a_guess_is_stored_and_fits_no_rows() {
     let tables = ["(v LONGTEXT) CHARSET utf8mb4", "(v VARCHAR(20)) CHARSET utf8mb4"];
     let guess =
         find("ALTER TABLE t MODIFY v LONGTEXT", None, tables, Product::TiDb).unwrap().unwrap();
+
     let stored = parse_create(&guess.to_create_sql(&TableName::new("d", "t")), SqlMode::default())
         .unwrap()
         .2;
@@ -712,6 +752,7 @@ fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
              DROP TABLE old"
         )
     };
+
     let map = map(&[VARCHAR_80_BYTES]);
     let target = "(v VARCHAR(20)) CHARSET utf8mb4";
     let last = "(v VARCHAR(20) CHARSET utf16, n INT) CHARSET latin1";
@@ -719,6 +760,7 @@ fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
         then(&changes("ADD n INT"), Some(&map), last, target).as_deref(),
         Ok("v:utf16 latin1")
     );
+
     let last = "(v VARCHAR(30)) CHARSET utf8mb4";
     assert!(
         then(&changes("MODIFY v VARCHAR(30)"), Some(&map), last, target)
@@ -761,6 +803,7 @@ fn a_definition_is_found_without_rows() {
 #[test]
 fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
     use dm_ddl::table::Checks;
+
     let name = TableName::new("d", "t");
     let ignore = "ALTER IGNORE TABLE t MODIFY a TINYINT";
     for (changes, now, checks) in [
@@ -773,6 +816,7 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
         let later = later(changes);
         let lineage = &Lineage::of(&name, Some(&now), &later);
         let servers = &servers(Product::TiDb);
+
         let collations = &BTreeMap::new();
         let now = Some(&now);
         let target = Some(&target);
@@ -786,6 +830,7 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
             collations,
             may_keep_dropped: false,
         };
+
         assert_eq!(
             Since::of(&name, &later).table_def(known).unwrap().checks,
             checks,

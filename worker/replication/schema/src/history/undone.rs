@@ -23,12 +23,14 @@ impl Since {
     /// contradicts the table map or does not replay to the current definition.
     pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
+
         // Give up if later DDL defines a column that inherits a default charset that the source no
         // longer shows.
         let mut table = known.now.filter(|_| !known.needs_older_default())?.clone();
         for piece in pieces.iter().rev() {
             undo(&mut table, piece, known)?;
         }
+
         // Undoing leaves a modified integer column with its new type, so take its former width from
         // the table map.
         for (column, logged) in table.columns.iter_mut().zip(known.logged_columns()) {
@@ -37,6 +39,7 @@ impl Since {
                 column.data_type = of_width(*width)?;
             }
         }
+
         // `Evidence::Older`: replaying the pieces on `table` produces the current definition.
         let is_right = known.fits(&table) && self.evaluate(&table, known) == Evidence::Older;
         is_right.then_some(table)
@@ -51,8 +54,10 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     if piece.target().as_ref() != Some(known.table) {
         return None;
     }
+
     let mut added: Vec<&str> = Vec::new();
     let mut renamed: Vec<(&str, &str)> = Vec::new();
+
     // A clause with IF EXISTS or IF NOT EXISTS may have done nothing, so such a column change
     // cannot be undone. Nor can a MODIFY with FIRST or AFTER, which does not say where the column
     // was.
@@ -87,13 +92,16 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             _ => return None,
         }
     }
+
     let is_added = |name: &str| added.iter().any(|new| new.eq_ignore_ascii_case(name));
     table.columns.retain(|column| !is_added(&column.name));
+
     let before = |name: &mut String| {
         if let Some((old, _)) = renamed.iter().find(|(_, new)| new.eq_ignore_ascii_case(name)) {
             *name = (*old).to_owned();
         }
     };
+
     table.columns.iter_mut().for_each(|column| before(&mut column.name));
     table.indexes.retain_mut(|index| {
         index.parts.iter_mut().all(|part| match &mut part.on {
@@ -105,6 +113,7 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             IndexOn::Expression(_) => true,
         })
     });
+
     Some(())
 }
 
@@ -118,6 +127,7 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
 /// as `column`.
 fn is_determined(column: &Column, known: TableFacts<'_>) -> bool {
     let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
+
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,

@@ -37,11 +37,13 @@ impl SwapTableDefs {
         let after = self.after.as_ref().ok_or(SwapProblem::ChangedAgain)?;
         let clauses =
             before.or(self.target.as_ref()).ok_or(SwapProblem::NoOriginal)?.clauses_to(after)?;
+
         // A swap without a schema change may have served to replace the rows, which the target has
         // not received.
         if clauses.is_empty() {
             return Err(SwapProblem::NoChange);
         }
+
         // A comparison with the target allows only ADD clauses, because the target may differ on
         // purpose. They must also run as one statement: after a crash between two, the next owner
         // would derive fewer clauses and skip the wrong ones.
@@ -50,6 +52,7 @@ impl SwapTableDefs {
         if before.is_none() && !is_safe {
             return Err(SwapProblem::Unsure { clauses: clauses.join(", ") });
         }
+
         alter(real, &with_explicit_keys(before, after, clauses), context)
     }
 }
@@ -66,12 +69,14 @@ pub(super) fn with_explicit_keys(
     let stays = |key: &&Index| {
         ghost.index(&key.name).is_some_and(|it| print::index(it) == print::index(key))
     };
+
     let again = |key: &Index| {
         [
             format!("DROP INDEX {}", quote_identifier(&key.name)),
             format!("ADD {}", print::index(key)),
         ]
     };
+
     keys.filter(stays).flat_map(again).chain(clauses).collect()
 }
 
@@ -103,5 +108,6 @@ pub(super) fn parse(
     {
         return Err(SwapProblem::OtherMode { sql: sql.to_owned() });
     }
+
     Ok(dm_ddl::pieces(sql, swap, "")?)
 }

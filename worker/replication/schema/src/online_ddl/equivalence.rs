@@ -54,6 +54,7 @@ pub(super) fn check(pieces: &[Piece]) -> Result<(), SwapProblem> {
             )
         })
     };
+
     for piece in pieces {
         let added =
             || changes(piece).flat_map(added_columns).filter(|column| column.generated.is_none());
@@ -66,8 +67,10 @@ pub(super) fn check(pieces: &[Piece]) -> Result<(), SwapProblem> {
         } else {
             continue;
         };
+
         return Err(SwapProblem::OtherValues { why, sql: piece.text().to_owned() });
     }
+
     Ok(())
 }
 

@@ -30,7 +30,9 @@ pub(super) fn pieces(
             saved.push(piece.with_target(real)?);
         }
     }
+
     let [create, first, later @ ..] = saved.as_slice() else { return Err(SwapProblem::NoChange) };
+
     // The ALTERs apply to the real table only if the ghost began as its copy: by
     // `CREATE TABLE _t_gho LIKE t`, or by a full CREATE TABLE with the same columns.
     let mut pieces =
@@ -48,8 +50,10 @@ pub(super) fn pieces(
             },
         };
     pieces.push(first.clone());
+
     // Skip gh-ost's extra ALTER that copies the real table's AUTO_INCREMENT value to the ghost.
     pieces.extend(later.iter().filter(|piece| !only_sets_counter(piece)).cloned());
+
     Ok(pieces)
 }
 
@@ -69,8 +73,10 @@ fn renamed_foreign_keys(
     if names(&ghost) != names(before) {
         return Err(SwapProblem::NoCopy);
     }
+
     let clauses =
         before.clauses_to(&Table { foreign_keys: ghost.foreign_keys.clone(), ..before.clone() })?;
+
     // A full CREATE TABLE also turns the indexes that the server created for foreign keys into
     // explicit ones.
     derived::alter(real, &derived::with_explicit_keys(Some(before), &ghost, clauses), context)
@@ -99,6 +105,7 @@ mod tests {
         tracker.apply(
             &dm_ddl::pieces(&format!("CREATE TABLE t (p INT, {key})"), &context, "d").unwrap()[0],
         );
+
         let statements = [
             format!("CREATE TABLE d._t_new (p INT, KEY p (p), CONSTRAINT _t_ibfk_1 {key})"),
             "ALTER TABLE d._t_new ADD UNIQUE (p)".to_owned(),
@@ -107,6 +114,7 @@ mod tests {
         for piece in pieces(&statements, &real, tracker.table(&real), &context).unwrap() {
             tracker.apply(&piece);
         }
+
         assert_eq!(
             Vec::from_iter(tracker.table(&real).unwrap().indexes.iter().map(|it| &it.name)),
             ["p", "p_2"]

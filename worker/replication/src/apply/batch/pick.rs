@@ -32,6 +32,7 @@ impl Graph {
     /// ready.
     pub fn batch(&mut self, limit: Limit) -> Vec<SequenceNumber> {
         let mut batch = Vec::new();
+
         // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them,
         // it is a *follower*.
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
@@ -41,6 +42,7 @@ impl Graph {
         let grown =
             |n_waiting: usize| (n_waiting / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
         let enough = limit.n_rows.max(grown(self.n_ready_rows()));
+
         // No other applier could take a follower, so under a backlog they fill the batch beyond its
         // share.
         let most = enough.max(grown(self.len()));
@@ -55,30 +57,36 @@ impl Graph {
             else {
                 break;
             };
+
             let is_full = n_rows >= most || n_bytes + transaction_bytes > limit.n_bytes;
             if is_full && !batch.is_empty() {
                 break;
             }
+
             for successor in &node.successors {
                 let Some(next) = self.nodes.get(successor) else { continue };
                 let ahead = n_ahead.entry(*successor).or_default();
                 *ahead += 1;
+
                 if is_led(*ahead, next.n_waiting)
                     && matches!(next.load, TransactionLoad::Rows { .. })
                 {
                     followers.insert(*successor);
                 }
             }
+
             followers.remove(&transaction);
             self.take(transaction);
             n_rows += transaction_rows;
             n_bytes += transaction_bytes;
             batch.push(transaction);
         }
+
         #[cfg(test)]
         if crate::mutants::is(crate::mutants::Mutant::BatchesBackwards) {
             batch.reverse();
         }
+
         batch
     }
 }
@@ -130,14 +138,17 @@ mod tests {
         for transaction in 1..=4 {
             add(&mut graph, transaction, 1, &[9]);
         }
+
         assert_eq!(numbers(graph.batch(LIMIT)), [1, 2, 3]);
         assert!(
             graph.batch(LIMIT).is_empty(),
             "transaction 4 waits until the batch is acknowledged"
         );
+
         for transaction in 1..=3 {
             graph.commit(SequenceNumber(transaction));
         }
+
         graph.validate().unwrap();
         assert_eq!(numbers(graph.batch(LIMIT)), [4]);
     }
@@ -172,8 +183,10 @@ mod tests {
         add(&mut graph, 3, 1, &[1, 2]);
         assert_eq!(numbers(graph.batch(LIMIT)), [1]);
         assert_eq!(numbers(graph.batch(LIMIT)), [2]);
+
         graph.commit(SequenceNumber(1));
         assert!(graph.batch(LIMIT).is_empty());
+
         graph.commit(SequenceNumber(2));
         assert_eq!(numbers(graph.batch(LIMIT)), [3]);
     }
@@ -197,6 +210,7 @@ mod tests {
             vec![1],
             vec![(table, Access::Shared)],
         );
+
         graph.add(
             SequenceNumber(2),
             TransactionLoad::Solo,

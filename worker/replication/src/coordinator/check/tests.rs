@@ -72,6 +72,7 @@ impl Bench {
 #[test]
 fn only_a_difference_leads_to_a_repair() {
     use CheckResult::{Different, Equal, NotInSource};
+
     let end = CheckStep::End(table(), SequenceNumber(1));
     for (results, expected) in [
         (vec![Equal], end.clone()),
@@ -96,6 +97,7 @@ fn every_step_waits_for_the_main_stream() {
             bench.core.compared(&comparison, CheckResult::Different, UnixMillis(bench.now));
         }
     }
+
     assert_eq!(bench.next(), Some(repair()));
 }
 
@@ -118,9 +120,11 @@ fn a_ddl_makes_earlier_results_void() {
 fn a_comparison_that_cannot_succeed_is_left_to_an_operator() {
     let mut bench = Bench::new();
     bench.compare(failed(Retry::Never));
+
     let Some(CheckStep::Suspend(_, state @ TableState::Refused(_))) = bench.next() else {
         panic!("it goes on")
     };
+
     let row =
         TableStream::new(table(), TableProgress::at(ReadPoint::default()), state, UnixMillis(0));
     bench.core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row] });

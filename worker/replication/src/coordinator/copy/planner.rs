@@ -64,11 +64,13 @@ impl<'a> CopyPlanner<'a> {
             .config
             .router
             .route_table(table, self.coordinator.config.source.as_str());
+
         // *Unmarked*: the target is merged, and no column filled by the route identifies this
         // shard's rows.
         let is_unmarked = routed.is_ok_and(|it| {
             it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table)
         });
+
         parents(
             &self.coordinator.config,
             table,
@@ -86,10 +88,12 @@ impl<'a> CopyPlanner<'a> {
         let can_give_up = |table: &TableName| {
             self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy)
         };
+
         // A DROP DATABASE waits for this table, so copying it is pointless.
         if let Some((_, table)) = self.awaited_by_schemas().find(|(_, table)| can_give_up(table)) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
+
         // Neither the lock nor an operator would end the wait of a table that is no longer
         // replicated.
         if let Some(row) = self
@@ -99,6 +103,7 @@ impl<'a> CopyPlanner<'a> {
         {
             return Some(CopyStep::GiveUp(row.table.clone()));
         }
+
         // Copying a schema means skipping its DDLs, so all its detached tables need a copy too.
         if let Some(schema) = self
             .coordinator
@@ -114,25 +119,30 @@ impl<'a> CopyPlanner<'a> {
             };
             let left: Vec<TableName> =
                 self.coordinator.rows().filter(is_left).map(|row| row.table.clone()).collect();
+
             return Some(if left.is_empty() {
                 CopyStep::GiveUp(schema.clone())
             } else {
                 CopyStep::Mark(left)
             });
         }
+
         let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
+
         // A table without a target is no longer replicated.
         if let Some(table) =
             fk_group.iter().find(|table| self.coordinator.target_of(table).is_none())
         {
             return Some(CopyStep::GiveUp(table.clone()));
         }
+
         let is_repair = |table: &&TableName| {
             self.coordinator.rows.get(table).is_some_and(TableStream::is_to_repair)
         };
         let is_asked_for = |table: &TableName| {
             self.coordinator.rows.get(table).is_some_and(|it| it.is_to_copy() && !it.is_to_repair())
         };
+
         // A repair never causes other tables to be copied.
         if let Some(table) =
             fk_group.iter().find(is_repair).filter(|_| !fk_group.iter().any(is_asked_for))
@@ -143,6 +153,7 @@ impl<'a> CopyPlanner<'a> {
                 postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone),
             );
         }
+
         // The whole group must be marked before the copy starts. While it waits for a schema, mark
         // only the tables that hold up that schema's DROP DATABASE.
         let mut others: Vec<TableName> =
@@ -152,6 +163,7 @@ impl<'a> CopyPlanner<'a> {
         } else if others.is_empty() {
             return Some(CopyStep::Start(fk_group));
         }
+
         (!others.is_empty()).then_some(CopyStep::Mark(others))
     }
 
@@ -172,11 +184,13 @@ impl<'a> CopyPlanner<'a> {
             .get(table)
             .and_then(|it| it.table_def.as_deref())
             .is_some_and(Table::has_cascades);
+
         let can_overwrite =
             !has_cascades && !config.filters_rows_of(table) && self.copy_fk_group(table).len() == 1;
         if config.merges.is_sharded && self.is_merged(table) && can_overwrite {
             return TableState::NeedsCopy(format!("its copy has failed: {error}"));
         }
+
         let workaround = error.workaround.replace("`table copy` again", "`table resume`");
         TableState::Refused(Box::new(Report { workaround, ..error.clone() }))
     }
@@ -243,6 +257,7 @@ impl<'a> CopyPlanner<'a> {
                 let number = main.low_watermark;
                 let location = main.location.clone();
                 let start = ReadPoint { number, location, source_uuid: String::new() };
+
                 TableProgress {
                     since: number.next().max(row.progress.since),
                     gtids: None,
@@ -251,6 +266,7 @@ impl<'a> CopyPlanner<'a> {
             }
             None => return None,
         };
+
         Some(TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since))
     }
 
@@ -262,6 +278,7 @@ impl<'a> CopyPlanner<'a> {
         let due = rows
             .map(|row| &row.table)
             .filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
+
         // Tables that wait for a schema come last; the others go by the end of their backoff
         // (`wait.1`).
         let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
@@ -279,11 +296,13 @@ impl<'a> CopyPlanner<'a> {
         let pairs = self.coordinator.rows().filter(binds).flat_map(|row| {
             row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone()))
         });
+
         let partners = FkGroups::new(
             pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)),
         );
         let by_keys = self.coordinator.fk_groups();
         let mut fk_group = BTreeSet::from([table.clone()]);
+
         // Extend the set by partners and by foreign keys in turn, until it stops growing.
         loop {
             let more = by_keys.of(&partners.of(&fk_group));
@@ -293,6 +312,7 @@ impl<'a> CopyPlanner<'a> {
                     .filter(|it| it == table || self.coordinator.target_of(it).is_some())
                     .collect();
             }
+
             fk_group = more;
         }
     }
@@ -312,6 +332,7 @@ impl<'a> CopyPlanner<'a> {
             }
             Some(error) => unrepaired(table, error.to_string()),
         };
+
         Some(row.clone().with_state(state))
     }
 
@@ -324,10 +345,12 @@ impl<'a> CopyPlanner<'a> {
             .map(|(table, _)| table)
             .chain(self.coordinator.rows.keys())
             .filter(|it| !self.is_tool_table(it) && !is_schema(it));
+
         let known = known.cloned().collect();
         let waiting = self.waiting_beside(fk_group);
         let mut order =
             CopyOrder { tables: Vec::new(), waiting, known, n_failures: 0, n_refusals: 0 };
+
         for row in fk_group.iter().filter_map(|table| self.coordinator.rows.get(table)) {
             if row.reason.is_paused {
                 return Err(Error::NotNow(format!(
@@ -336,6 +359,7 @@ impl<'a> CopyPlanner<'a> {
                 ))
                 .into());
             }
+
             let target = self
                 .coordinator
                 .config
@@ -346,6 +370,7 @@ impl<'a> CopyPlanner<'a> {
             order.n_failures = order.n_failures.max(attempts.map_or(0, |it| it.n_failures));
             order.n_refusals =
                 order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
+
             let is_known_to_lock = self.coordinator.versions.contains_key(&target.table);
             order.tables.push(DueTable {
                 row: row.clone(),
@@ -368,6 +393,7 @@ impl<'a> CopyPlanner<'a> {
                 children: self.children_of(&row.table),
             });
         }
+
         Ok(order)
     }
 
@@ -384,9 +410,11 @@ impl<'a> CopyPlanner<'a> {
                     .is_none_or(|attempts| !attempts.needs_operator())
                 && self.schema_before_copy(std::slice::from_ref(&row.table)).is_none()
         };
+
         let tables = self.coordinator.rows().filter(can_begin).map(|row| row.table.clone());
         let (members, others): (Vec<TableName>, Vec<TableName>) =
             tables.partition(|table| fk_group.contains(table));
+
         if members.is_empty() { Vec::new() } else { others }
     }
 
@@ -396,6 +424,7 @@ impl<'a> CopyPlanner<'a> {
             .coordinator
             .existing()
             .flat_map(|(child, it)| it.foreign_keys.iter().map(move |key| (child, key)));
+
         keys.filter(|(child, key)| {
             spelling.of_table(&key.parent(child)) == *parent
                 && self.coordinator.target_of(child).is_some()
@@ -436,6 +465,7 @@ impl<'a> CopyPlanner<'a> {
     /// The rows after `table resume` gives up a copy that was refused before it began.
     pub fn without_refused_copy(&self, table: &TableName) -> Option<Vec<TableStream>> {
         self.coordinator.copies.get(table).filter(|attempts| attempts.needs_operator())?;
+
         let resumed = |member: &TableName| {
             let row = self.coordinator.rows.get(member).filter(|row| {
                 matches!(row.reason.state, TableState::Copy { can_resume: true, .. })
@@ -444,6 +474,7 @@ impl<'a> CopyPlanner<'a> {
             row.reason.is_paused &= member != table;
             Some(row)
         };
+
         self.copy_fk_group(table).iter().map(resumed).collect()
     }
 }

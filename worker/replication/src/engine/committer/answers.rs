@@ -36,10 +36,12 @@ impl Committer {
                     sent.n_rows,
                     self.appliers.n_with_batches(),
                 );
+
                 for transaction in sent.transactions {
                     self.watermark.commit(transaction);
                     self.graph.commit(transaction);
                 }
+
                 self.n_bytes = self.n_bytes.saturating_sub(sent.n_bytes);
                 self.counters.n_rows_committed += sent.n_rows as u64;
             }
@@ -54,6 +56,7 @@ impl Committer {
             )
             | None => return,
         }
+
         self.counters.n_target_transactions += 1;
         self.finish(applier);
     }
@@ -67,6 +70,7 @@ impl Committer {
                     |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
                 let mut report = report;
                 report.message.push_str(&transactions(self.appliers.gtids(applier)));
+
                 RunError::of_report(
                     report,
                     EventSpan { start: at(&batch.start), end: at(&batch.end) },
@@ -94,33 +98,40 @@ impl Committer {
         outcome: DdlOutcome,
     ) -> Result<Option<PieceResult>, RunError> {
         let Some(applier) = self.appliers.applier_of_ddl(transaction) else { return Ok(None) };
+
         if !matches!(
             self.appliers.work(applier),
             Some(ApplierWork::Ddl { piece: its, .. }) if *its == piece
         ) {
             return Ok(None);
         }
+
         let Some(ddl) = self.ddls.get(&transaction) else { return Ok(None) };
+
         if let DdlOutcome::Refused(report) = outcome {
             let altered =
                 ddl.table_defs.iter().filter_map(|it| it.table_def.as_deref().cloned()).collect();
             let error = RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql);
             return Err(RunError { altered, ..error.about(ddl.tables.clone()) });
         }
+
         // `None` if there was no statement, or if the target rejected it and its fallbacks run
         // next.
         let done =
             ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
+
         // Success skips the fallbacks. If they were the last pieces, a command without a statement
         // commits the DDL.
         let next = piece + 1 + done.as_ref().map_or(0, |part| part.n_fallbacks);
         let is_last = piece as usize + 1 >= ddl.pieces.len();
         self.counters.n_target_transactions += 1;
+
         match &done {
             Some(_) => self.counters.n_ddls_executed += 1,
             None => self.counters.n_ddls_skipped += u64::from(ddl.pieces.is_empty()),
         }
         self.finish(applier);
+
         if is_last {
             self.ddls.remove(&transaction);
             self.watermark.commit(transaction);
@@ -128,6 +139,7 @@ impl Committer {
         } else {
             self.start_piece(applier, transaction, next);
         }
+
         Ok(Some(PieceResult { executed: done, is_last }))
     }
 }

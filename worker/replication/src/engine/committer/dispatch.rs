@@ -46,6 +46,7 @@ impl Committer {
         if self.appliers.n_open() == 0 && self.appliers.n_opening() == 0 {
             self.open_applier();
         }
+
         while self.start_ddl(now) || self.start_batch(now) {}
         self.open_applier_if_it_pays(now);
         self.keep_rows_up_to_date(now, idle);
@@ -79,6 +80,7 @@ impl Committer {
             self.fresh_pieces.contains_key(applier)
                 || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
         };
+
         // Definitions that appliers are writing now. Those of a slow piece were queued again, and
         // do not count here.
         let sent = self
@@ -86,6 +88,7 @@ impl Committer {
             .sent()
             .filter(|(applier, _)| is_soon_done(applier))
             .map(|(_, table_def)| table_def);
+
         // Definitions under the number of an uncommitted DDL are its result, not its input, and are
         // not waited for.
         self.graph.has_ready_solo()
@@ -108,6 +111,7 @@ impl Committer {
         }
         let Some(applier) = self.appliers.free() else { return false };
         let Some(transaction) = self.graph.take_solo() else { return false };
+
         self.clock.progress_at = Some(now);
         self.start_piece(applier, transaction, 0);
         true
@@ -122,14 +126,17 @@ impl Committer {
         let transactions = if is_last { vec![(transaction, ddl.gtid.clone())] } else { Vec::new() };
         let work = ApplierWork::Ddl { transaction, piece };
         let done = self.appliers.start(applier, work, transactions, ddl.src_ts, &self.watermark);
+
         let mut table_defs = std::mem::take(&mut self.unsaved);
         self.fresh_pieces.insert(applier, (self.clock.dispatch_at, table_defs.clone()));
         if is_last {
             table_defs.extend(ddl.table_defs.iter().cloned());
         }
+
         // The same commit deletes the saved definitions that no restart from this watermark needs.
         let obsolete = self.take_obsolete(done.low_watermark);
         self.stored.send(applier, &table_defs);
+
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let warnings = if piece == 0 { ddl.warnings.clone() } else { Vec::new() };
         let command = match ddl.pieces.get(piece as usize) {
@@ -171,6 +178,7 @@ impl Committer {
                 obsolete,
             })),
         };
+
         self.commands.push_back(command);
     }
 
@@ -187,11 +195,13 @@ impl Committer {
         if self.graph.n_ready_rows() < worth || self.n_free_slots() == 0 {
             return false;
         }
+
         let limit = Limit { n_rows: limits.batch_rows.max(1), n_bytes: limits.batch_bytes };
         let numbers = self.graph.batch(limit);
         if numbers.is_empty() {
             return false;
         }
+
         self.clock.progress_at = Some(now);
         self.send_batch(applier, numbers);
         true
@@ -204,10 +214,12 @@ impl Committer {
             transactions
                 .extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
         }
+
         let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last())
         else {
             return;
         };
+
         let start = first.start.clone();
         let end = last.end.clone();
         let src_ts = last.src_ts;
@@ -215,6 +227,7 @@ impl Committer {
             .iter_mut()
             .map(|(number, transaction)| (*number, transaction.gtid.take()))
             .collect();
+
         let id = self.appliers.batch();
         let batch = SentBatch {
             batch: id,
@@ -224,23 +237,28 @@ impl Committer {
             start: start.clone(),
             end: end.clone(),
         };
+
         let n_rows = batch.n_rows;
         let n_bytes = batch.n_bytes;
         let is_full = n_rows >= self.config.limits.batch_rows
             || n_bytes >= self.config.limits.batch_bytes / 2;
+
         // A raised limit has no effect until its appliers have connected.
         if is_full && self.appliers.n_opening() == 0 {
             self.concurrency.on_sent(self.clock.dispatch_at, applier);
         }
+
         let progress =
             self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
+
         // Metadata that commits with the rows: events of prepared XA transactions to store or
         // delete (`xa`), events of committed ones that lagging tables will need (`archived`), and
         // tables whose replication is `suspended`.
         let mut xa = Vec::new();
         let mut archived = Vec::new();
         let mut suspended = Vec::new();
+
         // Row events have the values of ignored columns. If they are not stored, a reader finds
         // them in the binlog.
         let stores_events = self.config.ignored_columns.is_empty();
@@ -250,6 +268,7 @@ impl Committer {
                 self.unsaved.extend(metadata.table_defs);
                 suspended.extend(metadata.suspended);
             }
+
             if let Some(stored) = transaction
                 .xa
                 .filter(|it| stores_events || matches!(it, StoredEvents::Delete { .. }))
@@ -258,10 +277,13 @@ impl Committer {
                 // stored.
                 crate::source::xa::follow(&mut xa, stored);
             }
+
             if transaction.changes.is_empty() {
                 continue;
             }
+
             let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
+
             // If the target checks foreign keys (`parent_keys`), its cascades change rows that no
             // conflict key covers. So each change gets its own statement, in source order.
             let mode = if self.config.parent_keys {
@@ -269,14 +291,17 @@ impl Committer {
             } else {
                 mode
             };
+
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
                 Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
             }
         }
+
         let table_defs = std::mem::take(&mut self.unsaved);
         self.stored.send(applier, &table_defs);
         self.suspending.insert(applier, suspended.clone());
+
         let batch = Batch {
             id,
             progress,
@@ -311,11 +336,13 @@ impl Committer {
         if self.appliers.free().is_some() {
             return;
         }
+
         let n_waiting = self.graph.n_ready_rows();
         let is_kept_waiting =
             n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
         let n_batches =
             (n_waiting / self.config.limits.batch_rows.max(1)).max(is_kept_waiting.into());
+
         let has_other_work = self.may_start_ddl() || self.has_table_defs_beside_slow_piece();
         let n_wanted = n_batches.min(self.n_free_slots()).max(has_other_work.into());
         for _ in self.appliers.n_opening()..n_wanted {
@@ -340,6 +367,7 @@ impl Committer {
             && !self.has_only_echoes(age_ms))
             || self.has_table_defs_beside_slow_piece()
             || (!self.unsaved.is_empty() && self.steps_wait_for_table_defs());
+
         if !is_wanted && !is_due && self.appliers.has_row() {
             return;
         }
@@ -347,6 +375,7 @@ impl Committer {
             return;
         }
         let Some(applier) = self.appliers.free() else { return };
+
         let batch = self.appliers.batch();
         let progress = self.appliers.start(
             applier,
@@ -357,6 +386,7 @@ impl Committer {
         );
         let table_defs = std::mem::take(&mut self.unsaved);
         let obsolete = self.take_obsolete(progress.low_watermark);
+
         self.stored.send(applier, &table_defs);
         self.clock.progress_at = Some(now);
         self.commands.push_back(Command::IdleProgress {

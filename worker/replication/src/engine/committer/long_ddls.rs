@@ -44,10 +44,12 @@ impl Committer {
     ) -> Vec<LongDdl> {
         let running = appliers.iter().filter_map(|applier| self.running_ddl(*applier));
         let all: Vec<_> = running.map(|(number, ddl)| (number, ddl, self.behind(number))).collect();
+
         // While rows are being written, their commit may end the wait as well.
         let is_stuck =
             matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
                 && self.appliers.n_with_batches() == 0;
+
         // A DDL explains the stall if rows queue behind it, or if the reader waits for a table that
         // it changes. `stops_rows` is false for a DDL that allows concurrent writes, such as a
         // plain ADD INDEX in TiDB.
@@ -60,15 +62,18 @@ impl Committer {
                     Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t))
                 )
         };
+
         // A running DDL that is not long yet may be the cause too. If nothing explains the stall,
         // all are blamed.
         let has_cause = all.iter().any(|(.., behind)| is_cause(behind))
             || all.len() < self.appliers.n_with_ddls();
+
         // If ready work finds no connection because long DDLs occupy them, one DDL is chosen to
         // give up its own.
         let lacks_applier = all.len() == self.appliers.n_with_ddls()
             && ((self.graph.has_ready_solo() && !self.appliers.has_room_for_ddl())
                 || (self.graph.n_ready_rows() > 0 && self.appliers.are_all_with_ddls()));
+
         // Prefer a DDL that has tables to suspend, and among those one whose rows are blocked
         // anyway.
         let frees_applier =
@@ -79,6 +84,7 @@ impl Committer {
             let stops_reading = is_stuck && (is_cause(behind) || !has_cause);
             let is_far_ahead =
                 ddl.scope.stops_rows && n_bytes_read.saturating_sub(ddl.n_bytes_read) > max_ahead;
+
             LongDdl {
                 number: *number,
                 statement: shortened(&ddl.origin_sql),
@@ -90,6 +96,7 @@ impl Committer {
                     || frees_applier == Some(*number),
             }
         };
+
         all.iter().map(describe).collect()
     }
 
@@ -103,18 +110,22 @@ impl Committer {
     /// Collects everything that waits for the DDL `first`.
     fn behind(&self, first: SequenceNumber) -> Behind<'_> {
         let mut behind = Behind::default();
+
         // Edges point forward, so a transaction comes after all that lead to it.
         let mut waiting = BTreeSet::from([first]);
         let mut dependent = BTreeSet::<SequenceNumber>::new();
         let mut tables: BTreeSet<&TableName> = BTreeSet::new();
+
         while let Some(number) = waiting.pop_first() {
             let successors = self.graph.successors(number);
             waiting.extend(successors);
+
             let Some(ddl) = self.ddls.get(&number) else {
                 behind.has_rows = true;
                 behind.has_strangers |= !self.graph.uses_any(number, &behind.resources);
                 continue;
             };
+
             // A DDL with unknown dependencies (`is_guessed`) is ordered against others only as a
             // precaution, and a database DDL concerns other tables too. Neither joins the group
             // merely because it waits.
@@ -132,6 +143,7 @@ impl Committer {
                 behind.has_strangers = true;
             }
         }
+
         behind
     }
 

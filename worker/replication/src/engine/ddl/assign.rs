@@ -58,6 +58,7 @@ impl DdlAssigner<'_> {
     ) -> Result<Assignment, Interrupt> {
         let number = self.cursor.number();
         let is_committed = self.cursor.numbering.was_committed(number);
+
         // Definitions stored under this number normally are the DDL's result, so it is not applied
         // to them again. `expect_result` cancels that assumption: if the DDL is not committed yet,
         // or if the number was assigned before a source failover and the stored definitions
@@ -67,15 +68,18 @@ impl DdlAssigner<'_> {
         if !is_committed || is_result_of_other {
             self.schemas.table_defs.expect_result();
         }
+
         if named.adds_foreign_key {
             // From now on, a RENAME in a sharded task waits for lagging tables, whose DDL may
             // reference the old name.
             self.detached.note_foreign_key();
         }
+
         // The usual case: no table is detached, so the main stream applies everything.
         if !self.detached.is_in_use() {
             return Ok(Assignment::ThisStream);
         }
+
         // A database's DDL is assigned after planning, and the main stream takes statements that
         // name no tracked table. Either may affect any table, so it waits until all pending
         // suspensions are stored.
@@ -85,9 +89,11 @@ impl DdlAssigner<'_> {
             self.detached.pass_all();
             return Ok(Assignment::ThisStream);
         }
+
         let mut own = Vec::new();
         let mut is_split = false;
         let mut copied = None;
+
         // Without shards, a loose parent must be in this stream too, because the target resolves it
         // by its current name.
         let is_needed = |parent: &&TableName| {
@@ -95,12 +101,14 @@ impl DdlAssigner<'_> {
                 && !self.config.merges.is_sharded
                 && self.detached.owner(parent, number) != Owner::Nobody
         };
+
         let tables: Vec<TableName> = named
             .tables
             .iter()
             .chain(named.loose_parents.iter().filter(is_needed))
             .cloned()
             .collect();
+
         // Classify each table: this stream applies it, another one does, or it is already past this
         // DDL (`Nobody`), for example after a new copy.
         for table in &tables {
@@ -112,12 +120,14 @@ impl DdlAssigner<'_> {
                 Owner::Nobody => copied = Some(table.clone()),
             }
         }
+
         // The lagging tables and schemas that must reach this DDL before it can run.
         let mut former = Vec::new();
         if !is_committed {
             former = [self.awaited_by_tables(named, &own)?, self.schemas_behind(&own)].concat();
             former.iter().for_each(|table| self.detached.pass(table));
         }
+
         // If nothing else delays the DDL, keep `ADD FOREIGN KEY … REFERENCES p` in order with a
         // RENAME of `p` that another stream executes.
         if let Some(first) =
@@ -125,6 +135,7 @@ impl DdlAssigner<'_> {
         {
             former.extend(self.table_to_wait_for(named, first)?);
         }
+
         let mut suspended = Vec::new();
         if own.is_empty() || (is_committed && own.len() < tables.len()) {
             // No part of the DDL is left for this stream.
@@ -145,6 +156,7 @@ impl DdlAssigner<'_> {
             // Chain the suspended tables so that they resume together: the first names all
             // partners, and each further one its predecessor.
             let mut partners = [tables, if is_split { Vec::new() } else { former }].concat();
+
             // Both states wait for the partners. `AtMultiTableDdl` adds that the DDL itself names
             // them.
             let state = if is_split { TableState::AtMultiTableDdl } else { TableState::Ready };
@@ -165,6 +177,7 @@ impl DdlAssigner<'_> {
         } else {
             return Ok(Assignment::ThisStream);
         }
+
         Ok(Assignment::OtherStream(suspended))
     }
 
@@ -184,12 +197,15 @@ impl DdlAssigner<'_> {
             .filter(|table| !named.parents.contains(table) && !named.loose_parents.contains(table));
         let mut targets: BTreeSet<TableName> =
             changed.filter_map(|table| self.schemas.target_name(table)).collect();
+
         // Only a route can send a second table of this source to the same target.
         targets.retain(|target| router.way_to(target, allowed) == Reachability::Route);
         let existing = self.census().of_targets(&targets);
+
         // A permanently merged target counts as shared whichever tables exist, so waiting would
         // change nothing.
         targets.retain(|target| !existing.stays_merged(target));
+
         // Once the main stream has passed the DDL, it has applied its earlier rows and reported
         // which tables are behind.
         let waits_for_main = !targets.is_empty()
@@ -198,6 +214,7 @@ impl DdlAssigner<'_> {
         if let Some(first) = own.first().filter(|_| waits_for_main) {
             return Err(Blocked::SchemaDdl(first.clone()));
         }
+
         Ok(targets
             .iter()
             .flat_map(|target| existing.awaited(target, |it| named.includes(it)))
@@ -215,8 +232,10 @@ impl DdlAssigner<'_> {
         if self.cursor.numbering.was_committed(number) {
             return Ok(BTreeSet::new());
         }
+
         let mut tables: Vec<TableName> = plan.shards.keys().cloned().collect();
         let Some(first) = tables.first() else { return Ok(BTreeSet::new()) };
+
         // The parents of new foreign keys are suspended too if the target checks the keys
         // (`parent_keys`), or if DM can replay cascades on the shard. That needs extracted columns,
         // which record the shard of each merged row.
@@ -225,6 +244,7 @@ impl DdlAssigner<'_> {
         if is_marked || self.config.parent_keys {
             tables.extend(named.parents.iter().cloned());
         }
+
         self.foreign_key_resolver().fk_group(&tables)
     }
 
@@ -239,6 +259,7 @@ impl DdlAssigner<'_> {
                 || (self.schemas.table_defs.table(name).is_none()
                     && is_reached_by_schema(self.config, &schema.schema, name))
         };
+
         let behind = self
             .detached
             .tables()

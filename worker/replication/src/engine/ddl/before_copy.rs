@@ -34,15 +34,18 @@ impl DdlPipeline<'_> {
     ) -> Result<Work, RunError> {
         let number = self.cursor.number();
         let pieces = event.ddl_pieces();
+
         // The main stream has committed everything up to `main_watermark`, and may have yet to
         // execute a later DDL.
         let is_ahead_of_main =
             self.detached.before_copy().is_some_and(|it| number > it.main_watermark);
         let mut table_defs = Vec::new();
         let mut is_altered = false;
+
         // Definitions that are already stored under this sequence number must not count as this
         // DDL's result.
         self.schemas.table_defs.expect_result();
+
         // For each table, decide whether the DDL stops the replay, invalidates the table's
         // definition, or can be applied to that definition.
         for table in self.detached.tables().cloned().collect::<Vec<_>>() {
@@ -53,14 +56,17 @@ impl DdlPipeline<'_> {
                 it.kind() == StatementKind::DropDatabase
                     && it.database() == Some(table.schema.as_str())
             });
+
             let own: Vec<&Piece> =
                 pieces.iter().filter(|piece| changed_tables(piece).contains(&table)).collect();
             let may_be_named = event.parsed.is_err()
                 && event.text.sql.to_lowercase().contains(&table.table.to_lowercase());
+
             if !own.is_empty() {
                 // Fail if a source failover has changed the order of the table's transactions.
                 self.detached.check_table_order(self.cursor, &table)?;
             }
+
             if !self.detached.applies(&table, number) {
                 // The replay does not cover the table at this position. But a DROP DATABASE that
                 // the main stream has yet to execute would destroy the new copy.
@@ -88,10 +94,12 @@ impl DdlPipeline<'_> {
                 is_altered |= own.iter().any(|piece| piece.kind() != StatementKind::CreateTable);
             }
         }
+
         if is_altered {
             // Plan the DDL as if it were skipped, so that it changes only the tracked definitions.
             let event = DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event };
             let plan = self.plan(&event)?;
+
             // The covered ranges of an unfinished table must stay valid too.
             let mut restarted = self.executor().restarts(&plan, &event, &[]).into_keys();
             if let Some(table) = restarted.find(|it| self.unfinished.held(it) == HeldRows::Some) {
@@ -100,9 +108,11 @@ impl DdlPipeline<'_> {
                     .ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql)
                     .about([table]));
             }
+
             table_defs.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
             table_defs.retain(|entry| self.detached.applies(&entry.table, number));
         }
+
         Ok(self.executor().metadata_only(Metadata { table_defs, suspended: Vec::new() }, src_ts))
     }
 
@@ -114,6 +124,7 @@ impl DdlPipeline<'_> {
         let is = |name: Option<TableName>, kind| {
             name.is_some_and(|name| patterns.kind(&name.table) == kind)
         };
+
         is(out.renamed_to(), TableKind::Trash)
             && is(back.target(), TableKind::Ghost)
             && back.renamed_to().as_ref() == Some(table)

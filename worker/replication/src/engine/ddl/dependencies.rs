@@ -38,12 +38,14 @@ pub(super) fn scope_before(
     for part in &plan.parts {
         scope.add_statement(&part.sql, sql_mode, &part.targets, &part.target_schemas);
     }
+
     // `is_known`: all foreign keys that the DDL affects are known. They are not if an operator has
     // added statements with `binlog inject` (`before`) or `binlog replace` (`instead`), which may
     // be about any table.
     let mut is_known =
         event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
     let mut new_names = BTreeSet::new();
+
     // Add the existing foreign keys of each changed or dropped table. A table with an unknown
     // definition may have any.
     for piece in plan.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
@@ -51,14 +53,17 @@ pub(super) fn scope_before(
         else {
             continue;
         };
+
         match schemas.table_defs.table(&table) {
             Some(table_def) => add_foreign_keys(config, schemas, &mut scope, &table, table_def),
             None => {
                 is_known &= piece.kind() == StatementKind::CreateTable || new_names.contains(&table)
             }
         }
+
         new_names.extend(piece.renamed_to());
     }
+
     let dropped = plan.followed.iter().filter(|piece| piece.kind() == StatementKind::DropDatabase);
     for routed in
         dropped.filter_map(Piece::database).flat_map(|schema| schemas.catalog.tables_of(schema))
@@ -70,9 +75,11 @@ pub(super) fn scope_before(
             None => is_known = false,
         }
     }
+
     if !is_known && !plan.parts.is_empty() {
         scope.add(DdlSubject::UnknownForeignKeys, Access::Exclusive);
     }
+
     scope
 }
 
@@ -87,6 +94,7 @@ pub(super) fn scope_after(
     let in_target = |table: &TableName| schemas.target_name(table).unwrap_or_else(|| table.clone());
     named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
     let mut has_foreign_keys = false;
+
     // An entry with an empty table name holds a database's defaults.
     for StoredTableDef { table, table_def, .. } in
         changed.iter().filter(|it| !it.table.table.is_empty())
@@ -97,11 +105,13 @@ pub(super) fn scope_after(
             has_foreign_keys |= !table_def.foreign_keys.is_empty();
         }
     }
+
     // The DDL adds a foreign key, but no resulting definition shows its name. Such names are unique
     // per database and any earlier DDL may be the one that frees it, so wait for all of them.
     if scope.adds_foreign_key && !has_foreign_keys {
         scope.add(DdlSubject::Everything, Access::Exclusive);
     }
+
     scope
 }
 
@@ -109,6 +119,7 @@ pub(super) fn scope_after(
 /// wait for a DDL with exclusive access to either.
 pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Access)> {
     let mut uses = Vec::new();
+
     // `stops_rows` is false for a DDL during which rows may still be written.
     let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };
     for part in &ddl.pieces {
@@ -120,6 +131,7 @@ pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Acce
             uses.push((schemas.catalog.schema_resource(schema), access));
         }
     }
+
     uses.extend(
         ddl.scope
             .subjects
@@ -128,6 +140,7 @@ pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Acce
     );
     uses.sort_unstable();
     uses.dedup();
+
     uses
 }
 

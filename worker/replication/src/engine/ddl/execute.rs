@@ -75,21 +75,26 @@ impl DdlExecutor<'_> {
     ) -> Result<Work, RunError> {
         let PlannedDdl { event, named, online, mut plan, leaving } = planned;
         let transaction = self.cursor.number();
+
         // Discard the cached lookups of which targets other sources write to: they may be outdated
         // by the next DDL.
         self.schemas.sharing.forget();
+
         // The scope lists the target objects on which the DDL conflicts with others. It needs the
         // old definitions.
         let scope = scope_before(self.config, self.schemas, &plan, event);
         let table_defs = self.update_table_defs(event, online, &plan)?;
+
         if !self.cursor.numbering.was_committed(transaction) {
             // Warn about statements that are omitted because other tables share their target.
             for why in std::mem::take(&mut plan.left_out) {
                 self.questions.push_back(Command::LeftOut { why });
             }
         }
+
         // Whether tables may move between streams, now or at a shard's DDL.
         let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
+
         // An earlier run may have sent this DDL to the target (`was_sent`) before an operator or a
         // new filter skipped it. It may still be running, so it goes to an applier even without
         // parts, to be ended before later rows.
@@ -105,12 +110,14 @@ impl DdlExecutor<'_> {
                 .chain(&named.loose_parents)
                 .for_each(|table| self.detached.hold_table(self.schemas, table));
         }
+
         if self.cursor.numbering.was_committed(transaction)
             || (runs_nothing && (has_streams || table_defs.is_empty()))
         {
             let suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
             return Ok(self.metadata_only(Metadata { table_defs, suspended }, src_ts));
         }
+
         let ddl = Ddl {
             scope: scope_after(self.config, self.schemas, scope, &named.tables, &table_defs),
             table_resources: named
@@ -135,6 +142,7 @@ impl DdlExecutor<'_> {
             src_ts,
             table_defs,
         };
+
         let mut uses = resources(self.schemas, &ddl);
         if has_streams && ddl.drops_schema() {
             // Wait for the earlier rows of every dropped table, even if its merged target table is
@@ -145,15 +153,18 @@ impl DdlExecutor<'_> {
                     .map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)),
             );
         }
+
         // A restart marker says what the target holds after the table's earlier changes, even if no
         // statement runs.
         for entry in ddl.table_defs.iter().filter(|entry| entry.restarts_copy.is_some()) {
             let exclusive = (self.schemas.resource_of(&entry.table), Access::Exclusive);
             uses.extend((!uses.contains(&exclusive)).then_some(exclusive));
         }
+
         // Add the ordering against suspensions that was collected for this transaction, as by
         // `hold_table` above.
         uses.extend(self.detached.uses());
+
         Ok(Work::Ddl { ddl: Box::new(ddl), uses })
     }
 
@@ -168,6 +179,7 @@ impl DdlExecutor<'_> {
         // `instead` is an operator's `binlog skip` or `replace`, after which the target may lack
         // the added columns.
         let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
+
         // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
         let mut restarts = self.restarts(plan, event, online.living_on());
@@ -175,6 +187,7 @@ impl DdlExecutor<'_> {
             restarts
                 .extend(online.incomplete().iter().map(|table| (table.clone(), Restart::Stale)));
         }
+
         let exchange = self.narrow_to_partition(plan, event, &mut restarts);
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(
@@ -184,6 +197,7 @@ impl DdlExecutor<'_> {
             online,
         ));
         self.add_checks(to_check, &mut table_defs);
+
         if !self.schemas.table_defs.is_stored(transaction)
             && !self.cursor.numbering.was_committed(transaction)
         {
@@ -198,10 +212,12 @@ impl DdlExecutor<'_> {
                 &mut table_defs,
             );
         }
+
         self.add_restarts(restarts, &mut table_defs);
         if let Some(exchange) = exchange {
             self.add_exchange(exchange, &mut table_defs);
         }
+
         // Each stream stores only the definitions of its own tables.
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
@@ -209,6 +225,7 @@ impl DdlExecutor<'_> {
             // definitions. So the new server's binlog has the transactions in a different order.
             return Err(self.cursor.error(&Error::OtherOrder { transaction }));
         }
+
         Ok(table_defs)
     }
 
@@ -232,6 +249,7 @@ impl DdlExecutor<'_> {
         let mut uses: BTreeSet<_> =
             tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.detached.uses());
+
         // A suspension waits for earlier DDL on the table's database. Otherwise the table's next
         // stream could overtake, for example, the CREATE DATABASE. With `Access::After`, later DDL
         // does not wait in turn.
@@ -242,9 +260,11 @@ impl DdlExecutor<'_> {
                     (self.schemas.catalog.schema_resource(&target), Access::Exclusive)
                 }));
             }
+
             let Some(TableName { schema, .. }) = self.schemas.target_name(&row.table) else {
                 continue;
             };
+
             uses.insert((self.schemas.catalog.schema_resource(&schema), Access::Shared));
             for subject in [DdlSubject::SchemaCreation, DdlSubject::SchemaDefaults] {
                 uses.insert((
@@ -253,10 +273,12 @@ impl DdlExecutor<'_> {
                 ));
             }
         }
+
         self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
         if uses.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
             return Work::Nothing;
         }
+
         // A transaction without rows, XA events or archived binlog events: it only carries the
         // metadata.
         let transaction = Transaction {
@@ -271,6 +293,7 @@ impl DdlExecutor<'_> {
             archived: None,
             metadata: Some(Box::new(metadata)),
         };
+
         Work::Rows { transaction, uses: uses.into_iter().collect() }
     }
 
@@ -303,9 +326,11 @@ impl DdlExecutor<'_> {
                         end,
                         transaction_start,
                     };
+
                     TableState::AtShardDdl(Arc::new(ddl))
                 },
             );
+
             let mut row = self.detached.suspend(
                 self.cursor,
                 self.schemas,
@@ -315,8 +340,10 @@ impl DdlExecutor<'_> {
                 src_ts,
             );
             row.reason.partners.extend(first.clone().filter(|first| *first != row.table));
+
             row
         };
+
         leaving.into_iter().map(suspend).collect()
     }
 
@@ -333,6 +360,7 @@ impl DdlExecutor<'_> {
         runs: Runs,
     ) -> Vec<StoredTableDef> {
         let mut newest: BTreeMap<TableName, StoredTableDef> = BTreeMap::new();
+
         // For each piece: forget the names that it drops or renames, update the definitions, and
         // invalidate the cached column mappings.
         for piece in &plan.followed {
@@ -341,6 +369,7 @@ impl DdlExecutor<'_> {
                 && piece.renamed_to().is_none();
             let freed = if lives_on { FreedNames::None } else { FreedNames::by(piece) };
             let mut gone = self.schemas.catalog.take_sources(&freed);
+
             // In `RENAME TABLE ignored TO t`, the old name is not tracked. List it as an existing
             // table, unless it is a view, so that `t` is recorded as existing.
             if let Some((from, to)) = piece.target().zip(piece.renamed_to())
@@ -350,8 +379,10 @@ impl DdlExecutor<'_> {
             {
                 gone.push(from);
             }
+
             let mut changed =
                 self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
+
             for (role, table) in piece.tables() {
                 self.schemas.catalog.source_changed(&table);
                 // Caching a route also registers the table as existing. So skip freed names, and
@@ -361,8 +392,10 @@ impl DdlExecutor<'_> {
                     let _route = self.schemas.route(&table);
                 }
             }
+
             changed.iter().for_each(|entry| self.schemas.catalog.source_changed(&entry.table));
             self.note_rows_left(&mut changed, &plan.parts, runs);
+
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredTableDef { table, .. }| {
                 // An entry with an empty table name holds a database's defaults.
@@ -374,6 +407,7 @@ impl DdlExecutor<'_> {
             });
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
+
         newest.into_values().collect()
     }
 
@@ -390,6 +424,7 @@ impl DdlExecutor<'_> {
                 removed.insert(target, entry.from_sequence_number);
             }
         }
+
         for table in self.schemas.table_defs.with_rows_left().take_while(|_| !removed.is_empty()) {
             let at = self.schemas.target_name(table).and_then(|target| removed.get(&target));
             changed.extend(at.map(|at| StoredTableDef::new(table.clone(), *at, None)));

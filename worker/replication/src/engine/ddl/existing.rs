@@ -153,11 +153,13 @@ impl TableCensus<'_> {
         if pieces.iter().any(needs_all) {
             return self.of_all_targets();
         }
+
         let targets: BTreeSet<TableName> = pieces
             .iter()
             .flat_map(changed_tables)
             .filter_map(|table| self.schemas.target_name(&table))
             .collect();
+
         self.of_targets(&targets)
     }
 
@@ -188,18 +190,22 @@ impl TableCensus<'_> {
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
         existing.merged.retain(&is_wanted);
+
         // A table with a cached route exists. The next loop adds or corrects those that are known
         // only by name.
         for routed in known {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
+
         for (table, existence) in self.schemas.table_defs.without_table_def() {
             target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
         }
+
         if self.cursor.numbering.was_committed(number) {
             // Everything that the DDL's plan depended on was stored before this stream started.
             return existing;
         }
+
         // A catch-up stream tracks only its own tables, and takes the others from `history`, the
         // creations and drops that other streams have stored. The main stream tracks every table,
         // or receives its state when it returns.
@@ -215,6 +221,7 @@ impl TableCensus<'_> {
                     .for_each(|target| existing.set(table, target, existence));
             }
         }
+
         // `elsewhere` lists the detached tables outside this stream. A table being copied, or
         // exists at a later position, may already have rows in the target.
         let copied = self.detached.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
@@ -222,6 +229,7 @@ impl TableCensus<'_> {
             let Some(target) = target_of(table) else { continue };
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
+
         // For a lagging table, whatever was found above may be outdated. Without a position to
         // resume from, it is stuck.
         for row in self.detached.elsewhere() {
@@ -230,10 +238,12 @@ impl TableCensus<'_> {
             else {
                 continue;
             };
+
             let presence =
                 if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
             existing.tables(target).insert(row.table.clone(), presence);
         }
+
         existing
     }
 

@@ -76,6 +76,7 @@ impl DdlLookup<'_> {
         if deferred.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
             return Ok(());
         }
+
         let dropped = named
             .schema
             .as_ref()
@@ -87,10 +88,12 @@ impl DdlLookup<'_> {
             .tables()
             .map(|(table, _)| table)
             .filter(|it| Some(&it.schema) == dropped);
+
         let tables = named.tables.iter().chain(&named.loose_parents).chain(known);
         let targets: Vec<TableName> =
             tables.filter_map(|table| self.schemas.target_name(table)).collect();
         let schema = dropped.and_then(|schema| self.config.router.route_schema(schema).ok());
+
         // Either server may ignore the letter case of names.
         let is_same = |one: &str, other: &str| one.to_lowercase() == other.to_lowercase();
         let is_named = |table: &&TableName| {
@@ -99,6 +102,7 @@ impl DdlLookup<'_> {
                     is_same(&it.table, &table.table) && is_same(&it.schema, &table.schema)
                 })
         };
+
         deferred.iter().find(is_named).map_or(Ok(()), |table| Err(Blocked::Indexes(table.clone())))
     }
 
@@ -119,29 +123,36 @@ impl DdlLookup<'_> {
     /// errors are reported later.
     fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         let transaction = self.cursor.number();
+
         // Run only once per DDL: a later stage may wait for another answer about the table, which
         // must not be discarded.
         if self.schemas.table_defs.found.complete_for == Some(transaction) {
             return None;
         }
+
         self.schemas.table_defs.found = DdlFindings::default();
+
         // Nothing is needed if an earlier run has stored the DDL's result, or if the statement of
         // an online schema change tool was rewritten, which does its own lookups.
         if self.schemas.table_defs.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
+
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
+
         // Except for RENAME TABLE and IF EXISTS, only the last piece is examined: its lookups cover
         // the earlier ones.
         let mut pieces = event.pieces().ok()?.to_vec();
         if let Err(blocked) = self.learn_missing_tables(&pieces) {
             return Some(blocked);
         }
+
         pieces.retain(|piece| {
             piece
                 .target()
                 .is_none_or(|it| !self.schemas.table_defs.found.missing_tables.contains(&it))
         });
+
         if statement.kind == StatementKind::RenameTable {
             let learned = self
                 .learn_renamed_views(&pieces)
@@ -153,12 +164,15 @@ impl DdlLookup<'_> {
                     .filter_map(Piece::target)
                     .for_each(|table| self.schemas.table_defs.forget_answer(&table));
             }
+
             return learned.err();
         }
+
         // Ignore the DROP TABLE piece of a table that is converted to a partition.
         pieces.retain(|piece| {
             statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable
         });
+
         let piece = pieces.pop()?;
         let table = piece.target().filter(|table| self.is_replicated(table))?;
         let like =
@@ -178,17 +192,21 @@ impl DdlLookup<'_> {
                 .and_then(|()| self.check_is_new(&table, create, &piece)),
             _ => Ok(()),
         };
+
         let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+
         // MariaDB may ignore the DROP CONSTRAINT of a foreign key in an ALTER that copies the
         // table.
         if !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_ignored_drops(&table, &piece, event));
         }
+
         // An `ALTER TABLE … RENAME TO` that copies the table may lose foreign keys in the source.
         // With `binlog skip` or `replace` (`instead`), the operator vouches that it did not.
         if event.instead.is_none() && !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
         }
+
         if learned.is_ok() {
             self.schemas.table_defs.found.complete_for = Some(transaction);
             // The answers are about this position, and must not be used for later ones.
@@ -196,6 +214,7 @@ impl DdlLookup<'_> {
                 self.schemas.table_defs.forget_answer(asked);
             }
         }
+
         learned.err()
     }
 
@@ -207,11 +226,13 @@ impl DdlLookup<'_> {
     /// target lacks. MySQL and TiDB have no such syntax, so the planner omits their pieces.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
+
         // The target may already reflect this statement.
         if self.cursor.numbering.was_committed(transaction) || self.detached.was_begun(transaction)
         {
             return Ok(());
         }
+
         let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
         for table in
             pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target)
@@ -224,6 +245,7 @@ impl DdlLookup<'_> {
                 self.schemas.table_defs.found.missing_tables.push(table);
             }
         }
+
         Ok(())
     }
 
@@ -234,25 +256,30 @@ impl DdlLookup<'_> {
             return Ok(());
         }
         let Ok(Route::To(routed)) = self.schemas.route(table) else { return Ok(()) };
+
         // The target's definition is evidence only after earlier DDL on it has finished. Extracted
         // columns, which a route adds, are removed from it because the source lacks them.
         if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
+
         let target = self
             .schemas
             .target_table_def(&routed.target)?
             .map(|it| without_extracted_columns(&it, &routed.extracted));
+
         let answer = self.schemas.answer_from(
             self.cursor,
             table,
             self.cursor.stream.transaction_location(),
         )?;
+
         // Likewise wait for a running DDL that renames a parent table or its columns: it changes
         // the target's keys.
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, table) {
             return Err(blocked);
         }
+
         let found = answer
             .columns_and_keys(table, target.as_ref(), self.config.history_settings())
             .and_then(|table_def| {
@@ -268,6 +295,7 @@ impl DdlLookup<'_> {
                 });
                 with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
             });
+
         // If an earlier run has begun the ALTER, the target may show indexes that the ALTER itself
         // added. Then ask only whether row values, rather than indexes too, depend on the missing
         // definition.
@@ -277,6 +305,7 @@ impl DdlLookup<'_> {
         } else {
             Translator::needs_table_def
         };
+
         match found {
             Ok(Some(table_def)) => self.keep_for_ddl(table.clone(), table_def),
             Err(why)
@@ -287,6 +316,7 @@ impl DdlLookup<'_> {
             // The table did not exist, or the DDL can be translated without its definition.
             Ok(None) | Err(_) => {}
         }
+
         Ok(())
     }
 
@@ -295,12 +325,14 @@ impl DdlLookup<'_> {
     /// result is not stored, but looked up again after a restart.
     fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(before) = self.schemas.table_defs.table(table) else { return Ok(()) };
+
         // Each variant is a guess about which indexes are implicit. The choice matters only if the
         // variants have different indexes after the piece (`lead_apart`).
         let variants = before.variants_before(piece);
         if variants.len() < 2 || !lead_apart(&variants, piece) {
             return Ok(());
         }
+
         // Whether the generated name of a new index, such as `a` or `a_2`, depends on the guess.
         let has_open_names = before.leaves_key_names_open(piece);
         let answer = self.schemas.answer_from(
@@ -308,6 +340,7 @@ impl DdlLookup<'_> {
             table,
             self.cursor.stream.transaction_location(),
         )?;
+
         match answer.lineage.likeliest(&variants) {
             Some(variant) => self.schemas.table_defs.learn_before_ddl(
                 table.clone(),
@@ -325,6 +358,7 @@ impl DdlLookup<'_> {
             }
             None => {}
         }
+
         Ok(())
     }
 
@@ -333,6 +367,7 @@ impl DdlLookup<'_> {
         if self.cursor.numbering.was_committed(self.cursor.number()) {
             return Ok(());
         }
+
         // Whether each name that an earlier piece has assigned is a view's.
         let mut new_names = BTreeMap::new();
         for (from, to) in pieces.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
@@ -350,9 +385,11 @@ impl DdlLookup<'_> {
                         && self.table_in_target(&from)?.is_none()
                 }
             };
+
             new_names.insert(to.clone(), is_view);
             self.schemas.table_defs.found.renamed_views.extend(is_view.then_some((from, to)));
         }
+
         Ok(())
     }
 
@@ -366,11 +403,13 @@ impl DdlLookup<'_> {
                 .target_of(&table)
                 .is_ok_and(|it| it.is_some_and(|it| it.table != table.table))
         };
+
         let needs_names = self.config.translator.servers.target.product == Product::TiDb
             || pieces.iter().flat_map(Piece::tables).any(is_routed);
         if !needs_names || self.cursor.numbering.was_committed(transaction) {
             return Ok(());
         }
+
         let mut new_names = Vec::new();
         for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
             let is_unknown =
@@ -381,8 +420,10 @@ impl DdlLookup<'_> {
             {
                 self.learn_table(&table, piece)?;
             }
+
             new_names.extend(piece.renamed_to());
         }
+
         Ok(())
     }
 
@@ -407,6 +448,7 @@ impl DdlLookup<'_> {
         if self.detached.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
             return Ok(());
         }
+
         let schema = TableName::new(table.schema.as_str(), "");
         let answer = self.schemas.answer_from(self.cursor, &schema, self.cursor.after_event())?;
         match (&answer.now, &answer.change_of_schema) {
@@ -420,6 +462,7 @@ impl DdlLookup<'_> {
             // The database is dropped later, and the table with it, so its charset does not matter.
             (None, _) => {}
         }
+
         Ok(())
     }
 
@@ -433,6 +476,7 @@ impl DdlLookup<'_> {
         if !determines_charsets || is_known || finds_table || names_charset(&create.options) {
             return Ok(());
         }
+
         let schema = TableName::new(table.schema.as_str(), "");
         let of_schema =
             self.schemas.answer_from(self.cursor, &schema, self.cursor.after_event())?;
@@ -442,8 +486,10 @@ impl DdlLookup<'_> {
             self.keep_for_ddl(schema, Arc::new(defaults.clone()));
             return Ok(());
         }
+
         let lineage =
             &self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?.lineage;
+
         // If no later DDL changed the table's default charset, it still shows the one inherited
         // from the database. With IF NOT EXISTS that is no evidence, because the table may be older
         // than this statement.
@@ -453,6 +499,7 @@ impl DdlLookup<'_> {
             self.keep_for_ddl(schema, Arc::new(Table { charset, collation, ..Table::default() }));
             return Ok(());
         }
+
         // The unknown default matters only if a column inherits it, in this statement or in a later
         // ALTER.
         let inherits = |element: &Element| {
@@ -461,6 +508,7 @@ impl DdlLookup<'_> {
                 Element::Column(def) if inherits_charset(&def.column)
             )
         };
+
         if create.elements.iter().any(inherits) || lineage.uses_default() {
             let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
             let why = format!(
@@ -469,6 +517,7 @@ impl DdlLookup<'_> {
             let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
             self.schemas.table_defs.found.doubts.insert(table.clone(), doubt);
         }
+
         Ok(())
     }
 
@@ -481,6 +530,7 @@ impl DdlLookup<'_> {
             piece.n_keys_without_engine(self.schemas.table_defs.table(table).filter(|_| !is_new));
         let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
         let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
+
         // Use the same start positions as the other lookups, so an ALTER is the first statement of
         // its own answer.
         let (from, n_keys) = if is_new {
@@ -488,12 +538,14 @@ impl DdlLookup<'_> {
         } else {
             (self.cursor.stream.transaction_location(), 0)
         };
+
         let lineage = &self.schemas.answer_from(self.cursor, table, from)?.lineage;
         let shown = lineage.foreign_keys(n_keys);
         self.schemas.table_defs.found.unnamed_engine = Some(UnnamedEngine {
             keys: shown.unwrap_or(by_default),
             is_guess: shown.is_none() && !lineage.is_dropped,
         });
+
         Ok(())
     }
 
@@ -512,7 +564,9 @@ impl DdlLookup<'_> {
             self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Result);
             return Ok(());
         }
+
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?;
+
         // MySQL also logs the statement if a view has the name; MariaDB does not. A later DROP VIEW
         // or DROP TABLE shows which it was; without one, the source's current state does.
         let is_view_now = answer.now.is_none() && self.schemas.views.contains(table);
@@ -520,6 +574,7 @@ impl DdlLookup<'_> {
             self.schemas.table_defs.found.has_found_view = true;
             return Ok(());
         }
+
         // Build in memory the table that the statement would create (`true`: case-sensitive names).
         // If the source's current table cannot have come from it, another table already existed.
         let mut tracker = Tracker::new(true);
@@ -530,11 +585,14 @@ impl DdlLookup<'_> {
                 .into_iter()
                 .for_each(|it| tracker.put(like.clone(), it.clone()));
         }
+
         let defaults =
             self.schemas.table_defs.schema_defaults(&table.schema).cloned().unwrap_or_default();
         tracker.set_schema_defaults(&table.schema, defaults);
         tracker.apply(piece);
+
         let Some(created) = tracker.table(table) else { return Ok(()) };
+
         if answer.lineage.contradicts(created) {
             self.schemas.table_defs.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
         } else if answer.lineage.redefines_columns_of(created)
@@ -548,6 +606,7 @@ impl DdlLookup<'_> {
                 .doubts
                 .insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
+
         Ok(())
     }
 
@@ -556,6 +615,7 @@ impl DdlLookup<'_> {
     /// decoded wrongly.
     fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
         let merges = &self.config.merges;
+
         // `is_listed`: the task has recorded all its tables, so only one marked `MayExist` is in
         // doubt.
         let may_exist = !merges.is_listed
@@ -565,6 +625,7 @@ impl DdlLookup<'_> {
             return Ok(false);
         }
         let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
+
         Ok(self
             .config
             .translator
@@ -584,12 +645,14 @@ impl DdlLookup<'_> {
             return Ok(true);
         }
         let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(false) };
+
         // A DDL that is still running on the target table must be removing it: after any other, the
         // table would be known to exist.
         let is_running = self.pending.changes_any(&self.schemas.catalog.uses(&target));
         if is_running || self.config.merges.may_be_merged(&target) {
             return Ok(false);
         }
+
         Ok(self.table_in_target(table)?.is_some())
     }
 

@@ -92,17 +92,21 @@ impl OnlineDdl {
                     piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
                 tables.all(|(_, it)| patterns.kind(&it.table) == TableKind::Real)
             };
+
             let rewritten = Rewritten {
                 pieces: own.iter().filter(is_real).cloned().collect(),
                 ..Rewritten::default()
             };
+
             return Ok(OnlineChange { own, rewritten });
         }
+
         // An event filter may tell the two apart, and only a TRUNCATE deletes the rows of a shard.
         let truncates_like_drop = |table: &TableName| {
             !self.config.merges.is_sharded && !self.config.event_filter.applies_to(table)
         };
         let mut looked_up = BTreeMap::new();
+
         // The rewriter names one missing table definition at a time. Look it up and retry until
         // none is missing.
         let mut rewritten = loop {
@@ -116,6 +120,7 @@ impl OnlineDdl {
                 context: event.text.context,
                 result: Rewritten::default(),
             };
+
             let rewritten = rewriter
                 .rewrite(&own)
                 .map_err(|cause| cursor.ddl_error(&cause.into(), &event.text.sql))?;
@@ -123,6 +128,7 @@ impl OnlineDdl {
             let table_defs = self.swap_table_defs(cursor, pending, schemas, &table)?;
             looked_up.insert(table, table_defs);
         };
+
         // A `problem` means that no safe ALTER was found for the swap, so an operator must decide.
         // Once one has, DM does not know what the target executed, and cannot undo it.
         if event.instead.is_some() {
@@ -132,9 +138,11 @@ impl OnlineDdl {
                 .ddl_error(&Error::OnlineSwap { table, problem }, &event.text.sql)
                 .into());
         }
+
         if event.parsed.is_err() || event.text.unreadable.is_some() {
             forget_statements(schemas, &event.text.sql, &mut rewritten);
         }
+
         Ok(OnlineChange { own, rewritten })
     }
 
@@ -154,6 +162,7 @@ impl OnlineDdl {
                 // later positions.
                 schemas.table_defs.forget_answer(&table);
             }
+
             // A DROP TABLE may have removed this table from the foreign key tracking although the
             // target still has it: the tool dropped it to free its name for the ghost (`keeps`
             // names such a table), or a swap with a `problem` produced a synthetic DROP. So its
@@ -167,9 +176,11 @@ impl OnlineDdl {
                 foreign_keys.look_up_again(table);
             }
         }
+
         self.undos.extend(change.rewritten.undos.clone());
         let transaction = cursor.number();
         let changed = change.rewritten.tool_tables.clone().into_iter();
+
         changed
             .map(|(table, known)| schemas.table_defs.set_tool_table(table, known, transaction))
             .collect()
@@ -185,6 +196,7 @@ impl OnlineDdl {
         route: &Route,
     ) {
         self.forbid_undo(table);
+
         // The rest concerns tool tables, whose rows are never replicated.
         let (Route::Ignored, Some(patterns)) = (route, &self.config.online_ddl) else { return };
         let known = match schemas.table_defs.tool_tables().get(table) {
@@ -203,6 +215,7 @@ impl OnlineDdl {
             }
             Some(_) | None => return,
         };
+
         schemas.table_defs.learn_tool_table(table.clone(), known, cursor.number());
     }
 
@@ -220,6 +233,7 @@ impl OnlineDdl {
         table: &TableName,
     ) -> Result<SwapTableDefs, Interrupt> {
         let mut target = None;
+
         // Compared with the target, an ignored column that the tool has renamed would look like a
         // new one.
         if schemas.table_defs.table(table).is_none()
@@ -233,10 +247,12 @@ impl OnlineDdl {
                 .target_table_def(&routed.target)?
                 .map(|it| without_extracted_columns(&it, &routed.extracted));
         }
+
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
         // The source's current definition is the one after the swap only if no later DDL changed
         // the columns.
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));
+
         // `is_split`: for TiDB, an ALTER is executed clause by clause.
         Ok(SwapTableDefs { after, target, is_split: self.config.dialect == Dialect::TiDb })
     }

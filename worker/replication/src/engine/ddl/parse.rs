@@ -57,6 +57,7 @@ impl Text {
             version: config.source_version,
             tidb_comments: true,
         };
+
         let session = DdlSession {
             sql_mode: status.sql_mode,
             time_zone: status.time_zone.map(|zone| String::from_utf8_lossy(zone).into_owned()),
@@ -67,14 +68,17 @@ impl Text {
             auto_increment: status.auto_increment,
             lc_time_names: status.lc_time_names,
         };
+
         let (sql, unreadable) =
             decode(&query.sql, status.charset.map(|triple| triple.client), &context);
         let updated = status.updated_schemas.iter().flatten();
         let updated_schemas =
             updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
+
         let schema = Spelling::new(config).of(query.schema);
         let implies_if_exists = config.flavor == Flavor::MariaDb
             && status.flags2.is_some_and(|it| it & StatusVars::FLAG_IF_EXISTS != 0);
+
         Self {
             sql,
             unreadable,
@@ -96,6 +100,7 @@ impl Text {
     pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
+
         // Refuse to guess the meaning of an ambiguous DDL, unless it concerns only databases that
         // are not replicated.
         if self.is_ambiguous && statement.treatment() == Treatment::Ddl {
@@ -104,9 +109,11 @@ impl Text {
                 return Err(dm_ddl::Error::Ambiguous);
             }
         }
+
         if self.implies_if_exists {
             statement.imply_if_exists();
         }
+
         Ok(statement)
     }
 
@@ -186,6 +193,7 @@ impl<'a> DdlEvent<'a> {
         ) {
             session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
         }
+
         session
     }
 
@@ -242,17 +250,21 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
                 .map(|(_, it)| it),
         );
         named.is_rename |= renames_table(config, piece);
+
         let Some(child) = piece.target().filter(|child| is_followed(config, child)) else {
             continue;
         };
+
         // To get the foreign keys of a CREATE TABLE, apply it to an empty in-memory schema (`true`:
         // case-sensitive).
         let mut created = Tracker::new(true);
         created.apply(piece);
+
         let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
         for key in of_create.chain(piece.added_foreign_keys()) {
             let parent = Spelling::new(config).of_table(&key.parent(&child));
             named.adds_foreign_key = true;
+
             // `connects`: the target checks the key or DM replays its cascades, so both tables'
             // rows must stay in order.
             if connects(config, key) {
@@ -262,16 +274,19 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
             }
         }
     }
+
     named.parents.retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
     named.tables.retain(|table| is_followed(config, table));
     named.tables.extend(named.parents.iter().cloned());
     named.tables.sort();
+
     named.tables.dedup();
     named
         .loose_parents
         .retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
     named.loose_parents.sort();
     named.loose_parents.dedup();
+
     named
 }
 
@@ -290,9 +305,11 @@ fn renames_table(config: &Config, piece: &Piece) -> bool {
     let Some(names) = piece.target().zip(piece.renamed_to()).map(<[TableName; 2]>::from) else {
         return false;
     };
+
     let is_tool = |table: &TableName| {
         config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real)
     };
+
     !names.iter().any(is_tool) && names.iter().any(|table| is_replicated(config, table))
 }
 
@@ -301,6 +318,7 @@ fn renames_table(config: &Config, piece: &Piece) -> bool {
 /// Otherwise the server's global setting applies.
 fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
     const WITH_FLAG: u32 = 101_000;
+
     let has_flag = config.flavor == Flavor::MariaDb && config.source_version >= Some(WITH_FLAG);
     let is_explicit = match status.explicit_defaults_for_timestamp {
         None if has_flag => {
@@ -308,6 +326,7 @@ fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
         }
         said => said,
     };
+
     match is_explicit {
         Some(true) => Timestamps::Plain,
         Some(false) => Timestamps::Automatic,
@@ -326,6 +345,7 @@ fn charsets(config: &Config, status: &StatusVars<'_>) -> CharsetDefaults {
             |(of, _): &&(u16, u16)| charset::of_collation_number(*of) == Some("utf8mb4");
         pairs.iter().find(is_utf8mb4).map(|(_, collation)| *collation)
     });
+
     CharsetDefaults {
         server: status.charset.and_then(|triple| name(triple.server)),
         utf8mb4: of_session.and_then(name).or_else(|| config.charsets.utf8mb4.clone()),

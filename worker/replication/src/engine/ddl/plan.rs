@@ -90,13 +90,16 @@ impl DdlPlanner<'_> {
         for sql in event.before {
             plan.parts.extend(self.given_parts(sql, event.text)?);
         }
+
         self.source_pieces(event, &mut plan)
             .map_err(|error| DdlRefusal { error, sql: event.shown() })?;
+
         if event.instead.is_some() {
             for sql in event.text.statements(event.instead) {
                 plan.parts.extend(self.given_parts(sql, event.text)?);
             }
         }
+
         // A shard's DDL runs later, when the lock orders it, so one event cannot also execute
         // statements now.
         if let Some(table) = plan.shards.keys().next().cloned()
@@ -106,6 +109,7 @@ impl DdlPlanner<'_> {
                 Error::ShardDdl { table, why: "other statements would have to run with it" };
             return Err(DdlRefusal { error, sql: event.shown() });
         }
+
         Ok(plan)
     }
 
@@ -122,6 +126,7 @@ impl DdlPlanner<'_> {
             Err(_) if self.is_unknown_statement_dropped(&event.text.sql)? => return Ok(()),
             Err(cause) => return Err(Error::ParseDdl(cause.clone())),
         };
+
         if event.instead.is_none() {
             // An operator injected statements before one that is not replicated.
             if statement.treatment() != Treatment::Ddl {
@@ -137,17 +142,21 @@ impl DdlPlanner<'_> {
                 return Err(Error::StatementFormat(StatementFormatRefusal::Changes { table }));
             }
         }
+
         // CREATE TABLE IF NOT EXISTS had no effect, because a view has that name.
         if self.table_defs.found().has_found_view {
             return Ok(());
         }
+
         let pieces = event.pieces().map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
+
         // Make scratch copies of all changed tables first, so that renaming a parent also updates
         // its children's keys.
         self.table_defs.include(named.iter().cloned());
         let n_before = plan.parts.len();
         let mut renames = Vec::new();
+
         // Reduce each piece to what took effect in the source, and skip it if the target already
         // includes it. Otherwise translate what the task's filters keep of it, and apply it to the
         // tracked definitions even if it is filtered.
@@ -159,6 +168,7 @@ impl DdlPlanner<'_> {
             {
                 continue;
             }
+
             if piece
                 .target()
                 .zip(piece.renamed_to())
@@ -166,12 +176,15 @@ impl DdlPlanner<'_> {
             {
                 continue;
             }
+
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
+
             // Spell out the NOT NULL and defaults that `explicit_defaults_for_timestamp=OFF` gives
             // TIMESTAMP columns.
             let piece = piece
                 .with_timestamps(event.text.session.timestamps, before)
                 .map_err(Error::ParseDdl)?;
+
             // Without an ENGINE clause, the statement does not show whether the source ignored its
             // foreign keys.
             let unnamed = self
@@ -184,6 +197,7 @@ impl DdlPlanner<'_> {
             else {
                 continue;
             };
+
             // Remove the DROP CONSTRAINT clauses that MariaDB ignored. `None` means that nothing is
             // left of the piece.
             let ignored = &self.table_defs.found().ignored_drops;
@@ -193,6 +207,7 @@ impl DdlPlanner<'_> {
             if self.was_executed_by_dm(&piece) {
                 continue;
             }
+
             // The target may have different defaults, so spell out the source's implicit charset
             // and collation.
             let schema =
@@ -200,6 +215,7 @@ impl DdlPlanner<'_> {
             let written_out =
                 piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             self.check_ignored_columns(&written_out)?;
+
             if event.instead.is_none() {
                 // The text for the filters' SQL patterns. For an online schema change, it is the
                 // DDL on the real table, not the tool's RENAME.
@@ -214,6 +230,7 @@ impl DdlPlanner<'_> {
                     }
                     None => self.rename_shard(&written_out)?,
                 };
+
                 // Text that is invalid in its charset is an error only if some of it would reach
                 // the target.
                 if let (Some(charset), false) =
@@ -221,8 +238,10 @@ impl DdlPlanner<'_> {
                 {
                     return Err(Error::Unreadable { charset });
                 }
+
                 plan.parts.extend(parts);
             }
+
             // Servers also log CREATE DATABASE IF NOT EXISTS for an existing database, whose
             // charset then stays unchanged.
             let is_guarded =
@@ -239,9 +258,11 @@ impl DdlPlanner<'_> {
             if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
                 continue;
             }
+
             self.table_defs.follow(&written_out);
             plan.followed.push(written_out);
         }
+
         if let Some(engine) = self
             .table_defs
             .found()
@@ -256,6 +277,7 @@ impl DdlPlanner<'_> {
                 )
             }));
         }
+
         // With the parts of all pieces known: create the databases that routes need, rejoin the
         // pairs of a RENAME TABLE, and rename foreign keys that are named after their table.
         // Injected statements stay first.
@@ -263,6 +285,7 @@ impl DdlPlanner<'_> {
         plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
         plan.parts.extend(self.with_renames_joined(parts)?);
         plan.parts.extend(self.after_renames(&renames)?);
+
         Ok(())
     }
 

@@ -63,12 +63,14 @@ impl Backlog {
         if let Some(Raw::Inner(..)) = self.events.front() {
             return Ok(self.events.pop_front());
         }
+
         if let Some(payload) = &mut self.payload {
             match payload.events.next_raw()? {
                 Some(raw) => return Ok(Some(Raw::Inner(raw.to_vec(), payload.header))),
                 None => self.payload = None,
             }
         }
+
         Ok(self.events.pop_front())
     }
 

@@ -69,6 +69,7 @@ impl Reader {
         let event =
             self.backlog.decode(raw).map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let is_inner = matches!(raw, Raw::Inner(..));
+
         // Whether the event advances the offset. A rotation sets the position itself, in `body`.
         let moves = match &event.body {
             Body::Rotate(_) => false,
@@ -79,6 +80,7 @@ impl Reader {
             }
             _ => event.moves_position(),
         };
+
         // A commit with neither an offset nor a GTID leaves no location to resume from.
         if event.header.log_pos == 0
             && ends_transaction(&event.body)
@@ -86,6 +88,7 @@ impl Reader {
         {
             return Err(self.cursor.error(&Error::NoPosition));
         }
+
         self.cursor.stream.enter(&event.header, moves);
         let flow = self.body(&event, raw)?;
         if let (Flow::Done | Flow::Unpack(..) | Flow::Replay(..), Raw::Outer(bytes)) = (&flow, raw)
@@ -94,6 +97,7 @@ impl Reader {
             self.counters.n_bytes += bytes.len() as u64;
             self.last_ts = time_of_data(&event).or(self.last_ts);
         }
+
         // An event between transactions has nothing to apply, so the checkpoint may move past it.
         if matches!(flow, Flow::Done)
             && moves
@@ -103,6 +107,7 @@ impl Reader {
             let position = self.cursor.stream.pass();
             self.sequencer.pass(&self.cursor, position);
         }
+
         Ok(flow)
     }
 
@@ -131,6 +136,7 @@ impl Reader {
                 {
                     self.sequencer.pass(&self.cursor, position);
                 }
+
                 Ok(Flow::Done)
             }
             Body::Gtid(gtid) => {
@@ -168,6 +174,7 @@ impl Reader {
                 {
                     return Ok(Flow::Wait(blocked));
                 }
+
                 Flow::after(self.rows_handler().handle(rows, src_ts))
             }
             Body::TransactionPayload(payload) => {
@@ -211,12 +218,14 @@ impl Reader {
         if event.opens_transaction() {
             self.cursor.stream.open();
         }
+
         if event.xa.is_some_and(|xa| !xa.completed) {
             self.cursor.stream.mark_xa();
         }
         if event.defers_statement() {
             self.cursor.stream.mark_deferred();
         }
+
         Ok(())
     }
 

@@ -97,11 +97,13 @@ impl PrepareSearch {
                 self.found.insert(xid, events);
             }
         }
+
         self.settled.append(&mut self.file.decided);
         let xid = &self.commit.xid;
         if !self.is_confirmed || self.found.get(xid).is_some() || self.settled.contains(xid) {
             return false;
         }
+
         let older = files.windows(2).find(|pair| pair[1] == self.file.at.file);
         older.inspect(|pair| self.file = FileScan::new(&self.config, &pair[0])).is_some()
     }
@@ -119,6 +121,7 @@ impl PrepareSearch {
             if matches!(raw, Raw::Outer(_)) && event.moves_position() {
                 self.file.at.offset = event.header.end_offset(self.file.at.offset);
             }
+
             if let (Body::TransactionPayload(payload), Raw::Outer(bytes)) = (&event.body, &raw) {
                 let position = payload
                     .range_in(bytes)
@@ -136,8 +139,10 @@ impl PrepareSearch {
                 }
             }
         }
+
         let FileScan { at, is_over, .. } = &mut self.file;
         *is_over |= at.file == self.commit.end.file && at.offset >= self.commit.end.offset;
+
         Ok(())
     }
 
@@ -174,6 +179,7 @@ impl PrepareSearch {
             // Savepoints, and whatever must stop the run.
             _ => return Ok(true),
         }
+
         Ok(false)
     }
 

@@ -35,14 +35,17 @@ impl Reader {
             self.cursor.stream.open();
             return Ok(Flow::Done);
         }
+
         if query.is_commit() {
             return self.end_if_begun(header);
         }
+
         // The start or rollback of MariaDB's two-phase ALTER has no effect; only its commit is
         // replicated.
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.deferred) {
             return self.skipped_statement(header);
         }
+
         let text = Text::of(query, header, &self.config);
         let at = self
             .operators
@@ -50,6 +53,7 @@ impl Reader {
         let before = at.before.to_vec();
         let instead = at.instead.cloned();
         let parsed = text.statement(&self.config);
+
         // `CREATE TABLE … SELECT` (`fills_by_query`) writes rows too. A skipped or replaced
         // statement is not checked.
         if let Ok(statement) = &parsed
@@ -59,8 +63,10 @@ impl Reader {
         {
             return Ok(Flow::Wait(blocked));
         }
+
         // Discard the cached triggers, views and routines that this statement may have changed.
         self.tracer.follow(parsed.as_ref().ok(), &text.schema, &self.config);
+
         // The DDL pipeline also handles unparsable statements, and every statement with an
         // operator's command.
         let is_ddl =
@@ -74,6 +80,7 @@ impl Reader {
             let event = DdlEvent::new(&text, parsed, &before, instead.as_ref());
             return Flow::after(self.ddl_pipeline().handle(event, src_ts));
         }
+
         match parsed {
             Ok(statement) => self.other_statement(&statement, &text, header),
             Err(cause) => Err(self.cursor.ddl_error(&Error::ParseDdl(cause), &text.sql)),
@@ -121,6 +128,7 @@ impl Reader {
             }
             _ => return self.skipped_statement(header),
         }
+
         Ok(Flow::Done)
     }
 
@@ -153,6 +161,7 @@ impl Reader {
         if is_elsewhere || filtered == FilterDecision::Drop {
             return Ok(Flow::Done);
         }
+
         let error = match (self.tracer.trace(statement, &text.schema, &self.config), filtered) {
             (Verdict::Ignore, _) => return Ok(Flow::Done),
             // Ask the source what this write or call (`effect`) triggers in turn, and then trace
@@ -171,6 +180,7 @@ impl Reader {
                 Error::StatementFormat(refusal)
             }
         };
+
         Err(self.cursor.ddl_error(&error, &without_values(&text.sql, &text.context)))
     }
 }

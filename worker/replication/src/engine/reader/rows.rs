@@ -108,12 +108,14 @@ impl RowsPlan {
             (Some(_), None) if self.admitted.held == HeldRows::All => Ok(Placement::Inside),
             _ => Ok(Placement::Outside),
         };
+
         let of_old = place(old)?;
         let is_same = matches!(
             (&self.locator, old, new),
             (Some(it), Some(old), Some(new)) if it.is_same_key(old, new)
         );
         let of_new = if is_same { of_old.clone() } else { place(new)? };
+
         Ok([of_old, of_new])
     }
 }
@@ -157,10 +159,12 @@ impl RowsHandler<'_> {
             self.table_maps.statement_end();
             return Ok(());
         }
+
         let table = self.table_maps.get(rows.table_id).map(Arc::clone);
         match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
+
                 // After a source failover, sequence number and GTID must agree on whether this
                 // change is committed.
                 self.detached.check_table_order(self.cursor, &source)?;
@@ -176,9 +180,11 @@ impl RowsHandler<'_> {
             }
             Err(_) => return Err(self.cursor.error(&Error::NoTableMap).into()),
         }
+
         if rows.is_statement_end() {
             self.table_maps.statement_end();
         }
+
         Ok(())
     }
 
@@ -208,6 +214,7 @@ impl RowsHandler<'_> {
                 self.sequencer.note_echo(self.cursor);
             }
         }
+
         Ok(())
     }
 
@@ -225,6 +232,7 @@ impl RowsHandler<'_> {
         let route = self.schemas.route(source).map_err(|error| self.cursor.error(&error))?;
         self.online_ddl.note_rows(self.cursor, self.schemas, self.unfinished, source, &route);
         let Route::To(routed) = route else { return Ok(None) };
+
         let event = match kind {
             RowsKind::Insert => EventName::Insert,
             RowsKind::Update => EventName::Update,
@@ -237,6 +245,7 @@ impl RowsHandler<'_> {
                 return Err(self.cursor.error(&Error::Filter { rule: rule.to_owned(), event }));
             }
         }
+
         Ok(Some(routed))
     }
 
@@ -254,6 +263,7 @@ impl RowsHandler<'_> {
                 self.decode_rows(event, &plan)?;
             }
         }
+
         Ok(())
     }
 
@@ -265,6 +275,7 @@ impl RowsHandler<'_> {
         if is_done(self.cursor.number()) && slices_of(self.cursor, rows, table).all(is_done) {
             return Ok(Admission::Done);
         }
+
         // In a task that took over from the original DM, that tool may already have applied this
         // change.
         let is_replayed = match self.cursor.written_by_dm(self.config, &routed.source) {
@@ -272,17 +283,21 @@ impl RowsHandler<'_> {
             Written::Maybe => true,
             Written::No => false,
         };
+
         // Whether a change can be repeated depends on the target's unique keys, so wait for the
         // DDL.
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
+
         let held = self.unfinished.held(&routed.source);
         let is_parent = self.is_parent(rows, routed)?;
+
         // The copy reads the whole table later. A parent row is still needed for its cascades.
         if held == HeldRows::None && !is_parent {
             return Ok(Admission::Filtered);
         }
+
         Ok(Admission::Apply(Admitted { held, is_replayed, is_parent }))
     }
 
@@ -299,9 +314,11 @@ impl RowsHandler<'_> {
                 .error(&Error::KeylessReplay { table: routed.target.clone() })
                 .into());
         }
+
         let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
         let parent = admitted.is_parent.then(|| self.cascades().parent(routed)).transpose()?;
         let locator = self.unfinished.locator(&routed.source, &self.schemas.table_defs);
+
         Ok(RowsPlan {
             admitted,
             way,
@@ -313,6 +330,7 @@ impl RowsHandler<'_> {
 
     fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
         let RowsEvent { rows, table, routed, src_ts } = event;
+
         // Row images may omit columns (`binlog_row_image=MINIMAL`). That is an error only if a
         // needed one is missing.
         let reader =
@@ -323,9 +341,11 @@ impl RowsHandler<'_> {
             }
             cause => self.cursor.error(&Error::Decode(cause)),
         })?;
+
         let mut before = Vec::new();
         let mut after = Vec::new();
         let mut n_left = reader.remaining_bytes();
+
         while reader
             .next(&mut before, &mut after)
             .map_err(|cause| self.cursor.error(&Error::Decode(cause)))?
@@ -334,17 +354,21 @@ impl RowsHandler<'_> {
             let n_bytes = n_left.saturating_sub(reader.remaining_bytes());
             n_left = reader.remaining_bytes();
             self.count_one(n_bytes as u64, src_ts)?;
+
             if self.is_done(&routed.source, self.cursor.number()) {
                 continue;
             }
+
             // MariaDB's hashes of long keys and a hidden row id come after the columns.
             before.truncate(plan.way.n_source_columns());
             after.truncate(plan.way.n_source_columns());
+
             match self.select(event, plan, &before, &after)? {
                 Some(row) => self.collect(event, &plan.way, row, row_at)?,
                 None => self.counters.n_rows_filtered += 1,
             }
         }
+
         Ok(())
     }
 
@@ -366,17 +390,20 @@ impl RowsHandler<'_> {
         })? {
             return Ok(None);
         }
+
         let old = (rows.kind != RowsKind::Insert).then_some(before);
         let new = (rows.kind != RowsKind::Delete).then_some(after);
         let placements = plan.place(old, new).map_err(|cause| {
             self.cursor
                 .error(&Error::NoTableDef { table: routed.source.clone(), why: cause.to_string() })
         })?;
+
         // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,
         };
+
         // An UPDATE that moves a row out of the covered ranges becomes a DELETE. One that moves it
         // in becomes an INSERT whatever the filters say of inserts, because it stands in for the
         // copy, which will not read that row.
@@ -385,12 +412,15 @@ impl RowsHandler<'_> {
             Placement::Outside => (false, None),
             Placement::InsideIf(condition) => (true, Some(condition)),
         });
+
         let kept_old = old.filter(|_| has_old);
         let kept_new = new.filter(|_| has_new);
         let undecided = (if_old.is_some() || if_new.is_some())
             .then(|| Box::new(Undecided { old: if_old, new: if_new }));
+
         // The row may belong to an exchanged partition, and then be missing or stale in the target.
         let safe = plan.admitted.is_replayed || self.unfinished.exchanged(&routed.source).is_some();
+
         // With `only`, the cascade runs but the parent row itself is not written.
         let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
         match (kept_old, kept_new) {
@@ -408,6 +438,7 @@ impl RowsHandler<'_> {
             (Some(_), None) => self.counters.n_deletes += 1,
             (None, _) => self.counters.n_inserts += 1,
         }
+
         Ok(Some(SelectedRow {
             old: kept_old,
             new: kept_new,
@@ -455,6 +486,7 @@ impl RowsHandler<'_> {
                 self.cursor.intake.postpone(row, routed.uses, safe);
             }
         }
+
         Ok(())
     }
 
@@ -462,6 +494,7 @@ impl RowsHandler<'_> {
     fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
         let config = self.config;
         let version = self.schemas.table_defs.version();
+
         if config.expression_filters_of(table).next().is_none() {
             return Ok(None);
         }
@@ -470,10 +503,12 @@ impl RowsHandler<'_> {
         {
             return Ok(Some(Arc::clone(filter)));
         }
+
         let unknown = || Error::NoTableDef {
             table: table.clone(),
             why: "its expression filter needs one".to_owned(),
         };
+
         let table_def = self.schemas.table_defs.table(table).ok_or_else(unknown)?;
         let zone = &config.expression_filters.zone;
         let filter =
@@ -481,6 +516,7 @@ impl RowsHandler<'_> {
         let filter =
             Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
+
         Ok(Some(filter))
     }
 
@@ -497,10 +533,12 @@ impl RowsHandler<'_> {
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.whole) {
             return Ok(());
         }
+
         if self.cursor.intake.is_full() {
             self.cursor.check_cut()?;
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
+
         self.cursor.intake.count_row(n_bytes);
         Ok(())
     }

@@ -62,6 +62,7 @@ impl TableMaps {
         if !cursor.stream.is_open() {
             cursor.stream.open();
         }
+
         match self.tables.learn(map) {
             Ok(_) => Ok(()),
             Err(cause) => {
@@ -109,6 +110,7 @@ pub(super) fn slices_of(
 /// The sizes of all rows that can be read; an event without any counts as one row.
 pub(super) fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u64> {
     let whole = vec![rows.data_bytes() as u64];
+
     // Only sizes matter here, so the row images may lack any column.
     let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
     let mut before = Vec::new();
@@ -119,5 +121,6 @@ pub(super) fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u
         sizes.push(n_left.saturating_sub(reader.remaining_bytes()) as u64);
         n_left = reader.remaining_bytes();
     }
+
     if sizes.is_empty() { whole } else { sizes }
 }

@@ -121,12 +121,14 @@ impl XaHandler<'_> {
             // A dummy event has no table map, but is needed because it ends the statement.
             Err(_) => rows.is_dummy(),
         };
+
         if is_kept {
             self.keep(raw)?;
         }
         if rows.is_statement_end() {
             self.table_maps.statement_end();
         }
+
         Ok(())
     }
 
@@ -139,6 +141,7 @@ impl XaHandler<'_> {
     fn keep(&mut self, raw: &Raw) -> Result<(), RunError> {
         let kept = self.backlog.keep(raw, self.cursor.intake.kept());
         kept.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+
         let n_bytes = self.sequencer.prepared().n_bytes() + self.cursor.intake.n_bytes();
         if n_bytes > PreparedTransactions::MAX_BYTES {
             return Err(self.cursor.error(&Error::XaTooLarge {
@@ -146,23 +149,27 @@ impl XaHandler<'_> {
                 max_bytes: PreparedTransactions::MAX_BYTES,
             }));
         }
+
         Ok(())
     }
 
     /// `XA PREPARE`: stores the preceding rows, which take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let mut events = std::mem::take(self.cursor.intake.kept());
+
         // Record the omitted tables: if one is added to the task before the COMMIT, the saved
         // events are incomplete.
         for table in std::mem::take(&mut self.xa.left_out) {
             xa::note_left_out(&mut events, &table);
         }
+
         self.xa.found.remove(&xid);
         if self.detached.stream() == StreamId::MAIN
             && !self.cursor.numbering.is_known(self.cursor.number())
         {
             self.sequencer.change_xa(StoredEvents::Store { xid, events: events.into() });
         }
+
         self.sequencer.end_transaction(self.cursor, self.detached, src_ts)
     }
 
@@ -175,6 +182,7 @@ impl XaHandler<'_> {
                 .end_transaction(self.cursor, self.detached, source_time(header))
                 .map(|()| Flow::Done);
         }
+
         Ok(self.replay(events, header))
     }
 
@@ -193,6 +201,7 @@ impl XaHandler<'_> {
         if !matches!(flow, Flow::Wait(_)) {
             self.xa.found.remove(&xid);
         }
+
         Ok(flow)
     }
 
@@ -201,11 +210,13 @@ impl XaHandler<'_> {
         let Some(events) = self.sequencer.prepared().get(xid).map(Arc::clone) else {
             return Ok(None);
         };
+
         for table in xa::left_out(&events) {
             if self.is_replicated(&table)? {
                 return Ok(None);
             }
         }
+
         Ok(Some(events))
     }
 
@@ -223,18 +234,21 @@ impl XaHandler<'_> {
             }
             self.sequencer.change_xa(StoredEvents::Delete { xid });
         }
+
         self.replay(events.to_vec(), header)
     }
 
     /// A catch-up stream takes the events from the main stream.
     fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let number = self.cursor.number();
+
         // None of this stream's tables needs the transaction. It may have rows of a table that was
         // just suspended, so `pass_all` makes it wait until all suspensions are committed.
         if !self.detached.tables().any(|table| self.detached.applies(table, number)) {
             self.detached.pass_all();
             return self.skip(header);
         }
+
         match self.xa.from_archive.take().filter(|(answered, _)| *answered == number) {
             Some((_, Some(events))) => Ok(self.replay(events, header)),
             // The main stream archived nothing for this COMMIT.
@@ -258,9 +272,11 @@ impl XaHandler<'_> {
             self.xa.lookup = Search::None;
             return Ok(self.commit_events(xid, &events, header));
         }
+
         let end = self.cursor.stream.event_end().clone();
         let server_uuid = self.cursor.stream.server_uuid().to_owned();
         let commit = UnknownCommit { xid, end, server_uuid };
+
         match &self.xa.lookup {
             // The search is over and did not find the PREPARE.
             Search::Answered(answered) if *answered == commit => {
@@ -273,6 +289,7 @@ impl XaHandler<'_> {
                 self.questions.push_back(Command::FindPrepare(commit));
             }
         }
+
         Ok(Flow::Wait(Blocked::Prepare))
     }
 
@@ -284,11 +301,13 @@ impl XaHandler<'_> {
     ) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
         self.xa.found.remove(&xid);
+
         if self.sequencer.prepared().get(&xid).is_some()
             && !self.cursor.numbering.is_known(self.cursor.number())
         {
             self.sequencer.change_xa(StoredEvents::Delete { xid });
         }
+
         self.skip(header)
     }
 
@@ -299,11 +318,13 @@ impl XaHandler<'_> {
     /// Replays saved events, followed by a synthetic XID event that commits them.
     fn replay(&mut self, mut events: Vec<u8>, header: &Header) -> Flow {
         const TRANSACTION_NUMBER: [u8; 8] = [0; 8];
+
         let event_size = (Header::BYTES + TRANSACTION_NUMBER.len()) as u32;
         let end = Header { event_type: EventType::XID, event_size, flags: 0, ..*header };
         events.extend(end.to_bytes());
         events.extend(TRANSACTION_NUMBER);
         self.cursor.stream.decide_xa();
+
         Flow::Replay(events, *header)
     }
 

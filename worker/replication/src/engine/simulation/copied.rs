@@ -64,6 +64,7 @@ impl SimulatedCopy {
         let mut views: Vec<usize> =
             (0..rng.usize(1..=4)).map(|_| rng.usize(..history.ends.len())).collect();
         views.sort_unstable();
+
         let chunks = plan.tables.iter().map(|source| {
             let bound = |_| {
                 let row = source
@@ -73,14 +74,17 @@ impl SimulatedCopy {
                     .map(|column| column.kind.value(rng.u8(..), plan.n_values));
                 key_of(source, &row.collect::<Vec<_>>())
             };
+
             let bounds: std::collections::BTreeSet<_> =
                 (0..3).map(bound).filter(|key| !key.is_empty()).collect();
             let bounds = || bounds.iter().cloned().map(Some);
             let ranges = [None].into_iter().chain(bounds()).zip(bounds().chain([None]));
+
             ranges
                 .map(|(lower, upper)| Planned { lower, upper, round: rng.usize(..views.len()) })
                 .collect()
         });
+
         Self { chunks: chunks.collect(), views, n_done: 0, broken }
     }
 
@@ -91,6 +95,7 @@ impl SimulatedCopy {
         let is_elsewhere =
             self.n_done % 2 == 1 && gtids.as_ref().is_some_and(|set| !set.is_empty());
         let (server, offset) = if is_elsewhere { ("other", 5) } else { ("source", end) };
+
         Some(SnapshotPosition {
             server: server.into(),
             location: Location::new(BinlogPosition::new(FILE, offset), gtids),
@@ -104,6 +109,7 @@ impl SimulatedCopy {
             key.iter().for_each(|value| literals.push_literal(value.literal().as_bytes()));
             Bound { literals, descending: Vec::new() }
         };
+
         let range = |it: &Planned| Chunk {
             lower: it.lower.as_ref().map(bound),
             upper: it.upper.as_ref().map(bound),
@@ -117,8 +123,10 @@ impl SimulatedCopy {
                 None if ranges.is_empty() => Coverage::Restart(Restart::Empty),
                 None => Coverage::Ranges(ranges),
             };
+
             Some((source.name.clone(), coverage))
         };
+
         plan.tables.iter().zip(&self.chunks).filter_map(coverage).collect()
     }
 
@@ -140,6 +148,7 @@ impl SimulatedCopy {
         let view = self.views[self.n_done]
             .saturating_sub(usize::from(self.broken == Some(Broken::StreamPassesView)));
         let mut covered = std::collections::BTreeMap::<_, Vec<_>>::new();
+
         for ((source, chunks), rows) in
             plan.tables.iter().zip(&self.chunks).zip(&history.ends[view].1)
         {
@@ -147,6 +156,7 @@ impl SimulatedCopy {
             if marker == Some(Restart::Stale) {
                 target.empty(&source.target);
             }
+
             let covered = covered.entry(&source.target).or_default();
             for row in rows {
                 let key = Some(key_of(source, row));
@@ -161,6 +171,7 @@ impl SimulatedCopy {
                 covered.extend((round <= self.n_done).then(|| row.clone()));
             }
         }
+
         target.restarts.clear();
         self.n_done += 1;
         covered.into_iter().try_for_each(|(table, rows)| target.check_rows(table, rows))
@@ -172,6 +183,7 @@ pub(super) fn answer(sql: &[u8]) -> Vec<u8> {
     let mut sql = String::from_utf8_lossy(sql)
         .replace("CONVERT(_utf8mb4 x'", "")
         .replace("' USING utf8mb4)", "");
+
     // Replace the innermost parentheses with their value, until those of CONCAT are gone.
     while let Some(close) = sql.find(')') {
         let open = sql[..close].rfind('(').expect("balanced parentheses");
@@ -179,6 +191,7 @@ pub(super) fn answer(sql: &[u8]) -> Vec<u8> {
             sql[open + 1..close].split(',').map(|it| if holds(it) { '1' } else { '0' }).collect();
         sql.replace_range(open..=close, &digits);
     }
+
     sql.strip_prefix("SELECT CONCAT").expect("a query for digits").into()
 }
 
@@ -188,6 +201,7 @@ fn holds(condition: &str) -> bool {
             .split(" OR ")
             .any(|all| all.split(" AND ").all(|it| ["1", "NOT 0"].contains(&it)));
     };
+
     let bytes = (0..hex.len())
         .step_by(2)
         .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
@@ -195,6 +209,7 @@ fn holds(condition: &str) -> bool {
     let kind = if rest.starts_with("utf8mb4_bin") { Kind::Exact } else { Kind::Folded };
     let texts = [String::from_utf8(bytes).unwrap(), rest.split('\'').nth(1).unwrap().to_owned()];
     let [key, bound] = texts.map(|text| kind.compared(&Datum::Text(text), None));
+
     (rest.contains('>') && key > bound) || (rest.contains('=') && key == bound)
 }
 

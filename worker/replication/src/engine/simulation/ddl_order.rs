@@ -34,6 +34,7 @@ fn ddls_that_pass_each_other_end_like_the_source() {
         }
         n_passed += world.executed.windows(2).filter(|pair| pair[0] > pair[1]).count();
     }
+
     assert!(n_passed > SEEDS as usize, "DDLs passed others only {n_passed} times");
 }
 
@@ -76,6 +77,7 @@ impl Statement {
         let one = table();
         let other = table();
         let key = ["f", "g"][rng.usize(..2)];
+
         match rng.usize(..20) {
             0 | 1 => Self::CreateSchema(one.schema),
             2 => Self::AlterSchema(one.schema, ["latin1", "ascii"][rng.usize(..2)]),
@@ -178,6 +180,7 @@ impl Server {
                 require(std::mem::take(&mut next.tables.get_mut(&table)?.has_check))?
             }
         }
+
         next.is_valid().then_some(next)
     }
 
@@ -214,6 +217,7 @@ impl World {
         let mut config =
             Config { dialect: [Dialect::MySql, Dialect::TiDb][rng.usize(..2)], ..config(SHAPE) };
         config.limits.n_appliers = N_APPLIERS;
+
         let parent = TableName::new("s", "a");
         let child = TableName::new("d", "b");
         let mut source = Server {
@@ -221,9 +225,11 @@ impl World {
             ..Server::default()
         };
         let mut table_defs = Vec::new();
+
         for (table, key) in [(parent.clone(), None), (child, Some(("f", parent)))] {
             let create = Statement::Create(table.clone(), key, true);
             source = source.after(&create).unwrap();
+
             if rng.usize(..3) == 0 {
                 config.merges.unseen.push(table);
             } else {
@@ -232,6 +238,7 @@ impl World {
                 table_defs.push(StoredTableDef::new(table, from_sequence_number, table_def));
             }
         }
+
         let target = source.clone();
         let mut history = Vec::new();
         while history.len() < 20 {
@@ -241,6 +248,7 @@ impl World {
                 history.push(statement);
             }
         }
+
         let row = |applier| {
             ProgressRow::first(
                 StreamId::MAIN,
@@ -251,6 +259,7 @@ impl World {
             )
         };
         let rows = (0..N_APPLIERS).map(row).collect();
+
         Self { rng, config, history, source, target, executed: Vec::new(), rows, table_defs }
     }
 
@@ -258,6 +267,7 @@ impl World {
         let mut binlog = Binlog::new(SHAPE);
         self.history.iter().for_each(|statement| binlog.statement("s", &statement.sql()));
         while !self.ownership(&binlog)? {}
+
         if self.target == self.source {
             Ok(())
         } else {
@@ -272,6 +282,7 @@ impl World {
             .filter(|resume| !resume.location.is_empty());
         let resume = stored.unwrap_or(fresh.resume.clone());
         let location = resume.location.clone();
+
         let rows = self.rows.clone();
         let table_defs = self.table_defs.clone();
         let mut engine =
@@ -279,6 +290,7 @@ impl World {
         let mut inputs: Vec<Input> =
             binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "source".into() });
+
         let mut commands = Vec::new();
         let mut now = UnixMillis(0);
         for _ in 0..10_000 {
@@ -286,18 +298,21 @@ impl World {
             engine
                 .handle(now, inputs.pop().unwrap_or(Input::Tick))
                 .map_err(|stop| stop.to_string())?;
+
             for command in std::iter::from_fn(|| engine.poll()) {
                 match command {
                     Command::Ddl(_) => commands.push(command),
                     other => inputs.extend(self.answer(other)?),
                 }
             }
+
             if !inputs.is_empty() {
                 continue;
             }
             if commands.is_empty() && engine.wants_events() && engine.committer.is_settled() {
                 return Ok(true);
             }
+
             if self.rng.usize(..25) == 0 {
                 for command in commands {
                     if let (Command::Ddl(ddl), true) = (command, self.rng.bool()) {
@@ -306,6 +321,7 @@ impl World {
                 }
                 return Ok(false);
             }
+
             if !commands.is_empty() && self.rng.bool() {
                 // The newest one mostly ends first.
                 let at = if self.rng.usize(..3) == 0 {
@@ -316,6 +332,7 @@ impl World {
                 inputs.extend(self.answer(commands.remove(at))?);
             }
         }
+
         Err(format!("no end: {:?}", engine.status()))
     }
 
@@ -326,6 +343,7 @@ impl World {
                 let transaction = ddl.transaction;
                 let piece = ddl.piece;
                 let outcome = DdlOutcome::Committed;
+
                 (
                     ddl.applier,
                     ddl.done,
@@ -338,6 +356,7 @@ impl World {
                 let transaction = ddl.transaction;
                 let piece = ddl.piece;
                 let outcome = DdlOutcome::Committed;
+
                 (
                     ddl.applier,
                     ddl.done,
@@ -359,10 +378,12 @@ impl World {
             Command::Report(_) => return Ok(None),
             other => return Err(format!("unexpected: {other:?}")),
         };
+
         let row = &mut self.rows[usize::from(applier)];
         let update = row.advance(progress).map_err(|error| error.to_string())?;
         row.apply(&update, None);
         self.table_defs.extend(table_defs);
+
         Ok(Some(answer))
     }
 

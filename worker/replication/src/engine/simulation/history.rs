@@ -107,9 +107,11 @@ impl Plan {
                 tables.push(SourceTable { name: target.clone(), target, table });
             }
         }
+
         let n_steps = rng.usize(1..=80);
         let n_tables = tables.len();
         let steps = (0..n_steps).map(|_| step(&mut rng, n_tables)).collect();
+
         Self {
             steps,
             shape: [Shape::MariaDb, Shape::MySqlGtid, Shape::MySqlPlain][rng.usize(..3)],
@@ -152,6 +154,7 @@ fn op(rng: &mut Rng, n_tables: usize) -> Op {
     let row = |rng: &mut Rng| (0..12).map(|_| rng.u8(..)).collect::<Vec<u8>>();
     let at = rng.usize(..20);
     let column = rng.usize(..8);
+
     match rng.usize(..12) {
         0..=3 => Op::Insert { table, rows: (0..rng.usize(1..=3)).map(|_| row(rng)).collect() },
         4..=6 => Op::Update { table, at, row: row(rng), columns: rng.u8(..) },
@@ -199,10 +202,12 @@ impl History {
             open: Vec::new(),
         };
         history.ends.push((history.binlog.end, history.rows.clone()));
+
         for step in &plan.steps {
             history.step(plan, step);
             history.ends.push((history.binlog.end, history.rows.clone()));
         }
+
         history
     }
 
@@ -220,6 +225,7 @@ impl History {
                     self.op(plan, op);
                 }
                 self.binlog.commit();
+
                 // A slice ends before the row that does not fit; every transaction has at least one
                 // slice.
                 let effects = std::mem::take(&mut self.open);
@@ -228,6 +234,7 @@ impl History {
                 if slices.is_empty() {
                     slices.push(Vec::new());
                 }
+
                 for slice in slices {
                     self.transactions.insert(self.next_transaction(), slice);
                 }
@@ -241,18 +248,21 @@ impl History {
             Step::AddColumn(table) => {
                 let source = &plan.tables[*table];
                 let name = format!("extra{}", self.added[*table].len());
+
                 // ALTER IGNORE restarts an unfinished copy.
                 let alter = if plan.copied && self.ends.len().is_multiple_of(2) {
                     "ALTER IGNORE"
                 } else {
                     "ALTER"
                 };
+
                 self.binlog.statement(
                     "s",
                     &format!("{alter} TABLE {} ADD COLUMN {name} INT", source.name.table),
                 );
                 self.rows[*table].iter_mut().for_each(|row| row.push(Datum::Null));
                 self.added[*table].push(name.clone());
+
                 let target = source.target.clone();
                 self.transactions
                     .insert(self.next_transaction(), vec![Effect::AddColumn { target, name }]);
@@ -279,6 +289,7 @@ impl History {
                         inserted.push(row);
                     }
                 }
+
                 if !inserted.is_empty() {
                     self.map(plan, *table);
                     self.binlog.insert_data(*table as u8 + 1, &inserted);
@@ -287,6 +298,7 @@ impl History {
             Op::Update { table, at, row, columns } => {
                 let new = self.row(plan, *table, row);
                 let Some(at) = self.at(*table, *at) else { return };
+
                 let old = self.rows[*table][at].clone();
                 let pick = |(idx, (old, new)): (usize, (&Datum, Datum))| {
                     if columns >> (idx % 8) & 1 == 1 { new } else { old.clone() }
@@ -305,6 +317,7 @@ impl History {
                 else {
                     return;
                 };
+
                 let column = column % plan.tables[*table].table.columns.len();
                 let between = self.row(plan, *table, &[*between; 12])[column].clone();
                 let values = [first, second].map(|at| self.rows[*table][at][column].clone());
@@ -334,6 +347,7 @@ impl History {
                 let (Some(to), Some(at)) = (other, self.at(*table, *at)) else { return };
                 let row = self.rows[*table][at].clone();
                 self.delete(plan, *table, at);
+
                 if self.put(plan, to, None, Some(row.clone())) {
                     self.map(plan, to);
                     self.binlog.insert_data(to as u8 + 1, &[row]);
@@ -356,6 +370,7 @@ impl History {
                 column.kind.value(choice / 5, plan.n_values)
             }
         });
+
         let extra = choices.iter().rev().take(self.added[table].len());
         base.chain(extra.map(|choice| Datum::Int(i32::from(*choice)))).collect()
     }
@@ -371,6 +386,7 @@ impl History {
         if old == new || !self.put(plan, table, Some(at), Some(new.clone())) {
             return false;
         }
+
         self.map(plan, table);
         self.binlog.update_data(table as u8 + 1, &old, &new);
         true
@@ -409,6 +425,7 @@ impl History {
                 }
             }
         }
+
         let rows = &mut self.rows[table];
         let old = match (at, &new) {
             (Some(at), Some(new)) => Some(std::mem::replace(&mut rows[at], new.clone())),
@@ -420,6 +437,7 @@ impl History {
             (None, None) => None,
         };
         self.open.push(Effect::Row { target: source.target.clone(), old, new });
+
         true
     }
 }

@@ -39,6 +39,7 @@ fn caught_at(n_seeds: u64, plan: fn(u64) -> Plan, broken: Option<Broken>) -> Opt
         None,
         "seed {seed} fails by itself"
     );
+
     Some((seed, what))
 }
 
@@ -49,6 +50,7 @@ fn first_line(what: &str) -> String {
 #[test]
 fn every_broken_rule_is_seen() {
     use self::Broken::*;
+
     let all = [
         CommittedAboveForgotten,
         ReadyWhenSent,
@@ -58,6 +60,7 @@ fn every_broken_rule_is_seen() {
         DdlDoneFirst,
         TransactionsInHalves,
     ];
+
     let mut missed = Vec::new();
     let random = all.map(|broken| (broken, Plan::random as fn(u64) -> Plan));
     let copied = [CoversBeforeCopy, StreamPassesView, RestartForgotten, KeysUndecided]
@@ -70,15 +73,18 @@ fn every_broken_rule_is_seen() {
             None => missed.push(format!("{broken:?}")),
         }
     }
+
     assert!(missed.is_empty(), "not seen: {missed:?}");
 }
 
 #[test]
 fn every_mutant_of_the_core_is_seen() {
     use Mutant::*;
+
     let all =
         [NoKeys, NoBarrier, BatchesEarly, BatchesBackwards, LowPassesPending, LowInsideTransaction];
     let mut missed = Vec::new();
+
     for mutant in all {
         match mutants::with(Some(mutant), || caught_at(500, Plan::random, None)) {
             Some((seed, what)) => {
@@ -87,5 +93,6 @@ fn every_mutant_of_the_core_is_seen() {
             None => missed.push(format!("{mutant:?}")),
         }
     }
+
     assert!(missed.is_empty(), "not seen: {missed:?}");
 }

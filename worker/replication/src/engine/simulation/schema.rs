@@ -59,6 +59,7 @@ impl Kind {
         let Datum::Text(text) = value else {
             return (*value != Datum::Null).then(|| value.clone());
         };
+
         let text: String = text.chars().take(prefix.unwrap_or(usize::MAX)).collect();
         let text = text.trim_end_matches(' ');
         Some(Datum::Text(match self {
@@ -99,12 +100,14 @@ impl Table {
             })
             .collect();
         let mut keys = Vec::new();
+
         // One table in five has no key, one has only keys that may be NULL.
         let primary = match rng.usize(..5) {
             0 => Vec::new(),
             1 if n_columns > 2 => vec![0, 1],
             _ => vec![0],
         };
+
         if !primary.is_empty() {
             for idx in &primary {
                 columns[*idx].nullable = false;
@@ -114,6 +117,7 @@ impl Table {
                 parts: primary.iter().map(|idx| (*idx, None)).collect(),
             });
         }
+
         for _ in 0..rng.usize(..3) {
             let mut parts: Vec<(usize, Option<usize>)> = Vec::new();
             for _ in 0..rng.usize(1..=2) {
@@ -124,8 +128,10 @@ impl Table {
                     parts.push((idx, prefix));
                 }
             }
+
             keys.push(Key { primary: false, parts });
         }
+
         Self { columns, keys }
     }
 
@@ -139,6 +145,7 @@ impl Table {
                 format!("`{}` {} {null}", column.name, column.kind.sql())
             })
             .collect();
+
         for (idx, key) in self.keys.iter().take(n_keys).enumerate() {
             let columns: Vec<String> = key
                 .parts
@@ -148,6 +155,7 @@ impl Table {
                     format!("`{}`{prefix}", self.columns[*column].name)
                 })
                 .collect();
+
             let columns = columns.join(", ");
             parts.push(if key.primary {
                 format!("PRIMARY KEY ({columns})")
@@ -155,6 +163,7 @@ impl Table {
                 format!("UNIQUE KEY u{idx} ({columns})")
             });
         }
+
         format!(
             "CREATE TABLE `{name}` ({}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
             parts.join(", ")

@@ -32,16 +32,19 @@ impl ServerTable {
             };
         self.columns =
             table_def.columns.iter().map(|column| (column.name.clone(), kind(column))).collect();
+
         let at = |on: &IndexOn| match on {
             IndexOn::Column(name) => {
                 self.columns.iter().position(|(column, _)| column == name).unwrap_or_default()
             }
             IndexOn::Expression(_) => 0,
         };
+
         let parts = |index: &dm_ddl::table::Index| {
             index.parts.iter().map(|part| (at(&part.on), part.prefix.map(|n| n as usize))).collect()
         };
         self.keys = table_def.unique_keys().map(parts).collect();
+
         let n_columns = self.columns.len();
         self.rows.iter_mut().for_each(|row| row.resize(n_columns, Datum::Null));
     }
@@ -60,6 +63,7 @@ impl ServerTable {
                 .map(|(column, prefix)| self.columns[*column].1.compared(&row[*column], *prefix))
                 .collect()
         };
+
         let collides = |other: &[Datum]| {
             self.keys.iter().any(
                 |key| matches!((claim(row, key), claim(other, key)), (Some(a), Some(b)) if a == b),
@@ -81,17 +85,21 @@ impl Server {
                 let table = self.table(&mut parser)?;
                 let names = parser.list(Parser::ident)?;
                 parser.expect("VALUES")?;
+
                 let mut rows = vec![parser.list(Parser::literal)?];
                 while parser.takes(",") {
                     rows.push(parser.list(Parser::literal)?);
                 }
+
                 let upsert = parser.takes("ON");
                 let columns =
                     names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
                 let mut n_affected = 0;
+
                 for values in rows {
                     let mut row = vec![Datum::Null; table.columns.len()];
                     columns.iter().zip(values).for_each(|(column, value)| row[*column] = value);
+
                     let in_way = table.in_way(&row, None);
                     match (verb.as_str(), in_way.as_slice()) {
                         (_, []) => {
@@ -110,7 +118,9 @@ impl Server {
                                     table.rows[*other]
                                 ));
                             }
+
                             n_affected += if table.rows[*first] == row { 1 } else { 2 };
+
                             // Columns that are not given keep their values.
                             for column in &columns {
                                 table.rows[*first][*column] = row[*column].clone();
@@ -121,11 +131,13 @@ impl Server {
                         }
                     }
                 }
+
                 Ok(n_affected)
             }
             "UPDATE" => {
                 let table = self.table(&mut parser)?;
                 parser.expect("SET")?;
+
                 let mut sets = Vec::new();
                 loop {
                     let column = table.column(&parser.ident()?)?;
@@ -135,6 +147,7 @@ impl Server {
                         break;
                     }
                 }
+
                 let found = parser.rows(table)?;
                 for idx in &found {
                     let mut row = table.rows[*idx].clone();
@@ -144,6 +157,7 @@ impl Server {
                     }
                     table.rows[*idx] = row;
                 }
+
                 Ok(found.len() as u64)
             }
             "DELETE" => {
@@ -201,6 +215,7 @@ fn lex(sql: &str) -> Result<Vec<Token>, String> {
                 while let Some(c) = chars.next_if(|c| c.is_ascii_alphanumeric()) {
                     word.push(c);
                 }
+
                 tokens.push(if word == "NULL" {
                     Token::Literal(Datum::Null)
                 } else {
@@ -210,6 +225,7 @@ fn lex(sql: &str) -> Result<Vec<Token>, String> {
             sign => tokens.push(Token::Word(sign.to_string())),
         }
     }
+
     Ok(tokens)
 }
 
@@ -276,6 +292,7 @@ impl Parser {
         while self.takes(",") {
             all.push(one(self)?);
         }
+
         self.expect(")")?;
         Ok(all)
     }
@@ -290,6 +307,7 @@ impl Parser {
         while self.takes("OR") {
             any.push(self.conjunction(table)?);
         }
+
         let is_met = |row: &[Datum], (column, test): &(usize, Test)| {
             let value = &row[*column];
             let kind = table.columns[*column].1;
@@ -304,6 +322,7 @@ impl Parser {
                 }),
             }
         };
+
         let is_found =
             |row: &[Datum]| any.iter().any(|all| all.iter().all(|test| is_met(row, test)));
         let mut found: Vec<usize> =
@@ -311,6 +330,7 @@ impl Parser {
         if self.takes("LIMIT") {
             found.truncate(1);
         }
+
         Ok(found)
     }
 
@@ -321,11 +341,14 @@ impl Parser {
             self.at = start;
             return Ok(None);
         };
+
         let columns = names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
         self.expect("IN")?;
+
         let tests = |row: Vec<Datum>| {
             columns.iter().zip(row).map(|(at, value)| (*at, Test::Equal(vec![value]))).collect()
         };
+
         Ok(Some(self.list(|parser| parser.list(Self::literal))?.into_iter().map(tests).collect()))
     }
 
@@ -335,9 +358,11 @@ impl Parser {
         while self.takes("AND") {
             all.push(self.test(table)?);
         }
+
         if nested {
             self.expect(")")?;
         }
+
         Ok(all)
     }
 
@@ -349,16 +374,20 @@ impl Parser {
                 words.iter().try_for_each(|word| parser.expect(word))
             };
             converted(self, &["(", "CONVERT", "("])?;
+
             let column = table.column(&self.ident()?)?;
             converted(
                 self,
                 &["USING", "utf8mb4", ")", "AS", "BINARY", ")", "=", "CAST", "(", "CONVERT", "("],
             )?;
+
             let value = self.literal()?;
             converted(self, &["USING", "utf8mb4", ")", "AS", "BINARY", ")"])?;
             return Ok((column, Test::Same(value)));
         }
+
         let column = table.column(&self.ident()?)?;
+
         Ok((
             column,
             if self.takes("IS") {

@@ -23,8 +23,10 @@ pub(super) fn shrink(mut plan: Plan, schedule: u64, broken: Option<Broken>) -> S
                 None => at += chunk,
             }
         }
+
         chunk /= 2;
     }
+
     for at in 0..plan.steps.len() {
         let mut op = 0;
         while let Step::Transaction(ops) = &plan.steps[at]
@@ -34,12 +36,14 @@ pub(super) fn shrink(mut plan: Plan, schedule: u64, broken: Option<Broken>) -> S
             if let Step::Transaction(ops) = &mut smaller.steps[at] {
                 ops.remove(op);
             }
+
             match fails(&smaller, schedule, broken) {
                 Some(failure) => (plan, found) = (smaller, Some(failure)),
                 None => op += 1,
             }
         }
     }
+
     let tables: Vec<String> = plan
         .tables
         .iter()
@@ -47,6 +51,7 @@ pub(super) fn shrink(mut plan: Plan, schedule: u64, broken: Option<Broken>) -> S
             format!("{} -> {}", source.table.create(&source.name.table, usize::MAX), source.target)
         })
         .collect();
+
     let (schedule, what) = found.unwrap_or_default();
     format!(
         "shrunk to {} steps, schedule {schedule}: {what}\n{}\n{:#?}\n\

@@ -98,12 +98,15 @@ fn play(world: fn(u32) -> World, n_seeds: u32, kinds: &[&str]) {
             world.trace.iter().for_each(|(kind, details)| println!("#{seed} {kind}: {details}"));
             failures.push(format!("seed {seed}: {what}"));
         }
+
         for (kind, _) in world.trace {
             *counts.entry(kind).or_default() += 1;
         }
     }
+
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+
     for kind in kinds {
         assert!(counts.contains_key(kind), "no {kind} in any seed");
     }
@@ -145,6 +148,7 @@ impl World {
             target_table: "m".into(),
             ..route::Rule::default()
         };
+
         let moved = route::Rule {
             schema_pattern: "d".into(),
             table_pattern: "e".into(),
@@ -152,23 +156,28 @@ impl World {
             target_table: "e".into(),
             ..route::Rule::default()
         };
+
         let has_long_ddls = seed % 4 == 2 || seed.is_multiple_of(8);
         let blocks_d = seed.is_multiple_of(8);
         let variant = Variant { joins_schemas: !blocks_d, moves_late_table: rng.bool() };
         let routes = if variant.moves_late_table { vec![shards, moved] } else { vec![shards] };
+
         config.router = route::Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
         config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         config.merges.is_sharded = true;
         config.merges.targets.insert(TableName::new("s", "m"));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
         config.slicing.slice_rows = [1, 2, 1000, 1000][rng.usize(..4)];
+
         if has_long_ddls && rng.bool() {
             config.limits.memory_bytes = 500;
         }
+
         let source = Source::random(&mut rng, variant);
         let mut target = Target::new();
         target.blocks_d = blocks_d;
         target.long_ddl_period = if has_long_ddls { rng.u64(1..=3) } else { 0 };
+
         Self { may_fail_over: seed % 2 == 1, ..Self::of(rng, config, source, target) }
     }
 
@@ -182,10 +191,12 @@ impl World {
         config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         (config.merges.is_listed, config.merges.is_sharded) = (true, seed.is_multiple_of(3));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
+
         let source = routed::history(&mut rng, seed % 3 == 1);
         let mut target = Target::new();
         target.contents = Some(routed::Contents::default());
         target.long_ddl_period = [0, 0, 3, 7][rng.usize(..4)];
+
         Self { n_faults: 20, ..Self::of(rng, config, source, target) }
     }
 
@@ -196,6 +207,7 @@ impl World {
             &TableProgress::of_stream(&start(SHAPE, &config).resume).start,
             config.slicing,
         );
+
         Self {
             core: Coordinator::new(Arc::clone(&config), target.metadata(), Vec::new()),
             may_fail_over: false,
@@ -223,31 +235,38 @@ impl World {
                 self.n_faults -= 1;
                 self.fault()?;
             }
+
             if self.rng.usize(..8) == 0 {
                 self.steer()?;
             }
+
             self.target
                 .step(&self.source)?
                 .into_iter()
                 .for_each(|number| self.core.ddl_ended(number));
+
             for stream in self.streams() {
                 self.turn(stream, laziness)?;
             }
+
             let is_read = self.running.get(&MAIN).is_some_and(|main| {
                 main.events.is_empty()
                     && main.engine.wants_events()
                     && main.engine.committer.is_settled()
             });
+
             if self.patience == 0 {
                 self.trace.push(("given up", String::new()));
                 return Ok(());
             }
+
             if is_read && self.target.tables.is_empty() {
                 if let Some((found, wanted)) =
                     self.target.contents.as_ref().zip(self.source.wanted.as_ref())
                 {
                     found.compare(wanted)?;
                 }
+
                 let found = self.target.versions;
                 let wanted = self.source.versions;
                 return if found == wanted {
@@ -257,11 +276,13 @@ impl World {
                 };
             }
         }
+
         let streams: Vec<_> = self
             .running
             .values()
             .map(|it| (it.engine.last_read().0, it.engine.reader.blocked_on()))
             .collect();
+
         Err(format!("no end: {streams:?} {}", describe(self.core.rows())))
     }
 
@@ -275,11 +296,13 @@ impl World {
         if let Some(error) = run.error.take() {
             return self.on_error(stream, error.report);
         }
+
         if !run.commands.is_empty() && self.rng.usize(..2 * laziness) == 0 {
             let command = run.commands.remove(self.rng.usize(..run.commands.len()));
             if !matches!(&command, Command::Ddl(ddl) if self.target.is_running(ddl.transaction)) {
                 self.trace.extend(traced(stream, &command));
             }
+
             match self.target.execute(stream, command.clone(), &self.source)? {
                 Some(answer) => run.answers.push(answer),
                 None => run.commands.push(command),
@@ -294,6 +317,7 @@ impl World {
         } else if self.rng.usize(..10) == 0 {
             self.feed(stream, Input::Tick);
         }
+
         Ok(())
     }
 
@@ -301,6 +325,7 @@ impl World {
         let Some(run) = self.running.get_mut(&stream).filter(|run| run.error.is_none()) else {
             return;
         };
+
         run.error = run.engine.handle(self.now, input).err();
         run.commands.extend(
             std::iter::from_fn(|| run.engine.poll()).filter(|it| !matches!(it, Command::Report(_))),
@@ -312,15 +337,18 @@ impl World {
         if !self.source.has_failed_over || !FAILOVER_ERRORS.contains(&report.code) {
             return Err(format!("stream {stream}: {report}"));
         }
+
         self.trace.push(("other order", format!("{stream} {}", report.message)));
         self.patience = self.patience.saturating_sub(1);
         self.close(stream)?;
+
         let tables: Vec<TableName> = self
             .core
             .tables_of(stream)
             .filter(|row| row.is_detached())
             .map(|row| row.table.clone())
             .collect();
+
         tables.into_iter().try_for_each(|table| self.refuse(table, report.clone()))
     }
 
@@ -331,23 +359,27 @@ impl World {
             return self
                 .refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
         }
+
         if kind == 0 {
             self.streams().into_iter().try_for_each(|stream| self.close(stream))?;
             self.core =
                 Coordinator::new(Arc::clone(&self.config), self.target.metadata(), Vec::new());
             self.trace.push(("crash", String::new()));
         }
+
         if std::mem::take(&mut self.may_fail_over) {
             self.source.fail_over(&mut self.rng);
             self.trace.push(("failover", self.source.describe()));
         }
         self.streams().into_iter().for_each(|stream| self.connect(stream));
+
         Ok(())
     }
 
     fn refuse(&mut self, table: TableName, report: Report) -> Result<(), String> {
         let Some(stream) = self.core.stream_of(&table) else { return Ok(()) };
         self.close(stream)?;
+
         if self.core.stream_of(&table) == Some(stream) {
             let mut rows = self.core.suspended(
                 &[table],
@@ -357,6 +389,7 @@ impl World {
             rows[0].reason.state = TableState::Refused(Box::new(report));
             self.commit("refusal", rows);
         }
+
         Ok(())
     }
 
@@ -368,10 +401,12 @@ impl World {
                 self.target.execute(stream, command, &self.source)?;
             }
         }
+
         let mut stored = self.target.metadata();
         stored.suspended.retain(|row| self.core.stream_of(&row.table) == Some(stream));
         self.core.committed(stored);
         self.end_meeting();
+
         Ok(())
     }
 
@@ -379,12 +414,14 @@ impl World {
         if self.running.contains_key(&stream) {
             return;
         }
+
         let target = &self.target;
         let resume = self.target.resume(stream);
         self.trace.push((
             "open",
             format!("{stream} at {} + {}", resume.low_watermark, resume.committed_above),
         ));
+
         let start = Start {
             resume,
             rows: target.progress[&stream].clone(),
@@ -398,10 +435,12 @@ impl World {
             },
             ..start(SHAPE, &self.config)
         };
+
         let mut config = (*self.config).clone();
         if config.merges.is_listed {
             config.merges.targets = self.core.merged_targets();
         }
+
         let engine = Engine::new(config, start);
         self.running.insert(
             stream,
@@ -435,6 +474,7 @@ impl World {
             self.streams().into_iter().try_for_each(|stream| self.leave(stream))?;
         }
         self.open(MAIN);
+
         if let Some(stream) = self.meeting {
             if let Some((main, catch_up)) = self.held(stream) {
                 if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
@@ -447,10 +487,12 @@ impl World {
             }
             return Ok(());
         }
+
         let main = &self.running[&MAIN].engine;
         let last_read = main.last_read();
         let watermark = main.watermark().low_watermark;
         let reached = main.watermark().clone();
+
         let behind = self.core.behind(&main.status());
         let stream = StreamId::CATCH_UP[self.rng.usize(..2)];
         if self.core.tables_of(stream).next().is_some() {
@@ -458,8 +500,10 @@ impl World {
             if let Some(behind) = behind {
                 self.feed(stream, behind);
             }
+
             self.feed(stream, self.core.main_watermark(reached));
             self.feed(stream, Input::ReadUntil(Some(last_read)));
+
             if self.rng.usize(..6) == 0 {
                 self.meeting = Some(stream);
                 self.feed(MAIN, Input::ReadUntil(Some(SequenceNumber(0))));
@@ -470,6 +514,7 @@ impl World {
             self.target.reset(stream, &catch_up.start, self.config.slicing);
             self.commit("catch up", catch_up.rows);
         }
+
         if self.core.forget_returned(watermark) {
             self.target
                 .tables
@@ -478,15 +523,19 @@ impl World {
                 self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
             self.target.archive.retain(|(number, _), _| *number > oldest);
         }
+
         for row in self.core.catch_up_planner().left_behind(watermark) {
             self.commit("needs a new copy", vec![row]);
         }
+
         let table = self.source.any_table(&mut self.rng);
         self.end_wait(table);
+
         // These names exist only inside a RENAME.
         let spare: Vec<TableName> =
             self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
         spare.into_iter().for_each(|table| self.end_wait(table));
+
         Ok(())
     }
 
@@ -498,10 +547,12 @@ impl World {
             _ => None,
         };
         let ddls = run.engine.long_ddls(&Vec::from_iter(run.commands.iter().filter_map(applier)));
+
         let is_awaited = self
             .running
             .values()
             .any(|it| matches!(it.engine.blocked_on(), Some(Blocked::SchemaDdl(_))));
+
         // Otherwise a transaction of both schemas could wait in memory.
         let is_awaited = is_awaited || self.target.blocks_d;
         for wait in self.core.leaving(stream, &ddls, is_awaited) {
@@ -515,13 +566,16 @@ impl World {
                 self.close(stream)?;
                 closed.insert(stream, self.target.resume(stream));
             }
+
             let rows = self.core.suspended(&wait.tables, &closed, self.now);
             self.commit(if stream == MAIN { "long DDL" } else { "long DDL again" }, rows);
+
             // Sometimes the connection that waits for the DDL breaks.
             if self.rng.usize(..4) != 0 {
                 self.core.wait_for_ddl(wait);
             }
         }
+
         Ok(())
     }
 
@@ -570,6 +624,7 @@ fn traced(stream: StreamId, command: &Command) -> Option<(&'static str, String)>
                 batch.suspended.iter().any(|row| row.reason.state == TableState::AtMultiTableDdl);
             let numbers: Vec<u64> =
                 batch.progress.transactions.iter().map(|number| number.0).collect();
+
             Some((
                 if is_multi_table { "multi-table DDL" } else { "rows" },
                 format!("{stream} {numbers:?} {}", describe(&batch.suspended)),

@@ -51,12 +51,15 @@ impl Target {
             is_copy: plan.copied,
             restarts: BTreeMap::new(),
         };
+
         for source in &plan.tables {
             let n_keys = if plan.fewer_keys { 1 } else { usize::MAX };
             let create = source.table.create(&source.target.table, n_keys);
             target.tracker.put(source.target.clone(), table_def(&create));
+
             let names = source.table.columns.iter().map(|column| column.name.clone()).collect();
             target.base.insert(source.target.clone(), names);
+
             if plan.wide_target || plan.copied {
                 let stored =
                     Some(Arc::new(table_def(&source.table.create(&source.name.table, usize::MAX))));
@@ -67,6 +70,7 @@ impl Target {
                 ));
             }
         }
+
         for name in target.base.keys() {
             if plan.wide_target {
                 apply_ddl(
@@ -74,11 +78,13 @@ impl Target {
                     &format!("ALTER TABLE s.{} ADD COLUMN pad INT", name.table),
                 );
             }
+
             let table = target.server.tables.entry(name.clone()).or_default();
             if let Some(table_def) = target.tracker.table(name) {
                 table.follow(table_def);
             }
         }
+
         target
     }
 
@@ -105,6 +111,7 @@ impl Target {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -126,6 +133,7 @@ impl Target {
             self.columns(table).join("`,`"),
             values.join(",")
         );
+
         self.server.execute(&sql).map(drop).map_err(|error| format!("{error}, for {sql}"))
     }
 
@@ -140,6 +148,7 @@ impl Target {
     ) -> Result<(), String> {
         let found = project(&self.server.tables[table], &self.columns(table))?;
         wanted.sort();
+
         if found == wanted {
             Ok(())
         } else {
@@ -165,11 +174,13 @@ impl Target {
             )
         };
         let row = self.appliers.entry(applier).or_insert_with(first);
+
         for transaction in &progress.transactions {
             if !self.committed.insert(*transaction) {
                 return Err(format!("S5: transaction {transaction} is committed twice"));
             }
         }
+
         let update = row
             .advance(progress.clone())
             .map_err(|error| format!("a progress row refuses: {error}"))?;
@@ -178,6 +189,7 @@ impl Target {
             table_defs.stored.iter().filter_map(|it| Some((it.table.clone(), it.restarts_copy?))),
         );
         self.table_defs.extend(table_defs.stored.iter().cloned());
+
         let is_obsolete = |row: &StoredTableDef| {
             let is_named = |it: &ObsoleteVersions| {
                 it.table == row.table && row.from_sequence_number < it.before
@@ -185,6 +197,7 @@ impl Target {
             row.from_sequence_number > SequenceNumber(0) && table_defs.obsolete.iter().any(is_named)
         };
         self.table_defs.retain(|row| !is_obsolete(row));
+
         Ok(())
     }
 
@@ -197,15 +210,18 @@ impl Target {
     ) -> Result<(), String> {
         let pieces = dm_ddl::pieces(sql, &dm_ddl::ParseContext::default(), "")
             .map_err(|error| format!("{error}, for {sql}"))?;
+
         // Takeover concludes from the table definition's hash that it has already run. A TRUNCATE
         // is repeated, which must be harmless.
         if !self.executed.insert((transaction, piece)) && !sql.starts_with("TRUNCATE") {
             return Ok(());
         }
+
         for piece in pieces {
             self.tracker.apply(&piece);
             let name = piece.target().ok_or_else(|| format!("no table in {sql}"))?;
             let table = self.server.tables.get_mut(&name).ok_or_else(|| format!("1146: {name}"))?;
+
             if sql.starts_with("TRUNCATE") {
                 table.rows.clear();
             }
@@ -213,6 +229,7 @@ impl Target {
                 table.follow(table_def);
             }
         }
+
         self.check(history)
     }
 
@@ -221,15 +238,18 @@ impl Target {
         if self.is_copy {
             return Ok(());
         }
+
         let mut transactions = self.committed.clone();
         transactions.extend(self.executed.iter().map(|(transaction, _)| *transaction));
         self.check_against(history, &transactions)?;
+
         // S5: the contents of the progress rows.
         let Some(resume) = dm_fence::resume(&self.rows(), StreamId::MAIN)
             .filter(|_| !self.forgets_committed_above)
         else {
             return Ok(());
         };
+
         for (transaction, effects) in &history.transactions {
             if !effects.is_empty()
                 && resume.skips(*transaction) != self.committed.contains(transaction)
@@ -239,6 +259,7 @@ impl Target {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -252,15 +273,18 @@ impl Target {
             let Some(table) = self.server.tables.get(name) else {
                 return Err(format!("1146: {name}"));
             };
+
             let found = project(table, columns)?;
             let mut wanted = rows.clone();
             wanted.sort();
+
             if found != wanted {
                 return Err(format!(
                     "{name} has {found:?}, serial execution of {transactions:?} has {wanted:?}"
                 ));
             }
         }
+
         Ok(())
     }
 }
@@ -272,6 +296,7 @@ fn project(table: &ServerTable, columns: &[String]) -> Result<Vec<Vec<Datum>>, S
     let mut rows: Vec<Vec<Datum>> =
         table.rows.iter().map(|row| at.iter().map(|idx| row[*idx].clone()).collect()).collect();
     rows.sort();
+
     Ok(rows)
 }
 
@@ -289,6 +314,7 @@ impl Serial {
         let tables =
             base.into_iter().map(|(name, columns)| (name, (columns, Vec::new()))).collect();
         let mut serial = Self { tables };
+
         for (transaction, effects) in history
             .transactions
             .iter()
@@ -302,6 +328,7 @@ impl Serial {
                 })?;
             }
         }
+
         Ok(serial)
     }
 
@@ -313,6 +340,7 @@ impl Serial {
                 if !old.iter().chain(new).all(fits) {
                     return None;
                 }
+
                 if let Some(old) = old {
                     let at = rows.iter().position(|row| row == old)?;
                     rows.remove(at);
@@ -326,6 +354,7 @@ impl Serial {
             }
             Effect::Truncate { target } => self.tables.get_mut(target)?.1.clear(),
         }
+
         Some(())
     }
 }

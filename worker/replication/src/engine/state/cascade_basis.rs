@@ -32,6 +32,7 @@ impl CascadeBasis {
                 .or_insert_with(|| cascading(&link.table_def).cloned().collect());
             basis.targets.insert(lower(&link.target));
         }
+
         let names_columns = basis.keys.values().flatten().all(|key| !key.parent_columns.is_empty());
         names_columns.then_some(basis)
     }

@@ -62,6 +62,7 @@ impl Cursor {
                 && self.stream.gtid().is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
                 && read.is_some_and(|read| named.iter().all(|set| read.contains_set(set)))
         };
+
         let is_among_committed =
             transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
         is_among_committed && !is_alone()
@@ -180,11 +181,13 @@ impl Numbering {
     ) -> Result<(), Error> {
         let last = self.resume.committed_above.last().unwrap_or_default();
         self.elsewhere = last.max(self.handed_over);
+
         let has_several_domains =
             matches!(&location.gtid, Some(set @ GtidSet::MariaDb(_)) if set.may_be_reordered());
         if has_several_domains && last > low_watermark {
             return Err(Error::OtherOrder { transaction: self.handed_over.next() });
         }
+
         Ok(())
     }
 
@@ -220,10 +223,12 @@ impl Numbering {
         if is_past_all || committed_above_gtid.is_empty() || self.is_handed_over(transaction) {
             return Ok(());
         }
+
         let is_named = committed_above_gtid.iter().any(|set| set.contains(gtid));
         if is_named == committed_above.contains(transaction) {
             return Ok(());
         }
+
         Err(Error::OtherOrder { transaction })
     }
 }

@@ -198,6 +198,7 @@ impl DetachedTables {
     ) {
         let is_own = |row: &TableStream| row.stream() == Some(self.stream);
         let reported: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
+
         // A table that is no longer reported is back in the main stream.
         self.rows.retain(|table, row| is_own(row) || reported.contains(table));
         rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
@@ -255,6 +256,7 @@ impl DetachedTables {
             row.stream() == Some(self.stream)
                 && (!row.is_detached() || row.progress.committed_above.last() >= Some(first))
         };
+
         self.rows
             .values()
             .take_while(|_| self.has_other_order)
@@ -275,6 +277,7 @@ impl DetachedTables {
         }) {
             return Ok(());
         }
+
         Err(cursor.error(&Error::OtherOrder { transaction }))
     }
 
@@ -335,10 +338,12 @@ impl DetachedTables {
         src_ts: Option<UnixMillis>,
     ) -> TableStream {
         let mut progress = TableProgress { since, ..TableProgress::at(cursor.read_point()) };
+
         // The DDL counts as done for the table, so its GTID is included.
         if since > cursor.number() {
             progress.gtids = cursor.stream.span().end.gtid;
         }
+
         // An earlier run may have committed later transactions out of order. They must not be
         // applied again.
         let resumed = cursor.numbering.committed();
@@ -348,8 +353,10 @@ impl DetachedTables {
         if let Some(old) = self.rows.get(&table) {
             progress = progress.union(&old.progress);
         }
+
         let resource = schemas.resource_of(&table);
         self.unsaved.insert(table.clone(), resource);
+
         let row = TableStream::new(table.clone(), progress, state, src_ts.unwrap_or_default());
         self.rows.insert(table, row.clone());
         row
@@ -391,13 +398,16 @@ impl DetachedTables {
             self.rows.remove(&entry.table);
             schemas.catalog.source_changed(&entry.table);
             targets.extend(schemas.target_name(&entry.table));
+
             // The table was dropped or renamed while it was detached.
             if entry.existence.is_over() {
                 schemas.catalog.source_gone(&entry.table);
             }
+
             schemas.table_defs.forget(&entry.table);
             schemas.table_defs.set(entry);
         }
+
         schemas.route_known_tables();
         targets.iter().for_each(|target| schemas.catalog.target_changed(target));
     }
@@ -412,8 +422,10 @@ impl DetachedTables {
         else {
             return Ok(());
         };
+
         let known = begun.get(&transaction).and_then(Option::as_ref);
         let is_other = known.is_some_and(|own| *own != gtid);
+
         // This GTID was begun under a later number. That is normal inside a transaction, whose
         // slices share a GTID.
         let is_early = !cursor.stream.is_open()
@@ -422,6 +434,7 @@ impl DetachedTables {
         if (is_other || is_early) && !cursor.numbering.is_handed_over(transaction) {
             return Err(cursor.error(&Error::OtherOrder { transaction }));
         }
+
         Ok(())
     }
 

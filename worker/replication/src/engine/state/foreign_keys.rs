@@ -129,6 +129,7 @@ impl ForeignKeys {
                 self.dropped.extend(piece.target());
             }
         }
+
         self.version = None;
         if self.n_candidates() > n_before {
             self.basis = None;
@@ -148,12 +149,15 @@ impl ForeignKeys {
             self.looked_up.clear();
             self.basis = None;
         }
+
         self.version = None;
         let Some(table) = piece.target() else { return };
+
         if piece.renamed_to().is_some() || piece.renamed_columns().next().is_some() {
             self.renamed.extend(piece.renamed_to().into_iter().chain([table.clone()]));
         }
         self.dropped.remove(&table);
+
         let was_listed = self.children.remove(&table);
         let had_keys =
             schemas.table_defs.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
@@ -213,6 +217,7 @@ impl ForeignKeys {
             }
             (_, None) => Vec::new(),
         };
+
         Ok(Arc::new(Table { foreign_keys, ..table_def.clone() }))
     }
 
@@ -245,6 +250,7 @@ impl ForeignKeys {
                 let leads_there = |it: &TableName| {
                     schemas.target_of(it).is_ok_and(|to| to.as_ref() == Some(&target))
                 };
+
                 [same_name]
                     .into_iter()
                     .chain(shards)
@@ -252,7 +258,9 @@ impl ForeignKeys {
                     .unwrap_or_else(|| target.clone())
             }
         };
+
         key.set_parent(&child.source, &parent);
+
         Ok(key)
     }
 
@@ -268,16 +276,19 @@ impl ForeignKeys {
             .table_defs
             .answer_of(child)
             .filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
+
         let target_of = |table: &TableName| schemas.target_name(table);
         let child = target_of(child)?;
         let TargetKnowledge::Known(Some(table_def)) = schemas.catalog.target(&child) else {
             return None;
         };
+
         let is_running = |table: &TableName| pending.changes_any(&schemas.catalog.uses(table));
         let mut parents = table_def.foreign_keys.iter().map(|key| key.parent(&child));
         let is_renamed = |parent: &TableName| {
             self.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent))
         };
+
         parents.find(|parent| is_running(parent) && is_renamed(parent)).map(Blocked::Ddl)
     }
 }
@@ -307,6 +318,7 @@ impl ForeignKeyResolver<'_> {
                 FkGroups::by_foreign_keys(self.config, self.schemas.table_defs.tables()).of(tables)
             );
         }
+
         if self.config.cascades {
             let refreshed = self.refresh_cascades();
             // Do not store the looked-up definitions: under the DDL's sequence number they would
@@ -314,6 +326,7 @@ impl ForeignKeyResolver<'_> {
             self.schemas.table_defs.take_unsaved();
             refreshed?;
         }
+
         Ok(self.foreign_keys.fk_groups.of(tables))
     }
 
@@ -323,6 +336,7 @@ impl ForeignKeyResolver<'_> {
         if self.foreign_keys.version == Some(self.schemas.table_defs.version()) {
             return Ok(());
         }
+
         let touched = self.schemas.table_defs.take_touched();
         if self.keeps_graph(&touched) {
             touched.iter().for_each(|table| self.update_links(table));
@@ -330,7 +344,9 @@ impl ForeignKeyResolver<'_> {
             self.foreign_keys.basis = None;
             self.derive_cascades()?;
         }
+
         self.foreign_keys.version = Some(self.schemas.table_defs.version());
+
         Ok(())
     }
 
@@ -369,6 +385,7 @@ impl ForeignKeyResolver<'_> {
         };
         let unknown: Vec<TableName> =
             keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
+
         // Request all lookups before waiting for any.
         let mut waits_for = None;
         for table in unknown {
@@ -383,10 +400,13 @@ impl ForeignKeyResolver<'_> {
                 other => other?,
             }
         }
+
         if let Some(blocked) = waits_for {
             return Err(blocked.into());
         }
+
         let links = self.links()?;
+
         // DROP DATABASE does not name its tables, so they are discovered as parents. They may be
         // children too: repeat until no new one appears.
         let n_dropped = self.foreign_keys.dropped.len();
@@ -396,13 +416,16 @@ impl ForeignKeyResolver<'_> {
             .map(|link| &link.parent)
             .filter(|it| keys.dropped_schemas.contains(&it.schema));
         keys.dropped.extend(parents.cloned());
+
         if keys.dropped.len() > n_dropped {
             return self.derive_cascades();
         }
+
         let is_ours =
             |link: &Link| self.config.merges.others.way_to(&link.target) == Reachability::None;
         let needs_no_lookup = keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
         let basis = needs_no_lookup.then(|| CascadeBasis::of(&links)).flatten();
+
         let links = self.without_unmarked_shards(links)?;
         let acting = links
             .iter()
@@ -411,6 +434,7 @@ impl ForeignKeyResolver<'_> {
             FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
         self.foreign_keys.cascades = Arc::new(Cascades::new(links));
         self.foreign_keys.basis = basis;
+
         Ok(())
     }
 
@@ -421,6 +445,7 @@ impl ForeignKeyResolver<'_> {
         let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {
             return Err(self.schemas.ask_source(self.cursor, table).into());
         };
+
         // A later CREATE TABLE IF NOT EXISTS leaves open whether the table exists here. It may if
         // there is no complete table list (`is_listed`), if the list names it, or if this stream
         // does not track it.
@@ -429,6 +454,7 @@ impl ForeignKeyResolver<'_> {
                 || self.schemas.table_defs.existence_without_def(table).is_some()
                 || !self.detached.applies(table, self.cursor.number())
         };
+
         // A table that does not exist yet gets no keys. Otherwise it would already count as feeding
         // its target.
         if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist())
@@ -436,6 +462,7 @@ impl ForeignKeyResolver<'_> {
             self.keep_looked_up(table, Arc::default());
             return Ok(());
         }
+
         // The current source definition is valid here if no DDL has changed its columns since.
         // Otherwise, and for dropped indexes or foreign keys, consult the target table, which has
         // not seen the later DDL.
@@ -448,6 +475,7 @@ impl ForeignKeyResolver<'_> {
             }
             target = self.schemas.target_table_def(&routed.target)?;
         }
+
         let certain = certain.map(|now| Table {
             indexes: answer.lineage.keys(now, target.as_deref()),
             ..now.clone()
@@ -464,11 +492,13 @@ impl ForeignKeyResolver<'_> {
             // The table does not exist at this position.
             None => Arc::default(),
         };
+
         if certain.is_some() {
             self.schemas.table_defs.learn(table, table_def, self.cursor.number());
         } else {
             self.keep_looked_up(table, table_def);
         }
+
         Ok(())
     }
 
@@ -494,20 +524,24 @@ impl ForeignKeyResolver<'_> {
                 Link::all(name, &self.config.ignored_columns.of(name).masked(table))
             })
             .collect();
+
         let mut links = Vec::new();
         for mut link in all {
             let Some(routed) = self.schemas.replicated(self.cursor, &link.child)? else { continue };
             link.parent = Spelling::new(self.config).of_table(&link.parent);
+
             if link.key.parent_columns.is_empty() {
                 link.key.parent_columns =
                     self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
             }
+
             let keeps = |event| {
                 matches!(
                     self.config.event_filter.evaluate_dml(&routed.source, event),
                     FilterDecision::Keep
                 )
             };
+
             let deletes = keeps(EventName::Delete);
             let updates = keeps(EventName::Update);
             links.push(Link {
@@ -519,6 +553,7 @@ impl ForeignKeyResolver<'_> {
                 ..link
             });
         }
+
         Ok(links)
     }
 
@@ -541,10 +576,12 @@ impl ForeignKeyResolver<'_> {
     /// distinguishes its rows.
     fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
+
         // Collect each child's extracted columns, and ask whether other sources write to its
         // target.
         let mut marks = ShardMarks::default();
         let mut waits_for = None;
+
         for link in &links {
             marks.add(&link.child, &link.target, &link.shard);
             let object = TargetObject::Table(link.target.clone());
@@ -553,9 +590,11 @@ impl ForeignKeyResolver<'_> {
                 waits_for = Some(Blocked::OtherSources(object));
             }
         }
+
         if let Some(blocked) = waits_for {
             return Err(blocked);
         }
+
         // Find all tables of this source that are routed to the children's targets.
         let mut shards: BTreeMap<TableName, Vec<&TableName>> =
             links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
@@ -574,6 +613,7 @@ impl ForeignKeyResolver<'_> {
                 all.push(table);
             }
         }
+
         links.retain(|link| {
             let others = OtherWriters {
                 in_this_source: merges.was_merged_at_start(&link.target)
@@ -586,8 +626,10 @@ impl ForeignKeyResolver<'_> {
             };
             marks.distinguish(&self.config.router, &link.child, &link.target, others)
         });
+
         // The next DDL has to ask again.
         self.schemas.sharing.forget();
+
         Ok(links)
     }
 }

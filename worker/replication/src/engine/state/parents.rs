@@ -34,6 +34,7 @@ pub(super) fn source_of<'a>(
 ) -> Option<TableName> {
     // A target may store names in lower case.
     let lower = |name: &TableName| Spelling::with_case(false).of_table(name);
+
     // A key keeps the name of a parent that is not replicated.
     let leads_there = |name: &TableName| match is_replicated(config, name) {
         true => {
@@ -41,6 +42,7 @@ pub(super) fn source_of<'a>(
         }
         false => lower(name) == lower(parent),
     };
+
     // Candidates: the tables met so far, those that the source listed, and those that later DDL
     // changes.
     let names = seen
@@ -49,6 +51,7 @@ pub(super) fn source_of<'a>(
         .chain(pieces(later).flat_map(changed_tables));
     let mut found: BTreeSet<_> =
         names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
+
     // DROP DATABASE does not name its tables. If a database that is dropped later could have held
     // the parent, assume a table of the same name there, and give up if that is not routed to
     // `parent`.
@@ -62,6 +65,7 @@ pub(super) fn source_of<'a>(
             found.insert(Some(same_name).filter(leads_there)?);
         }
     }
+
     match (found.pop_first(), found.is_empty()) {
         // If the table gets this name later, the target is newer than the position.
         (Some(only), true) => Some(only).filter(|only| !gets_name_later(only, later)),
@@ -160,6 +164,7 @@ mod tests {
                 views: Views::new(current.split_whitespace().map(|table| (name(table), false))),
                 ..config(Shape::MariaDb)
             };
+
             let statements: Vec<_> =
                 later.split_terminator("; ").map(|sql| LaterStatement::parse(sql, "d")).collect();
             let found = source_of(&name(parent), [].iter(), &statements, &config);

@@ -96,19 +96,23 @@ impl PendingWork {
             if failed.is_some_and(|failed| number > failed) {
                 return Some(Obstacle::Failure);
             }
+
             let ddl = running_ddls.last_change_before(number, &routed.uses).map(Obstacle::Ddl);
+
             // An error means that the definition is being fetched; `wake` is called when it
             // arrives.
             ddl.or_else(|| {
                 schemas.target_table_def(&routed.target).is_err().then_some(Obstacle::TableDef)
             })
         });
+
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
         for (number, transaction) in ready {
             let transaction = complete(config, schemas, transaction, &mut last)
                 .inspect_err(|_| self.failed = Some(number))?;
             reads.push_back(Read::Completed { number, transaction });
         }
+
         Ok(())
     }
 
@@ -130,6 +134,7 @@ fn complete(
     let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
     let span =
         EventSpan { start: at(&postponed.transaction.start), end: at(&postponed.transaction.end) };
+
     let missing = postponed.rows.iter().map(|row| &row.routed).find(|routed| {
         matches!(schemas.catalog.target(&routed.target), TargetKnowledge::Known(None))
     });
@@ -137,6 +142,7 @@ fn complete(
         return Err(RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span)
             .about([routed.source.clone()]));
     }
+
     let transaction = postponed.complete(|row| match last {
         Some((known, mapping)) if known.has_table_def_of(row) => Ok(Arc::clone(mapping)),
         _ => {
@@ -148,11 +154,13 @@ fn complete(
                 | TargetKnowledge::Asked
                 | TargetKnowledge::Unknown => Arc::default(),
             };
+
             let mapping = catalog::build(config, &row.routed, &row.table_def, &target)?;
             *last = Some((row.clone(), Arc::clone(&mapping)));
             Ok(mapping)
         }
     });
+
     transaction.map_err(|failed| {
         let (routed, error) = *failed;
         let error = match error {
@@ -161,6 +169,7 @@ fn complete(
                 Error::Map { table: routed.source.clone(), source }
             }
         };
+
         RunError::at(&error, span).about([routed.source.clone()])
     })
 }

@@ -74,6 +74,7 @@ impl Rollbacks {
         if self.rollbacks_of_transaction(cursor).is_some() || !cuts_slice() {
             return self.waits_for_rollbacks(cursor).then_some(Blocked::Rollbacks);
         }
+
         let server_uuid = cursor.stream.server_uuid().to_owned();
         let start = cursor.stream.transaction_start().clone();
         questions.push_back(Command::ReadRollbacks {
@@ -81,6 +82,7 @@ impl Rollbacks {
             server_uuid: server_uuid.clone(),
         });
         self.ahead = Some(RollbacksAhead { server_uuid, start, found: None });
+
         Some(Blocked::Rollbacks)
     }
 
@@ -109,11 +111,13 @@ impl Rollbacks {
         schemas: &Schemas,
     ) -> Result<Option<Rollback>, RunError> {
         let found = self.rollbacks_of_transaction(cursor).and_then(|it| it.found.as_deref());
+
         // For example, the slice ends between `SAVEPOINT a` and `ROLLBACK TO a`: the rows since `a`
         // are dropped now.
         let coming = found
             .filter(|_| self.are_savepoints_counted)
             .and_then(|all| self.savepoints.coming(all));
+
         coming
             .map(|rollback| {
                 roll_back(cursor, schemas, self.savepoints.point_of(rollback)).map(|()| rollback)
@@ -159,6 +163,7 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
     let Some(mut changed) = cursor.intake.changed_since(savepoint) else {
         return Err(cursor.error(&Error::RolledBackTooLate));
     };
+
     // Rows of nontransactional tables are logged in separate transactions, unless one statement
     // changes both kinds.
     let remains = changed.find(|table| {
@@ -169,8 +174,10 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
     if let Some(table) = remains.cloned() {
         return Err(cursor.error(&Error::RolledBack { table }));
     }
+
     drop(changed);
     cursor.intake.roll_back(savepoint);
+
     Ok(())
 }
 

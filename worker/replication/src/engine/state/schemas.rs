@@ -67,12 +67,14 @@ impl Schemas {
             questions: VecDeque::new(),
         };
         schemas.route_known_tables();
+
         // `unseen` tables were in the source at startup, but have no stored definition. Without a
         // complete stored table list (`is_listed`), assume that they exist at this position too.
         for table in config.merges.unseen.iter().filter(|_| !config.merges.is_listed) {
             // A table without a route stops the run at its first change.
             let _route = schemas.route(table);
         }
+
         schemas
     }
 
@@ -205,6 +207,7 @@ impl Schemas {
         if let Some(answer) = self.table_defs.answer_of(table) {
             return Ok(Arc::clone(answer));
         }
+
         if self.table_defs.ask(table) {
             let server_uuid = cursor.stream.server_uuid().to_owned();
             self.questions.push_back(Command::ReadSource {
@@ -213,6 +216,7 @@ impl Schemas {
                 server_uuid,
             });
         }
+
         Err(Blocked::SourceTableDef(table.clone()))
     }
 

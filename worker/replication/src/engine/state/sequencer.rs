@@ -119,6 +119,7 @@ impl Sequencer {
         self.check_order(cursor, detached)?;
         self.counters.n_transactions += 1;
         self.cut = None;
+
         let boundary = cursor.stream.finish();
         let (number, collected) = cursor.intake.end();
         self.hand_over_rows(
@@ -130,6 +131,7 @@ impl Sequencer {
             Ends { start, gtid, src_ts },
         );
         detached.end_transaction();
+
         Ok(())
     }
 
@@ -149,6 +151,7 @@ impl Sequencer {
                 .check_order(cursor.number(), gtid)
                 .map_err(|error| cursor.error(&error))?;
         }
+
         Ok(())
     }
 
@@ -164,14 +167,17 @@ impl Sequencer {
         let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
         self.check_slices(cursor, detached)?;
         detached.check_begun_ddls(cursor)?;
+
         // A committed slice cannot be undone, so drop the rows now that a later ROLLBACK TO
         // SAVEPOINT will undo.
         let coming = self.rollbacks.roll_back_ahead(cursor, schemas)?;
         self.cut = Some(gtid.clone());
         let (number, collected) = cursor.intake.cut();
+
         if let Some(rollback) = coming {
             self.rollbacks.carry_over(cursor, rollback);
         }
+
         self.hand_over_rows(
             cursor,
             detached,
@@ -180,6 +186,7 @@ impl Sequencer {
             None,
             Ends { start, gtid, src_ts },
         );
+
         Ok(())
     }
 
@@ -224,6 +231,7 @@ impl Sequencer {
         if cursor.numbering.is_handed_over(number) {
             return;
         }
+
         if cursor.numbering.was_committed(number) {
             self.counters.n_transactions_resumed += 1;
         }
@@ -245,13 +253,16 @@ impl Sequencer {
         if cursor.numbering.is_handed_over(number) {
             return;
         }
+
         if cursor.numbering.was_committed(number) {
             self.counters.n_transactions_resumed += 1;
         }
+
         let Ends { start, gtid, src_ts } = ends;
         let end = cursor.stream.event_end().clone();
         let is_in_safe_mode = self.safe_mode.covers(number, &end, src_ts);
         let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
+
         // If rows of a newly suspended table were skipped, the transaction must wait until the
         // suspension is committed, or a crash would lose them. With such extra `uses`, even an
         // empty transaction is scheduled.
@@ -259,6 +270,7 @@ impl Sequencer {
         if !cursor.numbering.was_committed(number) {
             uses.extend(detached.uses());
         }
+
         let safe = is_in_safe_mode || has_replayed_changes;
         let xa = self.xa_change.take();
         match &xa {
@@ -268,6 +280,7 @@ impl Sequencer {
             Some(StoredEvents::Delete { xid }) => self.prepared.remove(xid),
             None => {}
         }
+
         let n_bytes = n_bytes + xa.as_ref().map_or(0, StoredEvents::n_bytes);
         let transaction = Transaction {
             changes,
@@ -281,12 +294,14 @@ impl Sequencer {
             archived: self.to_archive.take(),
             metadata: None,
         };
+
         if !postponed.is_empty() {
             let work = Work::Postponed { n_bytes, keys: transaction.keys(), uses };
             self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
             self.pending.postpone(number, PostponedTransaction { transaction, rows: postponed });
             return;
         }
+
         let work = if transaction.is_empty() && uses.len() == n_own {
             Work::Nothing
         } else {
@@ -309,14 +324,17 @@ impl Sequencer {
             let transaction = cursor.number();
             return Err(cursor.error(&Error::OtherOrder { transaction }));
         }
+
         self.rewind(cursor);
         self.rollbacks.begin_transaction(cursor);
+
         // After a failover, number and GTID must agree on what is committed, for the reader and for
         // detached tables.
         cursor
             .numbering
             .check_domain(cursor.number(), gtid)
             .map_err(|error| cursor.error(&error))?;
+
         detached.check_fixed_orders(cursor, gtid)
     }
 

@@ -63,16 +63,19 @@ impl UnfinishedTables {
         else {
             return Ok(None);
         };
+
         if let Some((_, locator)) =
             self.locators.get(table).filter(|(version, _)| *version == table_defs.version())
         {
             return Ok(Some(Arc::clone(locator)));
         }
+
         let locator = table_defs.table(table).and_then(|table_def| Locator::new(table_def, ranges));
         let why = "it lacks the key by which the table is being copied";
         let locator = locator
             .ok_or_else(|| Error::NoTableDef { table: table.clone(), why: why.to_owned() })?;
         self.locators.insert(table.clone(), (table_defs.version(), Arc::clone(&locator)));
+
         Ok(Some(locator))
     }
 

@@ -12,6 +12,7 @@ fn a_ddl_runs_between_the_rows_before_and_after_it() {
     binlog.statement("s", "ALTER TABLE t COMMENT 'a', ADD INDEX k (v)");
     one_insert(&mut binlog, &t(), 2);
     binlog.statement("s", "GRANT ALL ON *.* TO u");
+
     check(
         config(Shape::MariaDb),
         &binlog,
@@ -47,6 +48,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         stop [code=36067:class=sync-unit:scope=internal:level=high], Message: startLocation: [position: (mysql-bin.000001, 42), gtid-set: ], endLocation: [position: (mysql-bin.000001, 88), gtid-set: 0-1-1], origin SQL: [FROBNICATE t]: cannot understand the statement, RawCause: statement starting with "FROBNICATE t" is not known, Workaround: use `binlog skip` or `binlog replace` for this statement, or filter it in the task
     "#]],
     );
+
     let position = dm_model::BinlogPosition::new(testbed::FILE, binlog.events[1].start);
     let operators = vec![Operator { position: position.clone(), action: BinlogAction::Skip }];
     check(
@@ -64,6 +66,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         drained
     "#]],
     );
+
     let replace = BinlogAction::Replace(vec!["ALTER TABLE s.t COMMENT 'x'".into()]);
     let operators = vec![Operator { position, action: replace }];
     check(
@@ -90,6 +93,7 @@ fn a_skipped_ddl_still_changes_the_definition_of_later_rows() {
     binlog.statement("s", "CREATE TABLE u (id INT NOT NULL, PRIMARY KEY (id))");
     binlog.statement("s", "ALTER TABLE u ADD COLUMN v INT");
     one_insert(&mut binlog, &TableName::new("s", "u"), 1);
+
     let position = dm_model::BinlogPosition::new(testbed::FILE, binlog.events[3].start);
     let operators = vec![Operator { position, action: BinlogAction::Skip }];
     check(
@@ -116,6 +120,7 @@ fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
     binlog.statement("s", "CREATE TABLE t (id INT NOT NULL, v INT, PRIMARY KEY (id))");
     binlog.statement("s", "TRUNCATE TABLE t");
     binlog.statement("s", "ALTER TABLE t ADD COLUMN w INT");
+
     let merges = Merges { targets: [t()].into(), ..Merges::default() };
     check(
         Config { merges, ..config(Shape::MariaDb) },
@@ -142,6 +147,7 @@ fn a_table_created_from_a_query_is_a_ddl_and_rows_in_one_transaction() {
     binlog.table_map(1, &t(), 2);
     binlog.insert(1, &[vec![Some(1), None]]);
     binlog.commit();
+
     check(
         config(Shape::MySqlGtid),
         &binlog,
@@ -172,6 +178,7 @@ fn a_statement_between_replicated_and_filtered_tables_waits_for_a_person() {
         .expect("a rule");
         config
     };
+
     for sql in [
         "RENAME TABLE t TO archive.t",
         "RENAME TABLE staging.t TO t",
@@ -184,9 +191,11 @@ fn a_statement_between_replicated_and_filtered_tables_waits_for_a_person() {
         let stop = script.run(&binlog).expect_err(sql);
         assert_eq!((stop.report.code, stop.ddl.as_deref()), (60030, Some(sql)));
     }
+
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "RENAME TABLE staging.t TO archive.t");
     binlog.statement("s", "DROP TABLE t, staging.t");
+
     let mut script = Script::new(config(), start(Shape::MariaDb, &config()), CREATE);
     script.run(&binlog).expect("each of these is about one side");
     assert!(
@@ -204,6 +213,7 @@ fn filtered(events: &str, action: &str, sqls: &[&str]) -> Result<Vec<String>, Ru
     for sql in sqls {
         binlog.statement("s", sql);
     }
+
     let rule = dm_rules::event_filter::Rule {
         schema_pattern: "s".to_owned(),
         table_pattern: "t".to_owned(),
@@ -211,18 +221,22 @@ fn filtered(events: &str, action: &str, sqls: &[&str]) -> Result<Vec<String>, Ru
         action: action.to_owned(),
         ..Default::default()
     };
+
     let mut config = config(Shape::MariaDb);
     config.event_filter =
         dm_rules::event_filter::EventFilter::compile(&[rule], dm_rules::CaseSensitivity::Sensitive)
             .expect("a rule");
+
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.run(&binlog)?;
+
     let of_ddl = |line: &str| {
         line.split_once("ALTER TABLE `s`.`t` ")?
             .1
             .split_once("` done")
             .map(|(sql, _)| sql.to_owned())
     };
+
     Ok(script.log.lines().filter_map(of_ddl).collect())
 }
 
@@ -273,12 +287,14 @@ fn a_ddl_that_spells_its_table_in_another_case_waits_for_its_rows() {
     one_insert(&mut binlog, &t(), 1);
     binlog.statement("S", "TRUNCATE TABLE T");
     one_insert(&mut binlog, &t(), 2);
+
     let config = Config { case_sensitive: false, ..config(Shape::MariaDb) };
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
     let mut inputs: std::collections::VecDeque<Input> =
         [Input::StreamStarted { location: location.clone(), server_uuid: "uuid-a".into() }].into();
     inputs.extend(binlog.stream(&location.position).into_iter().map(Input::RawEvent));
+
     let mut rows = Vec::new();
     while let Some(input) = inputs.pop_front() {
         script.engine.handle(UnixMillis(1), input).unwrap();
@@ -289,10 +305,12 @@ fn a_ddl_that_spells_its_table_in_another_case_waits_for_its_rows() {
             if is_of_rows { rows.extend(answer) } else { inputs.extend(answer) }
         }
     }
+
     script.log += "the first rows are there\n";
     for answer in rows {
         script.input(answer).unwrap();
     }
+
     script.input(Input::Drain).unwrap();
     expect![[r#"
         open applier 0
@@ -325,6 +343,7 @@ fn every_name_in_a_ddl_is_spelled_as_where_its_rows_are_logged() {
     ] {
         binlog.statement("Shop", sql);
     }
+
     let config = Config { case_sensitive: false, ..config(Shape::MariaDb) };
     check(
         config,
@@ -357,6 +376,7 @@ fn an_alter_in_phases_runs_once_where_it_is_done() {
         binlog.insert(1, &[row]);
         binlog.commit();
     };
+
     binlog.statement("s", "CREATE TABLE t (id INT NOT NULL, PRIMARY KEY (id))");
     binlog.alter(2, "s", "ALTER TABLE t ADD COLUMN v INT");
     insert(&mut binlog, vec![Some(1)]);
@@ -364,6 +384,7 @@ fn an_alter_in_phases_runs_once_where_it_is_done() {
     binlog.alter(4, "s", "ALTER TABLE t ADD COLUMN v INT");
     insert(&mut binlog, vec![Some(2), Some(2)]);
     binlog.alter(8, "s", "ALTER TABLE t ADD UNIQUE KEY (v)");
+
     check(
         config(Shape::MariaDb),
         &binlog,
@@ -393,6 +414,7 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
     binlog.table_map(1, &t(), 3);
     binlog.insert(1, &[vec![Some(2), None, Some(7)]]);
     binlog.commit();
+
     one_insert(&mut binlog, &TableName::new("s", "u"), 3);
     binlog.begin();
     binlog.table_map(2, &TableName::new("s", "u"), 2);
@@ -400,6 +422,7 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
     binlog.table_map(1, &t(), 3);
     binlog.update(1, &[(vec![Some(2), None, Some(7)], vec![Some(2), None, Some(8)])]);
     binlog.commit();
+
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.held = Some(Vec::new());
@@ -407,9 +430,11 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
     script.log.push_str("the ALTER is through\n");
     script.table_def =
         Some(table_def("CREATE TABLE t (id INT NOT NULL, v INT, w INT, PRIMARY KEY (id))"));
+
     for answer in script.held.take().unwrap_or_default() {
         script.input(answer).unwrap();
     }
+
     expect![[r#"
         open applier 0
         report 0
@@ -441,10 +466,12 @@ fn a_row_that_does_not_fit_the_table_after_the_ddl_stops_the_run() {
     binlog.table_map(1, &t(), 3);
     binlog.insert(1, &[vec![Some(2), None, Some(7)]]);
     binlog.commit();
+
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.held = Some(Vec::new());
     script.run(&binlog).unwrap();
+
     // somebody has dropped the column again
     let answers = script.held.take().unwrap_or_default();
     let stop = answers.into_iter().try_for_each(|answer| script.input(answer)).unwrap_err();

@@ -24,11 +24,13 @@ fn reads_of_alter() -> Vec<Read> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "FLUSH LOGS");
     binlog.statement("s", "ALTER TABLE t ADD a INT, ADD b INT AFTER a");
+
     let start = start(Shape::MariaDb, &into_tidb());
     let location = start.resume.location.clone();
     let mut reader = Reader::new(into_tidb().into(), start);
     reader.stream_started(&location, "uuid-a".into(), SequenceNumber(0)).unwrap();
     binlog.stream(&location.position).into_iter().for_each(|raw| reader.receive(raw));
+
     loop {
         while reader.read_event().unwrap() == Turn::Read {}
         match reader.poll() {
@@ -50,6 +52,7 @@ fn the_reader_stores_the_definitions_before_and_after_an_alter_under_different_n
         Read::Transaction(Numbered { work: Work::Ddl { ddl, .. }, .. }) => ddl.table_defs,
         _ => Vec::new(),
     });
+
     let mut n_columns: Vec<_> =
         stored.map(|it| (it.from_sequence_number.0, it.table_def.unwrap().columns.len())).collect();
     n_columns.sort_unstable();
@@ -64,6 +67,7 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored(
         SchemaVersions::default(),
     );
     reads_of_alter().into_iter().for_each(|read| committer.accept(read));
+
     let next_work = |committer: &mut Committer| loop {
         committer.dispatch(UnixMillis(0), IdleProgress::EveryFewSeconds);
         match committer.poll() {
@@ -76,8 +80,10 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored(
     else {
         panic!()
     };
+
     assert_eq!(table_defs.len(), 1);
     assert!(next_work(&mut committer).is_none());
+
     committer.acknowledged(UnixMillis(0), applier, batch);
     assert!(matches!(next_work(&mut committer), Some(Command::Ddl(ddl)) if ddl.n_pieces == 3));
 }

@@ -27,14 +27,17 @@ fn run(config: Config, steps: &[&str]) -> Script {
             binlog.statement("s", step);
             continue;
         };
+
         binlog.begin();
         for table in tables.split('+') {
             let (schema, table) = table.split_once('.').unwrap_or(("s", table));
             binlog.table_map(1, &TableName::new(schema, table), 2);
             binlog.update(1, &[(vec![Some(1), Some(1)], vec![Some(1), Some(2)])]);
         }
+
         binlog.commit();
     }
+
     let stored = |(table, more): (&str, &str)| {
         StoredTableDef::new(
             TableName::new("s", table),
@@ -42,19 +45,23 @@ fn run(config: Config, steps: &[&str]) -> Script {
             Some(table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})")).into()),
         )
     };
+
     let key = ", CONSTRAINT f FOREIGN KEY (v) REFERENCES parent (id)";
     let table_defs =
         [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();
     let mut script =
         Script::new(config.clone(), Start { table_defs, ..start(SHAPE, &config) }, CREATE);
     script.held = Some(Vec::new());
+
     let location = script.engine.stream_location().clone();
     let events = binlog.stream(&location.position);
     script.input(Input::StreamStarted { location, server_uuid: "uuid-a".into() }).unwrap();
     events.into_iter().for_each(|raw| script.input(Input::RawEvent(raw)).unwrap());
+
     for _ in 0..2 * steps.len() {
         script.now.0 += 1_000;
         script.input(Input::Tick).unwrap();
+
         let answers = script.held.replace(Vec::new()).unwrap();
         let is_first =
             |it: &Input| matches!(it, Input::DdlDone { transaction: SequenceNumber(1), .. });
@@ -63,12 +70,14 @@ fn run(config: Config, steps: &[&str]) -> Script {
             .filter(|it| !is_first(it))
             .for_each(|answer| script.input(answer).unwrap());
     }
+
     script
 }
 
 fn last_step_is_committed(config: Config, steps: &[&str]) -> bool {
     let script = run(config, steps);
     assert_eq!(script.engine.status().blocked_on, None, "{steps:?}");
+
     script
         .engine
         .committer
@@ -98,6 +107,7 @@ fn what_does_not_depend_on_a_long_ddl_passes_it() {
         &["ALTER DATABASE s CHARACTER SET latin1", "+u"],
         &["ALTER TABLE parent ADD UNIQUE (v)", "+child"],
     ];
+
     for (dialect, steps) in
         DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps)))
     {
@@ -128,6 +138,7 @@ fn what_depends_on_a_long_ddl_waits_for_it() {
         &["CREATE SEQUENCE q", "ALTER TABLE u ALTER v SET DEFAULT (NEXTVAL(q))"],
         &[LONG, "DROP SEQUENCE q"],
     ];
+
     for (dialect, steps) in
         DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps)))
     {
@@ -175,6 +186,7 @@ fn tables_leave_with_a_long_ddl_when_others_wait_for_it() {
         assert_eq!(roomy(&[LONG, "+t+u", "+u"]), "t!");
         assert_eq!(roomy(&[LONG, "+t+u", "TRUNCATE u"]), "t!");
         assert_eq!(roomy(&[LONG, "RENAME TABLE t TO x, u TO t", "+t", "+x"]), "t u x");
+
         assert_eq!(
             roomy(&["DROP TABLE child", "ALTER TABLE parent MODIFY id BIGINT"]),
             "child parent"
@@ -191,6 +203,7 @@ fn tables_leave_with_a_long_ddl_when_others_wait_for_it() {
         let many = |ddl, step| [vec![ddl], vec![step; 50]].concat();
         assert_eq!(leaving(small.clone(), &many(LONG, "+t")), "t!!");
         assert_eq!(leaving(small.clone(), &many(LONG, "+u")), "t!", "it is far ahead");
+
         let index = if dialect == Dialect::TiDb { "t" } else { "t!!" };
         assert_eq!(leaving(small, &many("ALTER TABLE t ADD INDEX (v)", "+t")), index);
 

@@ -31,12 +31,15 @@ fn route(schema: &str, table: &str, to: (&str, &str)) -> route::Rule {
 fn fate(sql: &str, own: &[route::Rule], others: &[route::Rule], others_have_all: bool) -> String {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", sql);
+
     let mut config = config(Shape::MariaDb);
     config.router = route::Router::compile(own, CaseSensitivity::Sensitive).unwrap();
     config.merges.others = other_source(others);
+
     let start = start(Shape::MariaDb, &config);
     let mut script = Script::new(config, start, CREATE);
     script.others_have_all = others_have_all;
+
     match script.run(&binlog) {
         Err(stop) => {
             assert_eq!(stop.report.code, 60021, "{sql}");
@@ -71,6 +74,7 @@ fn what_others_share_is_emptied_and_changed_by_none_alone() {
             "CREATE DATABASE IF NOT EXISTS `s`",
         ),
     ];
+
     for (sql, alone, shared) in statements {
         for others_have_all in [false, true] {
             let expected = if others_have_all { shared } else { alone };
@@ -85,6 +89,7 @@ fn what_others_share_is_emptied_and_changed_by_none_alone() {
                 "{sql}: theirs go elsewhere"
             );
         }
+
         assert_eq!(fate(sql, &[], &[], false), alone, "{sql}: others have no table of that name");
         assert_eq!(fate(sql, &[], &[], true), shared, "{sql}: others have a table of that name");
     }
@@ -95,8 +100,10 @@ fn others_are_asked_for_each_statement_anew() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "TRUNCATE TABLE t");
     binlog.statement("s", "TRUNCATE TABLE t");
+
     let mut config = config(Shape::MariaDb);
     config.merges.others = other_source(&[]);
+
     let start = start(Shape::MariaDb, &config);
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
@@ -119,6 +126,7 @@ fn names_that_change_within_one_target_change_nothing_there() {
             }
         }
     }
+
     assert_eq!(
         fate("CREATE TABLE a LIKE orders_1", &own, &[], false),
         "CREATE TABLE IF NOT EXISTS `s`.`a` LIKE `s`.`orders`"
@@ -136,9 +144,11 @@ fn a_table_that_is_gone_shares_nothing() {
     binlog.statement("s", "CREATE TABLE orders_1 (id INT NOT NULL, PRIMARY KEY (id))");
     binlog.statement("s", "RENAME TABLE orders_1 TO orders_2");
     binlog.statement("s", "TRUNCATE TABLE orders_2");
+
     let mut config = config(Shape::MariaDb);
     let own = [route("s", "orders_*", ("s", "orders"))];
     config.router = route::Router::compile(&own, CaseSensitivity::Sensitive).unwrap();
+
     let start = start(Shape::MariaDb, &config);
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
@@ -151,24 +161,29 @@ fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Confi
     let name = |text: &&str| {
         text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap()
     };
+
     let mut config = config(Shape::MariaDb);
     config.router = route::Router::compile(routes, CaseSensitivity::Sensitive).unwrap();
     config.merges.unseen = unseen.iter().map(name).collect();
+
     let mut start = start(Shape::MariaDb, &config);
     start.table_defs.extend(stored.iter().map(|text| {
         StoredTableDef::new(name(text), SequenceNumber(0), Some(table_def(CREATE).into()))
     }));
+
     (config, start)
 }
 
 fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
     let mut binlog = Binlog::new(Shape::MariaDb);
     statements.iter().for_each(|sql| binlog.statement("s", sql));
+
     let mut script = Script::new(config, start, CREATE);
     let location = script.engine.stream_location().clone();
     let events = binlog.stream(&location.position);
     script.input(Input::StreamStarted { location, server_uuid: "uuid-a".into() }).unwrap();
     events.into_iter().for_each(|raw| script.input(Input::RawEvent(raw)).unwrap());
+
     script
 }
 
@@ -185,6 +200,7 @@ fn executed(script: &Script) -> Vec<String> {
                 .replace('`', ""),
         )
     };
+
     script.log.lines().filter_map(text).collect()
 }
 
@@ -197,6 +213,7 @@ fn a_dropped_schema_takes_its_own_tables_and_no_others() {
             assert_eq!(executed(&script), expected, "{}", script.log);
         }
     };
+
     let drop_s = "DROP DATABASE s";
     let schema = "DROP DATABASE IF EXISTS s";
     check(&["s.u"], &[drop_s], &[schema]);
@@ -206,6 +223,7 @@ fn a_dropped_schema_takes_its_own_tables_and_no_others() {
         &[drop_s],
         &["DROP TABLE IF EXISTS s.u", "DROP TABLE IF EXISTS s.v"],
     );
+
     check(&["a.t", "s.t"], &["TRUNCATE s.t", drop_s], &[]);
     check(&["a.t", "s.u"], &["DROP TABLE a.t", drop_s], &["DROP TABLE IF EXISTS s.t", schema]);
     check(
@@ -224,12 +242,14 @@ fn a_table_that_is_detached_is_dropped_only_after_its_last_changes() {
         TableState::Ready,
         UnixMillis(0),
     )];
+
     let statements = [
         "DROP DATABASE s",
         "CREATE DATABASE s",
         "CREATE TABLE s.n (id INT)",
         "DROP DATABASE IF EXISTS d",
     ];
+
     let script = read((config, start), &statements);
     assert_eq!(script.engine.status().blocked_on, None);
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS d"]);
@@ -244,6 +264,7 @@ fn with_shard_mode_a_route_keeps_the_target_for_later_shards() {
     let (mut config, start) = restarted(&[], &["s.t"], &[]);
     config.merges.others = other_source(&[route("shard_*", "", ("s", ""))]);
     config.merges.is_sharded = true;
+
     let script = read((config, start), &["DROP TABLE t"]);
     assert!(
         executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`t`"),
@@ -257,6 +278,7 @@ fn with_shard_mode_a_route_keeps_the_target_for_later_shards() {
 fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
     let (mut config, mut start) = restarted(&[route("s", "*", ("o", "t"))], &[], &["s.later"]);
     config.merges.is_listed = true;
+
     let row = |(table, existence): &(&str, Existence)| {
         StoredTableDef::without_table_def(
             TableName::new("s", *table),
@@ -265,6 +287,7 @@ fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
         )
     };
     start.table_defs.extend(tables.iter().map(row));
+
     (config, start)
 }
 
@@ -278,6 +301,7 @@ fn only_tables_of_that_place_share_a_target() {
         let script = read(listed(tables), statements);
         assert_eq!(executed(&script), expected, "{}", script.log);
     };
+
     check(&[one], &["TRUNCATE one", "DROP TABLE one"], &[truncate, drop]);
     check(&[one, two], &["TRUNCATE one", "DROP TABLE one"], &[]);
     check(&[one, ("two", Existence::Gone)], &["TRUNCATE one"], &[truncate]);
@@ -287,8 +311,10 @@ fn only_tables_of_that_place_share_a_target() {
         &["DROP TABLE IF EXISTS two", "TRUNCATE one"],
         &[truncate],
     );
+
     let child = "ALTER TABLE one ADD FOREIGN KEY (v) REFERENCES later (id)";
     assert_eq!(executed(&read(listed(&[one]), &[child, "TRUNCATE one"])).last().unwrap(), truncate);
+
     check(
         &[("one", Existence::MayExist)],
         &["DROP DATABASE s"],
@@ -308,6 +334,7 @@ fn a_table_that_may_exist_stops_a_task_without_a_lock() {
             "{stop}"
         );
     }
+
     let (mut config, start) = listed(&[("one", Existence::Exists), ("two", Existence::MayExist)]);
     config.merges.is_sharded = true;
     let script = read((config, start), &["DROP TABLE one"]);
@@ -322,6 +349,7 @@ fn a_table_that_may_exist_stops_a_task_without_a_lock() {
 fn a_schema_stays_if_a_table_that_may_exist_goes_there() {
     let (mut config, mut start) = restarted(&[route("a", "t", ("s", "t"))], &["s.u"], &["a.t"]);
     config.merges.is_listed = true;
+
     let table = TableName::new("a", "t");
     start.table_defs.push(StoredTableDef::without_table_def(
         table,
@@ -370,6 +398,7 @@ fn a_ddl_waits_only_if_all_other_tables_of_its_target_are_behind() {
             assert!(executed(&script).is_empty(), "{}", script.log);
             !script.engine.take_committed().suspended.is_empty()
         };
+
         assert!(waits(&[one, two], TableState::Ready), "{sql}");
         assert!(
             waits(&[one, ("two", Existence::Gone)], TableState::Ready),
@@ -387,6 +416,7 @@ fn a_ddl_waits_only_if_all_other_tables_of_its_target_are_behind() {
 fn rows_that_a_later_copy_has_brought_are_not_removed() {
     let first = || with_two_detached(&[("one", Existence::Exists)], 6, TableState::Ready);
     assert_eq!(executed(&read(first(), &["TRUNCATE one"])), ["TRUNCATE TABLE o.t"]);
+
     let (config, mut start) = first();
     let two = TableName::new("s", "two");
     start.table_defs.push(StoredTableDef::new(

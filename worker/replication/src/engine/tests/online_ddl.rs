@@ -20,6 +20,7 @@ fn replicated(config: Config, statements: &str, columns_now: &str) -> String {
             None => binlog.statement("s", sql),
         }
     }
+
     let start = start(Shape::MariaDb, &config);
     let mut script =
         Script::new(config, start, &format!("CREATE TABLE t (id INT PRIMARY KEY, {columns_now})"));
@@ -28,6 +29,7 @@ fn replicated(config: Config, statements: &str, columns_now: &str) -> String {
         Some((ddl, _)) => Some(ddl.split_once('`')?.1.replace("`s`.", "").replace('`', "")),
         None => line.contains(" run ").then(|| "rows".to_owned()),
     });
+
     executed.skip(1).chain(error).collect::<Vec<_>>().join("; ")
 }
 
@@ -58,6 +60,7 @@ fn every_kind_of_swap_becomes_one_alter_of_the_real_table() {
 #[test]
 fn a_table_that_no_ghost_replaces_is_dropped_or_renamed_in_the_end() {
     const DROP: &str = "DROP TABLE IF EXISTS t";
+
     assert_eq!(plain("RENAME TABLE t TO _t_old; DROP TABLE _t_old"), DROP);
     assert_eq!(plain(&format!("{GHOST}; DROP TABLE t, _t_gho")), DROP);
     assert_eq!(
@@ -73,6 +76,7 @@ fn a_table_that_no_ghost_replaces_is_dropped_or_renamed_in_the_end() {
 #[test]
 fn a_rotation_empties_the_table_if_nothing_else_differs() {
     const ROTATE: &str = "RENAME TABLE t TO _t_old; CREATE TABLE t LIKE _t_old";
+
     assert_eq!(plain(&format!("{ROTATE}; DROP TABLE _t_old; rows t")), "TRUNCATE TABLE t; rows");
 
     let rule = event_filter::Rule {
@@ -82,6 +86,7 @@ fn a_rotation_empties_the_table_if_nothing_else_differs() {
         sql_pattern: Vec::new(),
         action: "Ignore".into(),
     };
+
     let event_filter = event_filter::EventFilter::compile(&[rule], Insensitive).unwrap();
     for result in [
         replicated(Config { event_filter, ..config(Shape::MariaDb) }, ROTATE, "v INT"),
@@ -136,6 +141,7 @@ fn without_the_statements_the_ddl_comes_from_the_definitions() {
     for swap in [SWAP, "rows _t_new; DROP TABLE t; RENAME TABLE _t_new TO t"] {
         assert_eq!(derived(swap, "w INT, v INT"), "ALTER TABLE t ADD COLUMN w int NULL AFTER id");
     }
+
     assert!(derived(SWAP, "w INT").contains("renamed, replaced or moved"));
     let overtaken =
         derived(&format!("{GHOST}; ALTER TABLE t ADD w INT; {SWAP}"), "v INT, KEY k (v)");
@@ -151,6 +157,7 @@ fn filters_and_merges_see_an_alter_of_the_real_table() {
         sql_pattern: vec!["^ALTER.*COMMENT".into()],
         action: "Ignore".into(),
     };
+
     let event_filter = event_filter::EventFilter::compile(&[rule], Insensitive).unwrap();
     let statements =
         format!("{GHOST}; ALTER TABLE _t_gho DROP v; ALTER TABLE _t_gho COMMENT 'a'; {SWAP}");

@@ -9,6 +9,7 @@ fn a_cascade_that_the_replay_cannot_correct_stops_unless_it_is_accepted() {
     binlog.table_map(1, &t(), 2);
     binlog.update(1, &[(vec![Some(1), None], vec![Some(2), None])]);
     binlog.commit();
+
     for (rule, until, is_accepted, code) in [
         ("CASCADE", binlog.end, false, Some(60641)),
         ("CASCADE", binlog.end, true, None),
@@ -25,6 +26,7 @@ fn a_cascade_that_the_replay_cannot_correct_stops_unless_it_is_accepted() {
             ahead: Vec::new(),
             is_accepted,
         });
+
         let config = Config { cascades: true, replay, ..config(Shape::MariaDb) };
         let start = Start { children: vec![t()], ..start(Shape::MariaDb, &config) };
         let create = format!(

@@ -28,6 +28,7 @@ fn transaction(shape: Shape, steps: &[Step], commits: bool) -> (Binlog, Vec<i32>
     let mut ids = Vec::new();
     let mut savepoints = Vec::new();
     binlog.begin();
+
     for (id, step) in (1..).zip([Step::Insert].iter().chain(steps).chain(&[Step::Insert])) {
         match *step {
             Step::Insert => {
@@ -49,12 +50,14 @@ fn transaction(shape: Shape, steps: &[Step], commits: bool) -> (Binlog, Vec<i32>
             }
         }
     }
+
     if commits {
         binlog.commit();
     } else {
         binlog.query("s", "ROLLBACK");
         ids.clear();
     }
+
     (binlog, ids)
 }
 
@@ -67,16 +70,19 @@ fn replicate(
 ) -> Result<Vec<i32>, u32> {
     let mut config = config(binlog.shape);
     config.slicing.slice_rows = slice_rows;
+
     let mut start = start(binlog.shape, &config);
     if let Some(number) = committed {
         start.resume.committed_above.insert(SequenceNumber(number));
     }
+
     let begin = start.resume.location.position.clone();
     let mut search = RollbackSearch::new(Arc::new(config.clone()));
     let found = binlog.stream(&begin).iter().find_map(|raw| search.read(raw).unwrap()).unwrap();
     let mut script = Script::new(config, start, create);
     script.rollbacks = found;
     script.run(binlog).map_err(|stop| stop.report.code)?;
+
     let mut ids: Vec<i32> = script
         .log
         .split("+[\"")
@@ -84,6 +90,7 @@ fn replicate(
         .map(|it| it.split('"').next().unwrap().parse().unwrap())
         .collect();
     ids.sort_unstable();
+
     Ok(ids)
 }
 
@@ -93,6 +100,7 @@ fn only_rows_that_remain_are_written_however_the_transaction_is_cut() {
         let steps: Vec<Step> =
             (0..4).map(|at| STEPS[number / STEPS.len().pow(at) % STEPS.len()]).collect();
         let shape = if number % 2 == 0 { Shape::MariaDb } else { Shape::MySqlPlain };
+
         for (commits, slice_rows) in [(true, 1), (true, 2), (false, 1)] {
             let (binlog, ids) = transaction(shape, &steps, commits);
             assert_eq!(

@@ -22,6 +22,7 @@ fn during_copy(config: &Config) -> Start {
     let half =
         || Some(Coverage::Ranges(vec![Chunk { lower: None, upper: Some(Bound::of_integer(10)) }]));
     let mut start = start(SHAPE, config);
+
     for (table, create, coverage) in [
         ("t", CREATE, half()),
         (
@@ -40,6 +41,7 @@ fn during_copy(config: &Config) -> Start {
         ));
         start.unfinished.extend(coverage.map(|coverage| (name(table), coverage)));
     }
+
     start
 }
 
@@ -51,11 +53,13 @@ fn binlog(statements: &str) -> Binlog {
             binlog.statement("s", sql);
             continue;
         };
+
         binlog.begin();
         binlog.table_map(1, &name(table), 2);
         binlog.update(1, &[(vec![Some(5), None], vec![Some(15), None])]);
         binlog.commit();
     }
+
     binlog
 }
 
@@ -68,6 +72,7 @@ fn effects(config: Config, start: Start, statements: &str) -> String {
     });
     let mut stored = script.engine.take_committed().table_defs;
     stored.sort_by_key(|it| (it.from_sequence_number, it.table.clone()));
+
     let markers = stored.iter().filter_map(|it| {
         let marker = it
             .restarts_copy
@@ -75,9 +80,11 @@ fn effects(config: Config, start: Start, statements: &str) -> String {
             .or(it.exchanged_partition.clone())?;
         Some(format!("{} {marker}", it.table.table))
     });
+
     let rows = script.sql.iter().map(|sql| {
         format!("{} {}", &sql[..6], sql.split("`s`.`").nth(1).unwrap().split('`').next().unwrap())
     });
+
     markers.chain(rows).chain(error).collect::<Vec<_>>().join(", ")
 }
 
@@ -97,6 +104,7 @@ fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
              RENAME TABLE t TO _t_del, _t_gho TO t"
         )
     };
+
     check_all(
         &Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) },
         &[
@@ -160,6 +168,7 @@ fn an_exchange_restarts_only_the_partition_and_the_other_table() {
     let reorganize = |name| {
         then(&format!("REORGANIZE PARTITION {name} INTO (PARTITION q VALUES LESS THAN (9))"))
     };
+
     check_all(
         &config(SHAPE),
         &[
@@ -177,6 +186,7 @@ fn an_exchange_restarts_only_the_partition_and_the_other_table() {
             (&then("RENAME TO u"), "fresh Stale, t p1, t Empty, u Stale"),
         ],
     );
+
     let checks_foreign_keys = Config { parent_keys: true, ..config(SHAPE) };
     check_all(&checks_foreign_keys, &[(&exchange("t", "done"), "done Stale, t Stale")]);
 }
@@ -221,6 +231,7 @@ fn an_unfinished_table_with_a_trash_name_needs_an_operator_only_after_a_ddl() {
     };
     assert_eq!(after("CREATE TABLE t LIKE _t_old; move t"), "DELETE t");
     assert_eq!(after("move _t_old; RENAME TABLE _t_old TO t; move t"), "t Stale");
+
     let altered = after("move _t_old; ALTER TABLE _t_old ADD w INT; RENAME TABLE _t_old TO t");
     assert!(altered.contains("60550"), "{altered}");
 }
@@ -264,6 +275,7 @@ fn a_shard_is_restarted_when_it_begins_to_wait_for_the_lock() {
     let config = Config { merges, ..config(SHAPE) };
     let mut script = Script::new(config.clone(), during_copy(&config), CREATE);
     script.run(&binlog("ALTER TABLE t MODIFY id SMALLINT NOT NULL")).unwrap();
+
     let committed = script.engine.take_committed();
     assert_eq!(
         (committed.suspended.len(), committed.table_defs[0].restarts_copy),
@@ -358,6 +370,7 @@ fn a_ddl_waits_for_the_deferred_indexes_of_the_tables_that_it_names() {
     ] {
         let mut start = during_copy(&config(SHAPE));
         start.role.deferred_indexes = [name("done")].into();
+
         let mut script = Script::new(config(SHAPE), start, CREATE);
         read(&mut script, &binlog(&format!("TRUNCATE t; move done; {sql}")));
         assert_eq!(
@@ -365,6 +378,7 @@ fn a_ddl_waits_for_the_deferred_indexes_of_the_tables_that_it_names() {
             Some(Blocked::Indexes(name("done"))),
             "{sql}"
         );
+
         script.input(Input::Drain).unwrap();
         assert!(script.log.ends_with("report 2\ndrained\n"), "{}", script.log);
     }

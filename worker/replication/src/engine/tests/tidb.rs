@@ -19,9 +19,11 @@ fn a_waiting_ddl_stops_only_what_depends_on_it() {
     binlog.statement("s", "ALTER TABLE u ADD UNIQUE (v)");
     one_insert(&mut binlog, &TableName::new("s", "u"), 5);
     binlog.statement("s", "CREATE TABLE w LIKE t");
+
     let mut script = script(CREATE);
     script.held = Some(Vec::new());
     script.run(&binlog).unwrap();
+
     let work = ["ddl 1.0", "transactions 2", "ddl 3.0", "ddl 4.0", "transactions 5", "ddl 6.0"];
     assert_eq!(
         work.map(|it| script.log.contains(it)),
@@ -29,6 +31,7 @@ fn a_waiting_ddl_stops_only_what_depends_on_it() {
         "{}",
         script.log
     );
+
     for answer in script.held.take().unwrap_or_default() {
         script.input(answer).unwrap();
     }
@@ -41,11 +44,13 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
     for create in [CREATE, "CREATE TABLE t (id INT NOT NULL, v INT)"] {
         let mut binlog = Binlog::new(Shape::MariaDb);
         (0..1_600).for_each(|id| one_insert(&mut binlog, &t(), id));
+
         let mut script = script(create);
         let location = script.engine.stream_location().clone();
         let mut inputs: Vec<Input> =
             binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "uuid-a".into() });
+
         let mut n_statements = Vec::new();
         let mut n_rows = 0;
         while let Some(input) = inputs.pop() {
@@ -59,6 +64,7 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
                 }
             }
         }
+
         assert_eq!((n_statements, n_rows), (vec![1; 16], 1 + 15 * 100), "{create}");
     }
 }
@@ -66,16 +72,20 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
 #[test]
 fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
     use dm_translate::Product;
+
     for (outcome, wanted) in [(DdlOutcome::Committed, &[][..]), (DdlOutcome::FallBack, &[1, 2, 3])]
     {
         let mut config = config(Shape::MariaDb);
         std::sync::Arc::make_mut(&mut config.translator).servers.target.product = Product::TiDb;
+
         let mut binlog = Binlog::new(Shape::MariaDb);
         binlog.statement("s", "CREATE TABLE p (id INT, v INT, UNIQUE u (v))");
         binlog.statement("s", "ALTER TABLE p DROP KEY u, ADD UNIQUE w (v, id)");
+
         let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
         script.held = Some(Vec::new());
         script.run(&binlog).unwrap();
+
         let mut steps = Vec::new();
         while let Some(Input::DdlDone { transaction, piece, .. }) =
             script.held.as_mut().and_then(Vec::pop)
@@ -88,6 +98,7 @@ fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
             };
             script.input(Input::DdlDone { transaction, piece, outcome }).unwrap();
         }
+
         assert!(steps == wanted && script.log.ends_with("drained\n"), "{}", script.log);
     }
 }

@@ -46,6 +46,7 @@ fn prepared_rows_take_effect_with_the_decision() {
     one_insert(&mut binlog, &t(), 3);
     binlog.statement("s", "XA ROLLBACK X'61',X'',1");
     binlog.statement("s", "XA COMMIT X'62',X'',1");
+
     // the name may be used again
     binlog.xa(b'a', 4, false);
     binlog.statement("s", "XA COMMIT X'61',X'',1");
@@ -77,6 +78,7 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
     let config = config(SHAPE);
     let mut prepared = Binlog::new(SHAPE);
     prepared.xa(b'a', 1, false);
+
     let mut engine = Engine::new(config.clone(), start(SHAPE, &config));
     let mut stored = Vec::new();
     let mut inputs = Vec::new();
@@ -85,6 +87,7 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
     inputs.push(Input::StreamStarted { location, server_uuid: "uuid-a".into() });
     inputs.extend(events.into_iter().map(Input::RawEvent));
     inputs.reverse();
+
     while let Some(input) = inputs.pop() {
         engine.handle(dm_model::UnixMillis(1), input).unwrap();
         while let Some(command) = engine.poll() {
@@ -98,11 +101,14 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
             }
         }
     }
+
     let [StoredEvents::Store { xid, events }] = stored.as_slice() else { panic!("{stored:?}") };
     let mut decided = Binlog::new(SHAPE);
     decided.statement("s", "XA COMMIT X'61',X'',1");
+
     let mut start = start(SHAPE, &config);
     start.prepared = vec![(xid.clone(), Arc::clone(events).to_vec())];
+
     let mut script = Script::new(config, start, CREATE);
     script.run(&decided).unwrap();
     expect![[r#"
@@ -153,6 +159,7 @@ pub(super) fn search(
             break;
         }
     }
+
     Input::Prepared { commit, found: search.into_found() }
 }
 
@@ -171,16 +178,20 @@ fn replicate_from(
     let mut start = start(SHAPE, &config);
     start.resume.location.position = BinlogPosition::new(FILE, offset);
     start.prepared = prepared;
+
     let mut script = Script::new(config, start, CREATE);
     let mut older = older.clone();
     older.event(EventType::ROTATE, &[&4_u64.to_le_bytes(), FILE.as_bytes()].concat());
+
     let file = |name: &str, binlog: &Binlog| {
         (name.to_owned(), binlog.events.iter().map(|it| it.raw.clone()).collect())
     };
     script.files = vec![file("mysql-bin.000000", &older), file(FILE, binlog)];
+
     let code = script.run(binlog).err().map(|stop| stop.report.code.to_string());
     let lines =
         script.log.lines().filter(|line| line.starts_with("find") || line.contains(" run "));
+
     lines
         .map(|line| line.rsplit(": ").next().unwrap().to_owned())
         .chain(code)
@@ -192,18 +203,22 @@ fn replicate_from(
 fn what_was_prepared_before_the_start_is_found_in_the_binlog() {
     let mut older = Binlog::new(SHAPE);
     let mut binlog = Binlog::new(SHAPE);
+
     for (xid, row) in [(b'a', 1), (b'b', 2), (b'c', 3)] {
         older.xa(xid, row, false);
     }
+
     // `b` is used again
     decide(&mut binlog, "COMMIT", b'b');
     binlog.xa(b'b', 4, false);
     binlog.xa(b'd', 5, false);
+
     let offset = binlog.end;
     decide(&mut binlog, "COMMIT", b'd');
     decide(&mut binlog, "COMMIT", b'a');
     decide(&mut binlog, "COMMIT", b'b');
     decide(&mut binlog, "ROLLBACK", b'c');
+
     // Its PREPARE was not logged, and the earlier one of that name must not be taken for it.
     decide(&mut binlog, "COMMIT", b'c');
     expect![[r#"
@@ -221,11 +236,13 @@ fn what_was_prepared_before_the_start_is_found_in_the_binlog() {
 fn a_savepoint_counts_in_a_transaction_that_is_found() {
     let mut binlog = Binlog::new(SHAPE);
     binlog.statement("s", "XA START X'61',X'',1");
+
     for (row, sql) in [(1, "SAVEPOINT `p`"), (2, "ROLLBACK TO `p`"), (3, "XA END X'61',X'',1")] {
         binlog.table_map(1, &t(), 2);
         binlog.insert(1, &[vec![Some(row), None]]);
         binlog.query("s", sql);
     }
+
     binlog.query("s", "XA PREPARE X'61',X'',1");
     let offset = binlog.end;
     decide(&mut binlog, "COMMIT", b'a');
@@ -241,6 +258,7 @@ fn stored_events_are_used_unless_they_lack_a_table_that_was_added() {
     binlog.xa(b'a', 1, false);
     let offset = binlog.end;
     decide(&mut binlog, "COMMIT", b'a');
+
     let without = |table| {
         let mut events = Vec::new();
         xa::note_left_out(&mut events, &table);

@@ -25,11 +25,13 @@ const QUOTING: [u64; 3] = [0, SqlMode::ANSI_QUOTES.0, SqlMode::ANSI_QUOTES.0 | S
 /// `collation` and `context`.
 pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> bool {
     let has_backslash = sql.contains(&b'\\');
+
     // Readings can differ only at a backslash, or at a backtick that may be the second byte of a
     // character.
     if !has_backslash && !sql.windows(2).any(|it| matches!(it, [0x80..=0xff, b'`'])) {
         return false;
     }
+
     let context = ParseContext { tidb_comments: false, ..*context };
     let logged = masked(
         sql,
@@ -38,13 +40,16 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
     );
     let logged_spans = spans(&logged, &context);
     let logged_tables = tables(&logged, &context).unwrap_or_default();
+
     // This begins a comment in some charsets, and could hide the very quote that makes a reading
     // impossible.
     let may_have_comment = sql.windows(3).any(|it| matches!(it, [b'-', b'-', 0x80..=0xff]));
+
     // Tokenize under every other mode and charset, and look for a valid reading with different
     // quoted ranges.
     let mut modes =
         QUOTING.into_iter().flat_map(|it| [it, it | SqlMode::NO_BACKSLASH_ESCAPES.0]).map(SqlMode);
+
     modes.any(|sql_mode| {
         let context = ParseContext { sql_mode, ..context };
         CHARSETS.iter().take(if sql.is_ascii() { 1 } else { CHARSETS.len() }).any(|charset| {
@@ -79,6 +84,7 @@ fn masked(mut sql: &[u8], charset: &str, sql_mode: SqlMode) -> String {
             !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
         sql = rest;
     }
+
     text
 }
 
@@ -96,6 +102,7 @@ fn spans(text: &str, context: &ParseContext) -> Option<Vec<Span>> {
             TokenKind::Symbol(_) | TokenKind::Word | TokenKind::Number => {}
         }
     }
+
     (depth == 0).then_some(spans)
 }
 
@@ -134,6 +141,7 @@ mod tests {
             ("RENAME TABLE a TO `中`, victim TO gone -- `".as_bytes(), 45, ""),
             (b"RENAME TABLE a TO `\xb3` -- `, victim TO gone", 1, ""),
         ];
+
         for (sql, collation, mode) in attacks {
             assert!(check(sql, collation, mode), "{}", sql.escape_ascii());
         }

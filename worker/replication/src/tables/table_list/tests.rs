@@ -37,12 +37,14 @@ impl Event {
                 Self::Rename(one, other),
             ]
         };
+
         let of_schema = [
             Self::Swap,
             Self::DropSchema,
             Self::CreateSchema(""),
             Self::CreateSchema("IF NOT EXISTS"),
         ];
+
         [("a", "b"), ("b", "a")].into_iter().flat_map(of_table).chain(of_schema).collect()
     }
 
@@ -90,6 +92,7 @@ impl Event {
             Self::DropSchema => "DROP DATABASE s".to_owned(),
             Self::CreateSchema(guard) => format!("CREATE DATABASE {guard} s"),
         };
+
         let context = ParseContext { flavor: dm_model::Flavor::MariaDb, ..ParseContext::default() };
         let statement = dm_ddl::parse(&sql, &context).unwrap();
         events.ddl(&statement, &dm_ddl::split(&statement, "s").unwrap(), &Views::default());
@@ -109,6 +112,7 @@ fn list(
     let mut events = FirstEvents::default();
     history.iter().for_each(|event| event.log(&mut events));
     let now = Vec::from_iter(now.iter().flatten().copied().map(name));
+
     events
         .into_list(config, &now, Stored::default(), in_target)
         .into_iter()
@@ -128,6 +132,7 @@ fn the_list_has_the_tables_of_the_start() {
             let found = list(&config, &history, &now, &["a", "b", "c", "missing"].map(name));
             let was_there =
                 |table: &str| first.as_ref().is_some_and(|tables| tables.contains(table));
+
             for (table, existence) in &found {
                 let is_open =
                     *existence == Existence::MayExist && history.iter().any(|it| it.is_ambiguous());
@@ -136,6 +141,7 @@ fn the_list_has_the_tables_of_the_start() {
                     "{table}: {history:?}"
                 );
             }
+
             // No server tells the tables of a schema that it has dropped.
             let has_all = !history.iter().any(|it| matches!(it, Event::DropSchema));
             for table in NAMES.into_iter().filter(|it| was_there(it) && !found.contains_key(*it)) {
@@ -144,6 +150,7 @@ fn the_list_has_the_tables_of_the_start() {
                     "{table}: {history:?}"
                 );
             }
+
             for event in all.iter().filter(|_| history.len() < 3) {
                 let mut next = now.clone();
                 if event.apply(&mut next) {

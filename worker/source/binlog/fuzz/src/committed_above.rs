@@ -9,6 +9,7 @@ pub fn run(bytes: &[u8]) {
     let Ok(committed) = CommittedAbove::decode(bytes, low_watermark) else { return };
     let again = CommittedAbove::decode(&committed.encode(low_watermark), low_watermark);
     assert_eq!(again.as_ref(), Ok(&committed));
+
     let mut all = committed.clone();
     all.union(&committed);
     all.drop_up_to(low_watermark);

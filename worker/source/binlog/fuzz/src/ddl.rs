@@ -7,6 +7,7 @@ use dm_model::Flavor;
 pub fn run(bytes: &[u8]) {
     let Some((choice, text)) = bytes.split_first() else { return };
     let Ok(sql) = std::str::from_utf8(text) else { return };
+
     let context = ParseContext {
         sql_mode: SqlMode(if choice & 2 == 0 { 0 } else { 4 }),
         flavor: if choice & 1 == 0 { Flavor::MySql } else { Flavor::MariaDb },

@@ -17,10 +17,12 @@ pub fn run(bytes: &[u8]) {
     let flavor = if flavor & 1 == 0 { Flavor::MySql } else { Flavor::MariaDb };
     let mut decoder = Decoder::with_limits(flavor, LIMITS);
     let mut tables = Tables::new();
+
     while let [event_type, flags, low, high, after @ ..] = rest {
         let n_bytes = usize::from(u16::from_le_bytes([*low, *high])).min(after.len());
         let (body, after) = after.split_at(n_bytes);
         rest = after;
+
         let mut event = Vec::new();
         let header = Header {
             timestamp: 1,
@@ -30,6 +32,7 @@ pub fn run(bytes: &[u8]) {
             log_pos: 9,
             flags: u16::from(*flags),
         };
+
         event.extend(header.to_bytes());
         event.extend(body);
         exhaust(&mut decoder, &mut tables, &event, LIMITS);

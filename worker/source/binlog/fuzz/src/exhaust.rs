@@ -19,6 +19,7 @@ pub(crate) fn exhaust(
     };
     let header = event.header;
     visit(tables, &event.body);
+
     if let Body::TransactionPayload(payload) = &event.body
         && let Ok(mut inner) = payload.events(limits)
     {

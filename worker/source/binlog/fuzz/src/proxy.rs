@@ -27,6 +27,7 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
         u32::from(input.starts_with(b"\n")) << 24 | u32::from(input.starts_with(b"\n\n\n")) << 27;
     let mut extended = ExtendedFlags::empty();
     extended.set(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA, input.starts_with(b"\n\n"));
+
     let mut session =
         SessionTracker::new(capabilities, Dialect::MariaDb, None).with_extended(extended);
     let mut standby = Standby::new(Dialect::MySql);
@@ -34,6 +35,7 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
     let mut programs = Programs::default();
     let mut output = Vec::new();
     server.has_eof_packets = capabilities == 0;
+
     for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32)
     {
         let (from_client, mut from_server) = match kind {
@@ -44,6 +46,7 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
             b'q' => (frame(data), frame(OK)),
             _ => Default::default(),
         };
+
         for mut chunk in from_client.chunks(read_bytes) {
             while !chunk.is_empty() && session.wants_client() {
                 match session.on_client(&mut chunk, &mut output, &|id| id / 2)? {
@@ -53,12 +56,15 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
                 }
             }
         }
+
         for chunk in from_server.chunks_mut(read_bytes) {
             output.extend_from_slice(&session.on_server(chunk)?);
         }
+
         output.extend(
             session.last_statement().and_then(|statement| statement.sql()).unwrap_or_default(),
         );
+
         match kind {
             b'v' => server.value = data.iter().copied().take(40).collect(),
             b'r' => server.replies.push(data.to_vec()),
@@ -84,6 +90,7 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
             _ => {}
         }
     }
+
     Ok(output)
 }
 
@@ -126,6 +133,7 @@ impl Link for Server {
         } else {
             frame(OK)
         };
+
         Ok(())
     }
 

@@ -29,6 +29,7 @@ fn checksums_are_verified_from_the_format_description_on() {
 fn a_corrupt_format_description_changes_nothing() {
     let mut decoder = Decoder::new(Flavor::MySql);
     decoder.decode(&format_description("8.4.0", 0)).unwrap();
+
     let mut corrupt = format_description("8.4.0", 1);
     corrupt[30] ^= 1;
     assert!(decoder.decode(&corrupt).is_err());
@@ -50,12 +51,14 @@ fn the_checksum_of_a_file_in_use_is_that_of_the_closed_file() {
 fn the_first_rotate_is_read_with_and_without_checksum() {
     let mut content = 4_u64.to_le_bytes().to_vec();
     content.extend(b"mysql-bin.000007");
+
     for checksum in [false, true] {
         let event = raw(EventType::ROTATE, Header::FLAG_ARTIFICIAL, &content, checksum);
         let decoded = Decoder::new(Flavor::MySql)
             .decode(&event)
             .map(|event| (event.moves_position(), event.body));
         let Ok((false, Body::Rotate(rotate))) = decoded else { panic!("{decoded:?}") };
+
         assert_eq!(
             (rotate.file_name().unwrap(), rotate.position, rotate.artificial),
             ("mysql-bin.000007", 4, true)
@@ -69,9 +72,11 @@ fn sizes_must_agree() {
         Decoder::with_limits(Flavor::MySql, DecodeLimits { event_bytes: 40, unpacked_bytes: 40 });
     let event = raw(EventType::XID, 0, &[0; 8], false);
     assert!(matches!(decoder.decode(&event[..20]), Err(Error::Truncated { .. })));
+
     let mut longer = event.clone();
     longer.push(0);
     assert!(matches!(decoder.decode(&longer), Err(Error::Corrupt { .. })));
+
     let large = raw(EventType::IGNORABLE, 0, &[0; 30], false);
     assert!(matches!(decoder.decode(&large), Err(Error::TooLarge { size: 49, limit: 40, .. })));
 }
@@ -87,6 +92,7 @@ fn unknown_events_say_whether_they_may_be_skipped() {
         };
         assert_eq!(ignorable, expected);
     }
+
     // Event types of MariaDB are unknown in a stream of MySQL.
     let event = raw(EventType::MARIADB_GTID, 0, &[0; 19], false);
     assert!(matches!(body(&mut decoder, &event), Body::Unknown { .. }));
@@ -103,6 +109,7 @@ fn mariadb_gtids_of_every_shape() {
     };
     let mut plain = head(1);
     plain.extend([0; 6]);
+
     let plain = raw(EventType::MARIADB_GTID, 0, &plain, false);
     let Body::MariaDbGtid(gtid) = body(&mut decoder, &plain) else { panic!() };
     assert_eq!(gtid.id, mariadb::Gtid { domain: 7, server: 11, sequence: 42 });
@@ -124,9 +131,11 @@ fn mariadb_gtids_of_every_shape() {
     group.extend(5_u64.to_le_bytes());
     group.extend(1_u32.to_le_bytes());
     group.extend(b"\x02\x01abc");
+
     let group = raw(EventType::MARIADB_GTID, 0, &group, false);
     let Body::MariaDbGtid(gtid) = body(&mut decoder, &group) else { panic!() };
     assert_eq!(gtid.commit_id, Some(5));
+
     let xa = gtid.xa.unwrap();
     assert_eq!((xa.completed, xa.format_id, xa.gtrid, xa.bqual), (true, 1, &b"ab"[..], &b"c"[..]));
 
@@ -136,6 +145,7 @@ fn mariadb_gtids_of_every_shape() {
         list.extend(server.to_le_bytes());
         list.extend(sequence.to_le_bytes());
     }
+
     let list = raw(EventType::GTID_LIST, 0, &list, false);
     let Body::GtidList(list) = body(&mut decoder, &list) else { panic!() };
     assert_eq!((list.set().to_string().as_str(), list.flags), ("0-1-9,3-4-5", 1));
@@ -152,6 +162,7 @@ fn heartbeats_of_all_kinds_tell_file_and_position() {
     );
     let mut far = raw(EventType::HEARTBEAT, 0, b"\0\0\0\0\x01\0\0\0bin.000001", false);
     far[13..17].fill(0);
+
     for (flavor, event, expected) in
         [(Flavor::MySql, old, 1000), (Flavor::MySql, new, 1 << 32), (Flavor::MariaDb, far, 1 << 32)]
     {
@@ -177,6 +188,7 @@ fn load_data_is_read_as_a_query() {
     content.extend([1, 0, 0, 0, 0]);
     content.extend([7; 13]);
     content.extend(b"d\0LOAD DATA");
+
     let event = raw(EventType::EXECUTE_LOAD_QUERY, 0, &content, false);
     let Body::ExecuteLoadQuery(query) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
     assert_eq!((query.schema, query.sql.as_ref()), ("d", &b"LOAD DATA"[..]));
@@ -188,8 +200,10 @@ fn status_variables_of_newer_servers_end_the_reading_and_not_the_event() {
     content.extend([1, 0, 0, 7, 0]);
     content.extend([0, 0, 0, 8, 4, 99, 0]);
     content.extend(b"d\0SELECT 1");
+
     let event = raw(EventType::QUERY, 0, &content, false);
     let Body::Query(query) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
+
     assert_eq!((query.schema, query.sql.as_ref()), ("d", &b"SELECT 1"[..]));
     assert_eq!(query.status.foreign_key_checks(), Some(false));
     assert_eq!(query.status.unread_from, Some(99));
@@ -215,19 +229,23 @@ fn rows_are_read_by_the_plan_of_their_table_map() {
     let first = table_map(5);
     let again = table_map(5);
     let Body::TableMap(map) = body(&mut decoder, &first) else { panic!() };
+
     let table = tables.learn(&map).unwrap();
     assert_eq!((table.schema.as_str(), table.name.as_str()), ("d", "t"));
     assert_eq!(table.nullable, [false, true]);
+
     let Body::TableMap(map) = body(&mut decoder, &again) else { panic!() };
     assert!(std::sync::Arc::ptr_eq(&table, &tables.learn(&map).unwrap()));
 
     let event = insert(5, 3, b"\0\xff\xff\xff\xff\x02hi\x02\x07\0\0\0");
     let Body::Rows(rows) = body(&mut decoder, &event) else { panic!() };
     assert!(rows.is_statement_end() && rows.image_is_full() && !rows.is_dummy());
+
     let mut reader = rows.reader(&tables.get(5).unwrap().plan).unwrap();
     let mut before = Vec::new();
     let mut after = Vec::new();
     assert!(reader.next(&mut before, &mut after).unwrap());
+
     assert_eq!(after, [Value::Int { value: -1, width: 4 }, Value::Bytes(b"hi")]);
     assert!(reader.next(&mut before, &mut after).unwrap());
     assert_eq!(after, [Value::Int { value: 7, width: 4 }, Value::Null]);
@@ -267,10 +285,12 @@ fn images_that_lack_columns_are_refused() {
 #[test]
 fn an_unknown_column_type_is_named() {
     let mut content = vec![5, 0, 0, 0, 0, 0, 1, 0];
+
     // Optional metadata: field 4 (names) of two bytes: a name of one byte.
     content.extend(b"\x01d\0\x01t\0\x01\x8f\0\0\x04\x02\x01c");
     let event = raw(EventType::TABLE_MAP, 0, &content, false);
     let Body::TableMap(map) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
+
     let error = Tables::new().learn(&map).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -285,14 +305,17 @@ fn a_payload_may_not_unpack_to_more_than_the_limit() {
     let size = (packed.len() as u16).to_le_bytes();
     let mut content = vec![1, 3, 252, size[0], size[1], 2, 1, 0, 0];
     content.extend(packed);
+
     let event = raw(EventType::TRANSACTION_PAYLOAD, 0, &content, false);
     let Body::TransactionPayload(payload) = body(&mut decoder(Flavor::MySql), &event) else {
         panic!()
     };
+
     let limits = |unpacked_bytes| DecodeLimits { unpacked_bytes, ..DecodeLimits::default() };
     let mut events = payload.events(limits(200_000)).unwrap();
     assert_eq!(events.next_raw().unwrap().map(<[u8]>::len), Some(inner.len()));
     assert!(events.next_raw().unwrap().is_none());
+
     let mut events = payload.events(limits(50_000)).unwrap();
     assert!(matches!(events.next_raw(), Err(Error::TooLarge { limit: 50_000, .. })));
 }

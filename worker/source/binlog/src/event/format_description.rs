@@ -24,17 +24,21 @@ impl<'a> FormatDescription<'a> {
         let what = "the format description";
         let mut cursor = Cursor::new(raw);
         cursor.take(Header::BYTES, what)?;
+
         let binlog_version = cursor.u16(what)?;
         if binlog_version != 4 {
             return Err(Error::Corrupt { what: "the binlog version is not 4" });
         }
+
         let version = cursor.take(Self::VERSION_BYTES, what)?;
         let version = version.split(|byte| *byte == 0).next().unwrap_or_default();
         let server_version = text(version, "the server version is not text")?;
         let created = cursor.u32(what)?;
+
         if usize::from(cursor.u8(what)?) != Header::BYTES {
             return Err(Error::Corrupt { what: "the header length is not 19" });
         }
+
         let rest = cursor.take_rest();
         let (post_header_lengths, checksum) = if has_checksum_byte(server_version) {
             let (before, _) =
@@ -44,10 +48,12 @@ impl<'a> FormatDescription<'a> {
             if algorithm == ChecksumAlgorithm::Crc32 {
                 frame::verify(header, raw)?;
             }
+
             (lengths, algorithm)
         } else {
             (rest, ChecksumAlgorithm::None)
         };
+
         Ok(Self { server_version, created, checksum, post_header_lengths })
     }
 

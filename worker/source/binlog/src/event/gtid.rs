@@ -33,6 +33,7 @@ impl GtidEvent {
     pub(crate) fn read(mut cursor: Cursor<'_>, anonymous: bool) -> Result<Self, Error> {
         const LOGICAL_CLOCK: u8 = 2;
         const HAS_ORIGINAL: u64 = 1 << 55;
+
         let what = "a GTID event";
         let flags = cursor.u8(what)?;
         let uuid = cursor.array::<16>(what)?;
@@ -47,20 +48,25 @@ impl GtidEvent {
             original_commit_micros: None,
             transaction_length: None,
         };
+
         // Each of the following parts was added in a later version; the event ends before the first
         // one that is missing.
         if cursor.get(1).is_none_or(|kind| kind[0] != LOGICAL_CLOCK) {
             return Ok(gtid);
         }
+
         gtid.last_committed = cursor.u64(what)?;
         gtid.sequence_number = cursor.u64(what)?;
+
         if let Some(immediate) = cursor.get_uint_le(7) {
             let original =
                 if immediate & HAS_ORIGINAL == 0 { immediate } else { cursor.uint_le(7, what)? };
             gtid.immediate_commit_micros = Some(immediate & !HAS_ORIGINAL);
             gtid.original_commit_micros = Some(original);
         }
+
         gtid.transaction_length = cursor.get_packed();
+
         Ok(gtid)
     }
 
@@ -68,17 +74,20 @@ impl GtidEvent {
     /// come after the last one that readers must know.
     pub(crate) fn read_tagged(cursor: Cursor<'_>) -> Result<Self, Error> {
         const VERSION: u64 = 1;
+
         let what = "a tagged GTID event";
         let whole = cursor.len();
         let mut cursor = cursor;
         if cursor.varlen(what)? != VERSION {
             return Err(Error::Corrupt { what: "a tagged GTID event has an unknown version" });
         }
+
         let size = usize::try_from(cursor.varlen(what)?).map_err(|_| Error::Corrupt { what })?;
         let last_required = cursor.varlen(what)?;
         let consumed = whole - cursor.len();
         let fields = size.checked_sub(consumed).ok_or(Error::Corrupt { what })?;
         let mut cursor = Cursor::new(cursor.take(fields, what)?);
+
         let mut gtid = Self {
             id: None,
             flags: 0,
@@ -88,9 +97,11 @@ impl GtidEvent {
             original_commit_micros: None,
             transaction_length: None,
         };
+
         let mut uuid = None;
         let mut tag = "";
         let mut number = None;
+
         while !cursor.is_empty() {
             let field = cursor.varlen(what)?;
             match field {
@@ -121,11 +132,14 @@ impl GtidEvent {
                 _ => break,
             }
         }
+
         let (Some(uuid), Some(number)) = (uuid, number) else {
             return Err(Error::Corrupt { what: "a tagged GTID event has no id" });
         };
+
         gtid.id = Some(Id::new(uuid_text(&uuid), tag, number));
         gtid.original_commit_micros = gtid.original_commit_micros.or(gtid.immediate_commit_micros);
+
         Ok(gtid)
     }
 }
@@ -152,10 +166,12 @@ pub(crate) fn read_previous(mut cursor: Cursor<'_>) -> Result<Set, Error> {
     };
     let n_sids = if tagged { (head >> 8) & ((1 << 48) - 1) } else { head };
     let mut set = Set::default();
+
     for _ in 0..n_sids {
         let uuid = uuid_text(&cursor.array::<16>(what)?);
         let tag = if tagged { read_tag(&mut cursor)? } else { "" };
         let sid = Sid { uuid, tag: tag.to_owned() };
+
         for _ in 0..cursor.u64(what)? {
             let first = cursor.u64(what)?;
             let end = cursor.u64(what)?;
@@ -165,6 +181,7 @@ pub(crate) fn read_previous(mut cursor: Cursor<'_>) -> Result<Set, Error> {
             set.insert_interval(&sid, first, end - 1);
         }
     }
+
     Ok(set)
 }
 

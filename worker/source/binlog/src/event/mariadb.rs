@@ -41,12 +41,14 @@ impl<'a> MariaDbGtid<'a> {
         let flags = cursor.u8(what)?;
         let commit_id =
             if flags & Self::FLAG_GROUP_COMMIT_ID != 0 { Some(cursor.u64(what)?) } else { None };
+
         let xa = if flags & (Self::FLAG_PREPARED_XA | Self::FLAG_COMPLETED_XA) != 0 {
             let format_id = cursor.u32(what)?;
             let gtrid_len = cursor.u8(what)?;
             let bqual_len = cursor.u8(what)?;
             let gtrid = cursor.take(usize::from(gtrid_len), what)?;
             let bqual = cursor.take(usize::from(bqual_len), what)?;
+
             Some(XaState {
                 completed: flags & Self::FLAG_COMPLETED_XA != 0,
                 format_id,
@@ -57,6 +59,7 @@ impl<'a> MariaDbGtid<'a> {
             None
         };
         let extra_flags = cursor.get(1).map_or(0, |flags| flags[0]);
+
         Ok(Self {
             id: Id { domain, server: header.server_id, sequence },
             flags,
@@ -104,6 +107,7 @@ impl GtidList {
             let sequence = cursor.u64(what)?;
             ids.push(Id { domain, server, sequence });
         }
+
         Ok(Self { ids, flags: (head >> 28) as u8 })
     }
 

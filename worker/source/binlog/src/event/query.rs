@@ -127,11 +127,13 @@ impl<'a> Query<'a> {
             StatusVars::read(Cursor::new(cursor.take(usize::from(head.status_len), what)?))?;
         let schema =
             text(cursor.take(usize::from(head.schema_len), what)?, "a schema name is not text")?;
+
         if cursor.u8(what)? != 0 {
             return Err(Error::Corrupt {
                 what: "the schema name of a query event has no end mark",
             });
         }
+
         Ok(Self {
             thread_id: head.thread_id,
             exec_time: head.exec_time,
@@ -166,6 +168,7 @@ impl<'a> Query<'a> {
 impl<'a> StatusVars<'a> {
     fn read(mut cursor: Cursor<'a>) -> Result<Self, Error> {
         const TOO_MANY_SCHEMAS: u8 = 254;
+
         let what = "the status variables of a query event";
         let mut vars = Self::default();
         while !cursor.is_empty() {
@@ -233,6 +236,7 @@ impl<'a> StatusVars<'a> {
                 }
             }
         }
+
         Ok(vars)
     }
 }

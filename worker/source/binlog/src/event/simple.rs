@@ -81,6 +81,7 @@ impl<'a> HeartbeatEvent<'a> {
         const END: u64 = 0;
         const FILE: u64 = 1;
         const POSITION: u64 = 2;
+
         let what = "a heartbeat event";
         let mut heartbeat = Self { file: &[], position: 0 };
         while !cursor.is_empty() {
@@ -88,6 +89,7 @@ impl<'a> HeartbeatEvent<'a> {
             if field == END {
                 break;
             }
+
             let mut value = Cursor::new(cursor.packed_bytes(what)?);
             match field {
                 FILE => heartbeat.file = value.take_rest(),
@@ -95,6 +97,7 @@ impl<'a> HeartbeatEvent<'a> {
                 _ => {}
             }
         }
+
         Ok(heartbeat)
     }
 }
@@ -118,6 +121,7 @@ impl<'a> Incident<'a> {
                 cursor.take(usize::from(len), what)?
             }
         };
+
         Ok(Self { number, message })
     }
 }

@@ -24,6 +24,7 @@ pub fn apply_differences(document: &[u8], differences: &[u8]) -> Result<String, 
     const REPLACE: u8 = 0;
     const INSERT: u8 = 1;
     const REMOVE: u8 = 2;
+
     let what = "a JSON difference";
     let mut tree = Tree::read(node::read(document)?, &mut Budget::of(document), 0)?;
     let mut cursor = Cursor::new(differences);
@@ -33,6 +34,7 @@ pub fn apply_differences(document: &[u8], differences: &[u8]) -> Result<String, 
             cursor.packed_bytes(what)?,
             "the path of a JSON difference is not UTF-8",
         )?)?;
+
         let value = match operation {
             REPLACE | INSERT => {
                 let value = cursor.packed_bytes(what)?;
@@ -47,8 +49,10 @@ pub fn apply_differences(document: &[u8], differences: &[u8]) -> Result<String, 
             None => remove(&mut tree, &path)?,
         }
     }
+
     let mut out = String::with_capacity(document.len() * 2);
     tree.write(&mut out)?;
+
     Ok(out)
 }
 
@@ -121,6 +125,7 @@ fn parse_path(path: &str) -> Result<Vec<Leg<'_>>, Error> {
         if legs.len() == MAX_DEPTH {
             return Err(BAD_PATH);
         }
+
         if let Some(cell) = rest.strip_prefix('[') {
             let (index, after) = cell.split_once(']').ok_or(BAD_PATH)?;
             legs.push(Leg::Cell(index.trim().parse().map_err(|_| BAD_PATH)?));
@@ -140,8 +145,10 @@ fn parse_path(path: &str) -> Result<Vec<Leg<'_>>, Error> {
         } else {
             return Err(BAD_PATH);
         }
+
         rest = rest.trim_start();
     }
+
     Ok(legs)
 }
 
@@ -164,6 +171,7 @@ fn unquote(quoted: &str) -> Result<(Cow<'_, str>, &str), Error> {
             c => name.push(c),
         }
     }
+
     Err(BAD_PATH)
 }
 
@@ -176,6 +184,7 @@ fn escaped_char(chars: &mut std::str::CharIndices<'_>) -> Result<char, Error> {
     if chars.next().map(|(_, c)| c) != Some('\\') || chars.next().map(|(_, c)| c) != Some('u') {
         return Err(BAD_PATH);
     }
+
     let second =
         escaped_unit(chars)?.checked_sub(0xdc00).filter(|low| *low < 0x400).ok_or(BAD_PATH)?;
     char::from_u32(0x1_0000 + ((first - 0xd800) << 10 | second)).ok_or(BAD_PATH)

@@ -74,6 +74,7 @@ pub(super) fn read(document: &[u8]) -> Result<JsonNode<'_>, Error> {
 fn read_kind(kind: u8, bytes: &[u8]) -> Result<JsonNode<'_>, Error> {
     let what = "a JSON value";
     let mut cursor = Cursor::new(bytes);
+
     Ok(JsonNode::Scalar(match kind {
         0..=3 => return Container::read(bytes, kind & 1 != 0, kind < 2).map(JsonNode::Container),
         4 => literal(cursor.u8(what)?)?,
@@ -122,6 +123,7 @@ fn data_len(cursor: &mut Cursor<'_>) -> Result<usize, Error> {
             return usize::try_from(len).map_err(|_| CORRUPT);
         }
     }
+
     Err(CORRUPT)
 }
 
@@ -134,6 +136,7 @@ impl<'a> Container<'a> {
         let size = cursor.uint_le(width, what)? as usize;
         let bytes = bytes.get(..size).ok_or(Error::Truncated { what })?;
         let container = Self { bytes, large, is_object, len };
+
         let entries = len.checked_mul(container.value_entry_bytes() + container.key_entry_bytes());
         match entries.and_then(|entries| entries.checked_add(2 * width)) {
             Some(needed) if needed <= size => Ok(container),
@@ -172,12 +175,14 @@ impl<'a> Container<'a> {
         let entries = 2 * self.width() + self.len * self.key_entry_bytes();
         let mut entry = self.at(entries + index * self.value_entry_bytes())?;
         let kind = entry.u8(what)?;
+
         // Literals and short integers stand in the entry, four-byte integers only in the large
         // form.
         let inline = matches!(kind, 4..=6) || (self.large && matches!(kind, 7 | 8));
         if inline {
             return read_kind(kind, entry.take(self.width(), what)?);
         }
+
         let offset = entry.uint_le(self.width(), what)? as usize;
         read_kind(kind, self.at(offset)?.rest())
     }

@@ -4,12 +4,14 @@ use super::*;
 fn sample() -> Vec<u8> {
     let mut array = vec![3, 0, 13, 0];
     array.extend([4, 1, 0, 4, 0, 0, 5, 0xf9, 0xff]);
+
     let n = 3;
     let keys_at = 4 + n * 4 + n * 3;
     let double_at = keys_at + 4;
     let array_at = double_at + 8;
     let string_at = array_at + array.len();
     let size = string_at + 4;
+
     let mut object = vec![n as u8, 0, size as u8, 0];
     object.extend([keys_at as u8, 0, 1, 0, keys_at as u8 + 1, 0, 1, 0, keys_at as u8 + 2, 0, 2, 0]);
     object.extend([11, double_at as u8, 0, 2, array_at as u8, 0, 12, string_at as u8, 0]);
@@ -18,6 +20,7 @@ fn sample() -> Vec<u8> {
     object.extend(&array);
     object.extend(b"\x03x\ty");
     assert_eq!(object.len(), size);
+
     object.insert(0, 0);
     object
 }
@@ -93,10 +96,12 @@ fn documents_that_point_to_themselves_are_refused() {
 fn difference(operation: u8, path: &str, value: &[u8]) -> Vec<u8> {
     let mut bytes = vec![operation, path.len() as u8];
     bytes.extend(path.as_bytes());
+
     if operation != 2 {
         bytes.push(value.len() as u8);
         bytes.extend(value);
     }
+
     bytes
 }
 
@@ -109,6 +114,7 @@ fn differences_replace_insert_and_remove() {
     differences.extend(difference(1, "$.ab", &seven));
     differences.extend(difference(2, "$.a", &[]));
     differences.extend(difference(2, "$.b[3]", &[]));
+
     assert_eq!(
         apply_differences(&sample(), &differences).unwrap(),
         r#"{"b": [true, "hi", 7], "ab": 7, "cc": "x\ty", "a \"q": 7}"#

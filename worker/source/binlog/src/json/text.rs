@@ -18,6 +18,7 @@ pub(super) fn write_node(
     out: &mut String,
 ) -> Result<(), Error> {
     budget.node()?;
+
     let container = match node {
         JsonNode::Scalar(scalar) => {
             budget.bytes(scalar.data_bytes())?;
@@ -25,23 +26,29 @@ pub(super) fn write_node(
         }
         JsonNode::Container(container) => container,
     };
+
     if depth >= MAX_DEPTH {
         return Err(Error::Corrupt { what: "a JSON document is nested too deeply" });
     }
+
     out.push(if container.is_object { '{' } else { '[' });
     for index in 0..container.len {
         if index > 0 {
             out.push_str(", ");
         }
+
         if container.is_object {
             let key = container.key(index)?;
             budget.bytes(key.len())?;
             write_string(key, out);
             out.push_str(": ");
         }
+
         write_node(container.value(index)?, budget, depth + 1, out)?;
     }
+
     out.push(if container.is_object { '}' } else { ']' });
+
     Ok(())
 }
 
@@ -89,14 +96,17 @@ pub(super) fn write_string(text: &str, out: &mut String) {
             0..=0x1f => "",
             _ => continue,
         };
+
         out.push_str(text.get(plain_from..index).unwrap_or_default());
         plain_from = index + 1;
+
         if escape.is_empty() {
             write_display(format_args!("\\u{byte:04x}"), out);
         } else {
             out.push_str(escape);
         }
     }
+
     out.push_str(text.get(plain_from..).unwrap_or_default());
     out.push('"');
 }
@@ -105,6 +115,7 @@ pub(super) fn write_string(text: &str, out: &mut String) {
 /// for larger numbers with a fraction, else an exponent.
 fn write_double(value: f64, out: &mut String) {
     const PLAIN: std::ops::RangeInclusive<i32> = -15..=14;
+
     // Of two shortest texts that are equally close, servers choose the even one, like rounding to
     // that number of digits.
     let shortest = format!("{:e}", value.abs());
@@ -114,18 +125,22 @@ fn write_double(value: f64, out: &mut String) {
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
+
     if value.is_sign_negative() {
         out.push('-');
     }
+
     if value == 0.0 {
         out.push_str("0.0");
     } else if !(PLAIN.contains(&exponent) || exponent > 0 && digits.len() > exponent as usize + 1) {
         let (first, rest) = digits.split_at(1);
         out.push_str(first);
+
         if !rest.is_empty() {
             out.push('.');
             out.push_str(rest);
         }
+
         out.push('e');
         write_display(exponent, out);
     } else if exponent < 0 {
@@ -155,6 +170,7 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
     const TIME: u8 = 11;
     const DATETIME: u8 = 12;
     const DECIMAL: u8 = 246;
+
     let what = "a value inside a JSON document";
     let mut cursor = Cursor::new(data);
     match column_type {
@@ -171,10 +187,12 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
             let months = whole >> 22;
             let year = months / 13;
             let month = months % 13;
+
             let day = (whole >> 17) & 31;
             let hour = (whole >> 12) & 31;
             let minute = (whole >> 6) & 63;
             let second = whole & 63;
+
             if column_type == DATE {
                 write_display(format_args!("\"{year:04}-{month:02}-{day:02}\""), out);
             } else {
@@ -190,6 +208,7 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
             let whole = packed.unsigned_abs() >> 24;
             let micros = packed.unsigned_abs() & 0xff_ffff;
             let sign = if packed < 0 { "-" } else { "" };
+
             let hours = (whole >> 12) & 0x3ff;
             let minute = (whole >> 6) & 63;
             let second = whole & 63;
@@ -204,6 +223,7 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
             out.push('"');
         }
     }
+
     Ok(())
 }
 
@@ -211,6 +231,7 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
 fn write_base64(data: &[u8], out: &mut String) {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     const BYTES_PER_LINE: usize = 57;
+
     for (line, bytes) in data.chunks(BYTES_PER_LINE).enumerate() {
         if line > 0 {
             out.push_str("\\n");

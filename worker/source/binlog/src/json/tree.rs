@@ -25,6 +25,7 @@ impl<'a> Tree<'a> {
         depth: usize,
     ) -> Result<Self, Error> {
         budget.node()?;
+
         let container = match node {
             JsonNode::Scalar(scalar) => {
                 budget.bytes(scalar.data_bytes())?;
@@ -32,9 +33,11 @@ impl<'a> Tree<'a> {
             }
             JsonNode::Container(container) => container,
         };
+
         if depth >= MAX_DEPTH {
             return Err(Error::Corrupt { what: "a JSON document is nested too deeply" });
         }
+
         if container.is_object {
             let mut members = Vec::new();
             for index in 0..container.len {
@@ -45,6 +48,7 @@ impl<'a> Tree<'a> {
                     Self::read(container.value(index)?, budget, depth + 1)?,
                 ));
             }
+
             Ok(Self::Object(members))
         } else {
             let mut elements = Vec::new();
@@ -67,6 +71,7 @@ impl<'a> Tree<'a> {
                     }
                     element.write(out)?;
                 }
+
                 out.push(']');
             }
             Self::Object(members) => {
@@ -79,9 +84,11 @@ impl<'a> Tree<'a> {
                     out.push_str(": ");
                     value.write(out)?;
                 }
+
                 out.push('}');
             }
         }
+
         Ok(())
     }
 }

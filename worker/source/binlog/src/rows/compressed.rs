@@ -13,7 +13,9 @@ use crate::{
 pub(super) fn unpack(packed: &[u8], limit: u64) -> Result<Value<'_>, ValueProblem> {
     const STORED: u8 = 0;
     const DEFLATE: u8 = 8;
+
     let Some((head, body)) = packed.split_first() else { return Ok(Value::Bytes(&[])) };
+
     match head >> 4 {
         STORED => Ok(Value::Bytes(body)),
         DEFLATE => {
@@ -25,6 +27,7 @@ pub(super) fn unpack(packed: &[u8], limit: u64) -> Result<Value<'_>, ValueProble
             } else {
                 payload::unpack(flate2::read::ZlibDecoder::new(cursor.rest()), size, what, limit)
             };
+
             unpacked.map(Value::OwnedBytes).map_err(|_| "it cannot be decompressed")
         }
         _ => Err("its compression method is unknown"),

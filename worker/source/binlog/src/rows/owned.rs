@@ -52,6 +52,7 @@ impl Rows<'_> {
         let partial = |image: Option<Present<'_>>| {
             image.filter(|image| !image.is_full()).map(|image| image.bitmap.into())
         };
+
         KeptRow {
             kind: self.kind,
             partial_json: self.partial_json,

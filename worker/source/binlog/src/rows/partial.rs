@@ -19,6 +19,7 @@ pub(super) fn read_after_image<'r>(
     limit: u64,
 ) -> Result<(), Error> {
     const PARTIAL_JSON: u64 = 1;
+
     let what = "a partial update";
     let options = cursor.packed(what)?;
     let partial_bits = if options & PARTIAL_JSON != 0 {
@@ -26,12 +27,15 @@ pub(super) fn read_after_image<'r>(
     } else {
         &[]
     };
+
     let columns = plan.columns();
     if columns.is_empty() {
         return Err(Error::Corrupt { what: "a rows event has rows of no columns" });
     }
+
     let nulls = cursor.take(columns.len().div_ceil(8), "the NULL bits of a row")?;
     after.reserve(columns.len());
+
     let mut nth_json = 0;
     for (index, column) in columns.iter().enumerate() {
         let partial = if matches!(column, ColumnType::Json { .. }) {
@@ -40,6 +44,7 @@ pub(super) fn read_after_image<'r>(
         } else {
             false
         };
+
         let value = if bit(nulls, index) {
             Value::Null
         } else if partial {
@@ -55,7 +60,9 @@ pub(super) fn read_after_image<'r>(
         } else {
             read_value(*column, cursor, limit).map_err(|reason| failed(index, reason))?
         };
+
         after.push(value);
     }
+
     Ok(())
 }

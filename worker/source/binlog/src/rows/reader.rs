@@ -56,6 +56,7 @@ impl<'r> RowReader<'r> {
         if self.cursor.is_empty() {
             return Ok(false);
         }
+
         let [old, new] = self.partial;
         match self.kind {
             RowsKind::Insert => self.image(new, after)?,
@@ -75,6 +76,7 @@ impl<'r> RowReader<'r> {
                 }
             }
         }
+
         Ok(true)
     }
 
@@ -92,12 +94,15 @@ impl<'r> RowReader<'r> {
         if let Some(present) = partial {
             return self.partial_image(present, values);
         }
+
         let columns = self.plan.columns();
         if columns.is_empty() {
             return Err(Error::Corrupt { what: "a rows event has rows of no columns" });
         }
+
         let nulls = self.cursor.take(columns.len().div_ceil(8), "the NULL bits of a row")?;
         values.reserve(columns.len());
+
         // A local copy of the cursor stays in registers.
         let mut cursor = self.cursor;
         for (index, column) in columns.iter().enumerate() {
@@ -109,7 +114,9 @@ impl<'r> RowReader<'r> {
             };
             values.push(value);
         }
+
         self.cursor = cursor;
+
         Ok(())
     }
 }
@@ -126,6 +133,7 @@ impl<'r> RowReader<'r> {
         let n_present = (0..columns.len()).filter(|column| present.contains(*column)).count();
         let nulls = self.cursor.take(n_present.div_ceil(8), "the NULL bits of a row")?;
         let mut nth = 0;
+
         for (index, column) in columns.iter().enumerate() {
             let is_there = present.contains(index);
             let is_null = !is_there || bit(nulls, nth);
@@ -137,6 +145,7 @@ impl<'r> RowReader<'r> {
                     .map_err(|reason| failed(index, reason))?
             });
         }
+
         Ok(())
     }
 }

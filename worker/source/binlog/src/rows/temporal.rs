@@ -39,6 +39,7 @@ pub(super) fn old_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValuePr
     let [a, b, c] = cursor.get_array().ok_or(SHORT)?;
     let value = i32::from_le_bytes([0, a, b, c]) >> 8;
     let digits = value.unsigned_abs();
+
     Ok(Value::Time {
         negative: value < 0,
         hours: (digits / 10_000) as u16,
@@ -55,12 +56,14 @@ pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Va
     let (n, unit) = fraction(fsp);
     let packed = cursor.get_uint_be(3 + n).ok_or(SHORT)? as i64;
     let value = packed - (1 << (8 * (3 + n) - 1));
+
     let magnitude = value.unsigned_abs();
     let whole = magnitude >> (8 * n);
     let micros = (magnitude & ((1 << (8 * n)) - 1)) as u32 * unit;
     if micros >= 1_000_000 {
         return Err("its fraction is out of range");
     }
+
     Ok(Value::Time {
         negative: value < 0,
         hours: (whole >> 12) as u16 & 0x3ff,
@@ -76,9 +79,11 @@ pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Va
     let digits = cursor.get_uint_le(8).ok_or(SHORT)?;
     let date = digits / 1_000_000;
     let time = digits % 1_000_000;
+
     if date > 99_991_231 {
         return Err("its date is out of range");
     }
+
     Ok(Value::DateTime {
         year: (date / 10_000) as u16,
         month: (date / 100 % 100) as u8,
@@ -97,6 +102,7 @@ pub(super) fn date_time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a
         cursor.get_uint_be(5).ok_or(SHORT)?.checked_sub(1 << 39).ok_or("it is negative")?;
     let micros = read_micros(cursor, fsp)?;
     let months = packed >> 22;
+
     Ok(Value::DateTime {
         year: (months / 13) as u16,
         month: (months % 13) as u8,

@@ -142,6 +142,7 @@ impl ColumnType {
             255 => Self::Geometry { prefix: blob_prefix(metadata.u8(what)?)? },
             STRING => {
                 let [first, second] = metadata.array(what)?;
+
                 // For lengths over 255, the two high bits are stored inverted in bits 4 and 5 of
                 // the type's byte, which are always set otherwise.
                 let (real, len) = if first & 0x30 == 0x30 {

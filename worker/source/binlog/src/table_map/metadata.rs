@@ -108,6 +108,7 @@ impl OptionalMetadata {
                             prefix: value.packed(WHAT)?,
                         });
                     }
+
                     metadata.primary_key = Some(parts);
                 }
                 12 => {
@@ -120,6 +121,7 @@ impl OptionalMetadata {
                 _ => {}
             }
         }
+
         Ok(metadata)
     }
 }
@@ -134,6 +136,7 @@ pub(super) fn names(optional: &[u8]) -> Result<Option<Vec<String>>, Error> {
             return read_names(&mut value).map(Some);
         }
     }
+
     Ok(None)
 }
 
@@ -145,6 +148,7 @@ fn by_column(
     listed: impl Fn(usize) -> Option<u64>,
 ) -> Vec<Option<u64>> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Geometry, String, Varchar, Vector};
+
     let mut collations = vec![None; columns.len()];
     let certain = columns.iter().take_while(|column| !matches!(column, Vector { .. }));
     let texts = collations.iter_mut().zip(certain).filter(|(_, column)| {
@@ -157,9 +161,11 @@ fn by_column(
                 | CompressedBlob { .. }
         ) || (matches!(column, Geometry { .. }) && flavor == Flavor::MariaDb)
     });
+
     for (at, (collation, _)) in texts.enumerate() {
         *collation = listed(at);
     }
+
     collations
 }
 
@@ -209,6 +215,7 @@ fn read_members(
         }
         *entry = Some(texts);
     }
+
     Ok(())
 }
 
@@ -251,16 +258,19 @@ mod tests {
     fn only_mariadb_counts_a_geometry_among_the_strings() {
         const MINIMAL: &[u8] = b"\x01\x01\x00\x02\x05\x2d\x00\x3f\x05\x3f\x07\x01\x01";
         const MORE: &[u8] = b"\x04\x13\x02id\x03pos\x01a\x01b\x01c\x01d\x03raw\x08\x01\x00";
+
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
         let int = ColumnType::Int { width: 4 };
         let point = ColumnType::Geometry { prefix: 4 };
         let blob = ColumnType::Blob { prefix: 2 };
         let columns = [int, point, text, text, text, text, blob];
+
         let minimal = OptionalMetadata::read(MINIMAL, &columns, Flavor::MariaDb).unwrap();
         assert_eq!(
             minimal.collations.unwrap(),
             [None, Some(63), Some(45), Some(45), Some(45), Some(45), Some(63)]
         );
+
         let of_mysql =
             OptionalMetadata::read(b"\x02\x03\x2d\x04\x3f", &columns, Flavor::MySql).unwrap();
         assert_eq!(
@@ -271,6 +281,7 @@ mod tests {
             (minimal.unsigned.unwrap()[0], minimal.geometry_types),
             (Some(false), Some(vec![1]))
         );
+
         let full =
             OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns, Flavor::MariaDb).unwrap();
         assert_eq!(full.names.unwrap(), ["id", "pos", "a", "b", "c", "d", "raw"]);

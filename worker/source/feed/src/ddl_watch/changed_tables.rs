@@ -43,18 +43,22 @@ impl ChangedTables {
             Ok(statement) if str::from_utf8(sql).is_ok() => split(&statement, schema).ok(),
             Ok(_) | Err(_) => None,
         };
+
         let Some(pieces) =
             pieces.filter(|pieces| sql.is_ascii() || pieces.iter().all(has_ascii_names))
         else {
             self.uncertain.insert(text.to_lowercase());
             return;
         };
+
         for piece in pieces {
             let dropped = piece.database().filter(|_| piece.kind() == StatementKind::DropDatabase);
             self.dropped_schemas.extend(dropped.map(str::to_lowercase));
+
             let changed = piece.tables().filter(|(role, _)| {
                 !matches!(role, TableRole::LikeSource | TableRole::ForeignKeyParent)
             });
+
             let tables = if only_adds_columns(piece.statement()) {
                 &mut self.with_new_columns
             } else {
@@ -78,6 +82,7 @@ impl ChangedTables {
                 || (may_name(sql, &table.schema)
                     && (sql.contains("database") || sql.contains("schema")))
         };
+
         self.tables.contains(&table)
             || self.dropped_schemas.contains(&table.schema)
             || self.uncertain.iter().any(may_change)
@@ -126,6 +131,7 @@ mod tests {
             ("TRUNCATE `cafÃ©`".as_bytes(), "café"),
             (b"TRUNCATE `caf\xe9`", "café"),
         ];
+
         for (sql, expected) in cases {
             let mut changed = ChangedTables::default();
             changed.add(sql, "shop", &ParseContext::default());

@@ -57,6 +57,7 @@ pub(super) async fn find_within(
         }
         sleep(PAUSE).await;
     }
+
     Ok(None)
 }
 
@@ -65,6 +66,7 @@ async fn attempt(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Lo
     if is_committing(&mut readers[0], server).await.map_err(Error::Read)? {
         return Ok(None);
     }
+
     if server.version_number >= (8, 0, 30) {
         begin(readers).await?;
     } else if !begin_between_xa_commits(readers).await? {
@@ -72,6 +74,7 @@ async fn attempt(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Lo
         // commit it in the storage engine.
         return Ok(None);
     }
+
     let after = position(&mut readers[0], server).await?;
     Ok((after.position == before.position).then_some(after))
 }
@@ -86,6 +89,7 @@ async fn is_committing(conn: &mut Conn, server: &ServerFacts) -> mysql_async::Re
             return Ok(true);
         }
     }
+
     // Between OFF and ON, `gtid_mode` allows both kinds of transaction.
     let owned: Option<Option<String>> = conn.query_first("SELECT @@GLOBAL.gtid_owned").await?;
     Ok(owned.flatten().is_some_and(|owned| !owned.trim().is_empty()))

@@ -44,6 +44,7 @@ pub(super) async fn try_open(
     let mut replica = Box::pin(Inspector::connect(config)).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
+
     // The caller lists the tables on the replica, and would not miss one that only the primary has.
     let listed =
         pair.primary.table_names().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
@@ -51,12 +52,14 @@ pub(super) async fn try_open(
         subtask.taken_in(listed).map_err(|it| dm_mysql::Error::caller(Retry::Never, it))?,
     );
     let mut gtids = GtidSet::empty(source.flavor);
+
     for _ in 0..TRIES {
         let start = start(&mut pair).await?;
         let show =
             || lock.show(Wait::Replica { address: format!("{}:{}", config.host, config.port) });
         pair.catch_up(CATCH_UP_LIMIT, show).await?;
         pair.check_tables(&tables).await?;
+
         let opened =
             Box::pin(super::try_open(&source.rows, pair.replica.facts(), n, consistency, lock))
                 .await?;
@@ -64,11 +67,13 @@ pub(super) async fn try_open(
         if dm_mysql::facts(&mut readers[0]).await?.identity() != pair.replica.facts().identity() {
             return Err(Error::SeveralServers);
         }
+
         // The view must not contain what somebody has written to the replica during the wait.
         pair.check().await?;
         gtids = location.gtid.ok_or_else(|| pair.refusal(ReplicaProblem::NoGtids))?;
         let mut prefix = Prefix::new(&start, gtids.clone());
         Box::pin(read_binlog(&source.connector, &mut pair, start.position, &mut prefix)).await?;
+
         if let Some(location) = prefix.into_location() {
             info!(%location, "the replica's view was found in the primary's binlog");
             return Ok(Some(ReadView {
@@ -78,6 +83,7 @@ pub(super) async fn try_open(
             }));
         }
     }
+
     Err(pair.refusal(ReplicaProblem::Reordered(gtids.to_string())).into())
 }
 
@@ -87,6 +93,7 @@ async fn start(pair: &mut Pair<'_>) -> Result<Location, Error> {
     if pair.primary.facts().flavor == Flavor::MySql {
         return Ok(Location::new(position, None));
     }
+
     let sql = format!("SELECT BINLOG_GTID_POS({}, {})", literal(&position.file), position.offset);
     let text = pair.primary.query::<Option<String>>(&sql).await?.pop().flatten();
     Ok(Location::new(position, text.and_then(|text| GtidSet::parse(Flavor::MariaDb, &text).ok())))
@@ -112,10 +119,12 @@ async fn read_binlog(
     if end == start {
         return Ok(());
     }
+
     let facts = pair.primary.facts();
     let dump = Dump { heartbeat: HEARTBEAT, ..Dump::new(primary, facts, SILENCE_LIMIT) };
     let opened =
         dump.open(&DumpStart::Position { file: start.file.clone(), offset: start.offset }).await;
+
     let mut events =
         opened.map_err(|error| error.into_cause().map_or(Error::SeveralServers, Error::from))?;
     let mut decoder = Decoder::new(facts.flavor);
@@ -125,15 +134,18 @@ async fn read_binlog(
         let raw = events.next().await.map_err(Error::Read)?.ok_or_else(closed)?;
         let event =
             decoder.decode(&raw).map_err(|error| dm_mysql::Error::caller(Retry::Never, error))?;
+
         // What the primary cannot send yet, the replica cannot have.
         if matches!(event.body, Body::Heartbeat(_)) {
             break;
         }
+
         let open = boundary.current.clone();
         boundary.pass(&event);
         if let Some(gtid) = open.filter(|_| boundary.current.is_none()) {
             prefix.pass(&gtid, &boundary.end.position);
         }
     }
+
     Ok(())
 }

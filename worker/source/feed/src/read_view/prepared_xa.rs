@@ -29,6 +29,7 @@ pub async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
         );
         return Ok(());
     };
+
     for _ in 0..TRIES {
         if names.is_empty() {
             break;
@@ -37,5 +38,6 @@ pub async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
         let now = xa::prepared(conn).await?.unwrap_or_default();
         names.retain(|name| now.contains(name));
     }
+
     if names.is_empty() { Ok(()) } else { Err(Error::Prepared { names }) }
 }

@@ -84,6 +84,7 @@ impl<'a> ReadLock<'a> {
             SnapshotConsistency::Lock => &[LockKind::Tables],
             SnapshotConsistency::None => &[],
         };
+
         let mut blockers = Vec::new();
         for &kind in kinds {
             let mut locker = self.source.connect().await?;
@@ -94,6 +95,7 @@ impl<'a> ReadLock<'a> {
             if kind == LockKind::Tables && self.tables.is_empty() {
                 return Ok(LockOutcome::Held(locker));
             }
+
             let mut found = match kind {
                 // Never tried in spite of them: even after FLUSH TABLES was killed, MySQL keeps
                 // everybody out of a table until the statement that had it open ends.
@@ -102,6 +104,7 @@ impl<'a> ReadLock<'a> {
                     blockers::long_transactions(observer).await?.unwrap_or_default()
                 }
             };
+
             if found.is_empty()
                 || (kind == LockKind::Tables && self.n_failed >= ATTEMPTS_BEHIND_TRANSACTIONS)
             {
@@ -117,14 +120,18 @@ impl<'a> ReadLock<'a> {
                     );
                 }
             }
+
             blockers.append(&mut found);
         }
+
         if blockers.is_empty() {
             return Ok(LockOutcome::Denied);
         }
+
         blockers.dedup();
         blockers.truncate(MAX_BLOCKERS_SHOWN);
         self.show(Wait::Sessions(blockers));
+
         Ok(LockOutcome::Busy)
     }
 
@@ -161,10 +168,12 @@ impl<'a> ReadLock<'a> {
                 )
             }
         };
+
         locker
             .query_drop(format!("SET SESSION {SERVER_LIMITS}{settings}"))
             .await
             .map_err(Error::Read)?;
+
         let error = match timeout(ACQUIRE_LIMIT, locker.query_drop(sql)).await {
             Ok(Ok(())) => return Ok(LockOutcome::Held(locker)),
             Ok(Err(error)) => error,
@@ -176,6 +185,7 @@ impl<'a> ReadLock<'a> {
                 };
             }
         };
+
         // This releases what InnoDB has locked so far.
         let _closed = locker.disconnect().await;
         match error_number::number(&error) {

@@ -51,6 +51,7 @@ pub(super) async fn find(
     tables: &[TableName],
 ) -> Result<Option<Location>, Error> {
     let Some(table) = innodb_table(&mut readers[0], tables).await? else { return Ok(None) };
+
     for _ in 0..ATTEMPTS {
         match attempt(source, readers, server, table).await? {
             Outcome::Found(location) => return Ok(Some(location)),
@@ -61,6 +62,7 @@ pub(super) async fn find(
             }
         }
     }
+
     Ok(None)
 }
 
@@ -81,6 +83,7 @@ async fn innodb_table<'a>(
             return Ok(Some(table));
         }
     }
+
     Ok(None)
 }
 
@@ -92,25 +95,31 @@ async fn attempt(
 ) -> Result<Outcome, Error> {
     let (mut holder, holder_id) = connect(source, server).await?;
     let (mut requester, requester_id) = connect(source, server).await?;
+
     // It locks no row.
     let hold = |seconds: u32| {
         format!("DO SLEEP({seconds}), (SELECT 1 FROM {table} WHERE FALSE FOR UPDATE)")
     };
+
     holder.query_drop(SERVER_LIMITS).await.map_err(Error::Read)?;
     if let Err(error) = holder.query_drop(hold(0)).await {
         return Ok(failure(error));
     }
+
     requester.query_drop(SERVER_LIMITS).await.map_err(Error::Read)?;
+
     let paused = async {
         let outcome = if falls_asleep(&mut readers[0], holder_id).await? {
             search(requester, requester_id, readers, server).await?
         } else {
             Outcome::Busy
         };
+
         // Only now that the request has ended, or it would be granted.
         interrupt(&mut readers[0], holder_id).await?;
         Ok::<_, Error>(outcome)
     };
+
     let (_interrupted, outcome) = join(holder.query_drop(hold(HOLD_SECONDS)), paused).await;
     let _closed = holder.disconnect().await;
     outcome
@@ -132,6 +141,7 @@ async fn search(
         let _closed = requester.disconnect().await;
         result
     };
+
     let searched = async {
         let found = between_commits::find_within(readers, server, STEP_LIMIT).await;
         // A KILL QUERY that arrives before the request has no effect.
@@ -142,6 +152,7 @@ async fn search(
         found
     };
     let (requested, found) = join(request, searched).await;
+
     Ok(match found? {
         Some(location) => Outcome::Found(location),
         None => requested.map_or_else(failure, |()| Outcome::Busy),
@@ -172,6 +183,7 @@ async fn falls_asleep(observer: &mut Conn, holder_id: u64) -> Result<bool, Error
         }
         sleep(POLL).await;
     }
+
     Ok(false)
 }
 

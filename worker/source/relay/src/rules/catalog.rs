@@ -125,6 +125,7 @@ impl Catalog {
         let is_own = |subdir: &Subdir| {
             (server.is_empty() || subdir.meta.server == server) && is_readable(subdir)
         };
+
         // Only the file's place in the catalog shows that files with another base name are older.
         let is_listed = self.files().any(|(subdir, it)| it.name == file && is_own(subdir));
         let is_needed = |subdir: &Subdir, it: &File| {
@@ -133,6 +134,7 @@ impl Catalog {
                 .map_or(!is_listed, std::cmp::Ordering::is_ge)
                 && is_own(subdir)
         };
+
         self.files().take_while(|(subdir, it)| !is_needed(subdir, it)).count()
     }
 

@@ -55,9 +55,11 @@ pub(crate) fn intact_len(
             Err(_) => break,
         }
     }
+
     if len > 0 {
         return Ok(len);
     }
+
     Err(frame::event_len(bytes)
         .map_or_else(|error| error.to_string(), |_| "the file is truncated".to_owned()))
 }
@@ -76,6 +78,7 @@ pub(crate) fn build(
     if raw.len() < event_size as usize {
         raw.extend(crc32fast::hash(&raw).to_le_bytes());
     }
+
     raw
 }
 
@@ -129,6 +132,7 @@ impl Head {
             };
             return Some(Self { created, previous, decoder });
         }
+
         None
     }
 }
@@ -166,6 +170,7 @@ impl Tracker {
         let start = boundary.offset;
         let kind = header.event_type;
         boundary.offset += raw.len() as u64;
+
         if [EventType::TABLE_MAP, EventType::ANNOTATE_ROWS].contains(&kind)
             || (EventType::WRITE_ROWS_V1..=EventType::DELETE_ROWS_V1).contains(&kind)
             || (EventType::ROWS_QUERY..=EventType::DELETE_ROWS).contains(&kind)
@@ -174,6 +179,7 @@ impl Tracker {
         {
             return Ok(None);
         }
+
         let fail = |error| invalid(&BinlogPosition::new(&boundary.end.position.file, start), error);
         let event = self.decoder.decode(raw).map_err(fail)?;
         match &event.body {
@@ -193,6 +199,7 @@ impl Tracker {
             }
             _ => boundary.pass(&event),
         }
+
         Ok(Some(event.body))
     }
 

@@ -87,6 +87,7 @@ impl Filter {
                 .collect(),
             _ => Vec::new(),
         };
+
         let tracker = Tracker::new(Decoder::new(gtids.flavor()), Location::new(start, None));
         Self { tracker, gtids, awaited, survivors, is_skipping: false, has_delivered: false }
     }
@@ -107,6 +108,7 @@ impl Filter {
             })?)),
             Some(_) | None => None,
         };
+
         if let Some(gtid) = gtid {
             self.is_skipping = self.is_known(&gtid)?;
             if !self.is_skipping {
@@ -116,8 +118,10 @@ impl Filter {
                 self.has_delivered |= self.gtids.follow(&gtid);
             }
         }
+
         let skips = self.is_skipping && header.event_type != EventType::ROTATE;
         self.is_skipping &= !self.tracker.is_between_transactions();
+
         Ok(if skips { Verdict::Skip } else { Verdict::Deliver })
     }
 
@@ -126,13 +130,16 @@ impl Filter {
         let Some(own) = self.awaited.iter().find(|own| own.domain == gtid.domain) else {
             return Ok(false);
         };
+
         if own.server == gtid.server && own.sequence < gtid.sequence {
             return Err(invalid(
                 &self.tracker.end().position,
                 format!("the binlog has {gtid}, but lacks {own}"),
             ));
         }
+
         self.awaited.retain(|own| own != gtid);
+
         Ok(true)
     }
 

@@ -17,6 +17,7 @@ pub fn folder_name(name: &str) -> String {
     let escape = |(idx, byte)| {
         if is_plain(idx, byte) { char::from(byte).to_string() } else { format!("={byte:02x}") }
     };
+
     name.bytes().enumerate().map(escape).collect()
 }
 
@@ -76,6 +77,7 @@ impl Meta {
         let keys: Keys = toml::from_str(std::str::from_utf8(bytes).ok()?).ok()?;
         number(&keys.binlog_name)?;
         let gtids = GtidSet::parse(keys.flavor, &keys.binlog_gtid).ok()?;
+
         Some(Self {
             stored: Location::new(
                 BinlogPosition::new(keys.binlog_name, keys.binlog_pos),

@@ -67,11 +67,13 @@ impl Mirror {
             EventType::ROTATE => return self.rotate(raw, file),
             _ => self.decoder.verify(&header, raw).map_err(|error| invalid(&self.at, error))?,
         }
+
         let is_repeated =
             header.event_type == EventType::FORMAT_DESCRIPTION && self.at.offset != FIRST;
         if !is_repeated && !header.is_artificial() {
             self.append(&header, raw, file)?;
         }
+
         Ok(Step::Continue)
     }
 
@@ -82,15 +84,19 @@ impl Mirror {
         if rotate.artificial && next.file == self.at.file {
             return Ok(Step::Continue);
         }
+
         if number(&next.file).is_none() || self.at.has_reached(&next) {
             return Err(invalid(&self.at, format!("it rotates to {:?}", next.file)));
         }
+
         if rotate.artificial {
             file.extend(events::artificial_rotate(&self.decoder, &next));
         } else {
             self.append(&event.header, raw, file)?;
         }
+
         self.at = next;
+
         Ok(Step::FileEnded)
     }
 
@@ -106,6 +112,7 @@ impl Mirror {
                     0;
                     n_body.ok_or_else(|| invalid(&self.at, "its header has another position"))?
                 ];
+
             file.extend(events::build(
                 &self.decoder,
                 EventType::IGNORABLE,
@@ -114,8 +121,10 @@ impl Mirror {
                 &body,
             ));
         }
+
         file.extend_from_slice(raw);
         self.at.offset = start + raw.len() as u64;
+
         Ok(())
     }
 }

@@ -47,8 +47,10 @@ fn verdicts(own: &str, survivors: Option<&str>, binlog: &[(u32, u64)]) -> Option
             first == Verdict::Lost
                 || judge(event(EventType::XID, server, 0, &[0; 8])) == Some(first)
         );
+
         Some(first)
     };
+
     binlog.iter().map(transaction).collect()
 }
 
@@ -62,12 +64,14 @@ fn subdir(name: &str, server: &str, files: &[&str]) -> Subdir {
     };
     let mut subdir = Subdir { name: name.to_owned(), meta, files: Vec::new(), end };
     files.iter().for_each(|file| subdir.extend(file, 100, SystemTime::UNIX_EPOCH));
+
     subdir
 }
 
 #[test]
 fn a_domain_is_skipped_up_to_the_exact_gtid() {
     use Verdict::{Deliver, Lost, Skip};
+
     assert_eq!(
         verdicts("0-1-3", None, &[(2, 900), (1, 3), (3, 1)]).unwrap(),
         [Skip, Skip, Deliver]
@@ -99,6 +103,7 @@ fn offsets_pass_four_gib_and_a_missing_event_is_noticed() {
     mirror.push(&xid(start + 27), &mut file).unwrap();
     assert_eq!(mirror.at, at(start + 54));
     assert!(mirror.push(&xid(start + 81), &mut file).is_err());
+
     for len in 0..=file.len() {
         assert_eq!(
             events::intact_len(&file[..len], start, &Decoder::new(FLAVOR)).unwrap_or(0),
@@ -121,6 +126,7 @@ fn names_cannot_leave_the_folder() {
             events::artificial_rotate(&Decoder::new(FLAVOR), &BinlogPosition::new(name, FIRST));
         Mirror::new(FLAVOR, at(900)).push(&raw, &mut Vec::new()).ok()
     };
+
     assert_eq!(rotate("b.000002"), Some(Step::FileEnded));
     assert_eq!(
         ["../b.000002", "/etc/b.000002", "relay.meta", "b\x1b.000002"].map(rotate),
@@ -136,6 +142,7 @@ fn later_subdirectories_supersede_earlier_ones() {
         subdir("a.2", "a", &["b.2"]),
         subdir("z.3", "z", &["b.1"]),
     ];
+
     let mut catalog = Catalog { subdirs };
     let found = [("a", "b.1"), ("a", "b.2"), ("z", "b.1")]
         .map(|(server, file)| &catalog.find(server, file).unwrap().0.name);
@@ -145,6 +152,7 @@ fn later_subdirectories_supersede_earlier_ones() {
             .map(|(server, file)| catalog.n_files_before(server, file)),
         [1, 3, 0]
     );
+
     catalog.subdirs[1].meta.follows_reset = true;
     assert!(catalog.find("a", "b.1").is_none());
 }

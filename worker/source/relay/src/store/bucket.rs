@@ -36,14 +36,18 @@ impl Bucket {
                     File { name: name.to_owned(), end: 0, modified: entry.modified },
                 )
             };
+
             let (_, file) = files.entry(path.to_owned()).or_insert_with(new);
             (file.end, file.modified) =
                 (file.end.max(range.end), file.modified.max(entry.modified));
+
             if !range.is_empty() {
                 segments.entry(path.to_owned()).or_default().push(range);
             }
         }
+
         *self.segments.lock() = segments;
+
         Ok(files.into_values().collect())
     }
 
@@ -69,9 +73,11 @@ impl Bucket {
         let Some(ranges) = self.segments.lock().get(path).cloned() else {
             return Ok(self.storage.delete(path).await?);
         };
+
         for range in ranges.iter().rev() {
             self.storage.delete(&segment_name(path, range)).await?;
         }
+
         self.segments.lock().remove(path);
         Ok(())
     }

@@ -64,6 +64,7 @@ pub(super) fn list(root: &Path) -> io::Result<Vec<(String, File)>> {
         if number(&subdir).is_none() {
             continue;
         }
+
         for entry in fs::read_dir(root.join(&subdir))? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -76,6 +77,7 @@ pub(super) fn list(root: &Path) -> io::Result<Vec<(String, File)>> {
             }
         }
     }
+
     Ok(files)
 }
 
@@ -85,11 +87,13 @@ pub(super) fn read(path: &Path, offset: u64) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(READ_BYTES);
     file.seek(SeekFrom::Start(offset))?;
     (&file).take(READ_BYTES as u64).read_to_end(&mut bytes)?;
+
     let header =
         Header::read(&bytes).ok().filter(|it| crate::rules::events::gap_before(it, offset) == 0);
     let n_missing =
         header.map_or(0, |it| u64::from(it.event_size).saturating_sub(bytes.len() as u64));
     file.take(n_missing).read_to_end(&mut bytes)?;
+
     Ok(bytes.into())
 }
 
@@ -102,15 +106,18 @@ pub(super) fn write(path: &Path, offset: u64, parts: &[Bytes]) -> io::Result<()>
     } else {
         out.seek(SeekFrom::Start(offset))?;
     }
+
     parts.iter().try_for_each(|part| out.write_all(part))?;
     out.flush()?;
     file.sync_data()?;
+
     if is_new {
         path.ancestors()
             .skip(1)
             .take(2)
             .try_for_each(|folder| fs::File::open(folder)?.sync_all())?;
     }
+
     Ok(())
 }
 
@@ -119,6 +126,7 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_file_name(format!(".{:x}.tmp", rand::random::<u64>()));
     let mut file = fs::File::create_new(&temporary)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
+
     written
         .and_then(|()| fs::rename(&temporary, path))
         .inspect_err(|_| drop(fs::remove_file(&temporary)))

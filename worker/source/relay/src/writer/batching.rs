@@ -29,6 +29,7 @@ impl Batching {
     /// safe.
     pub(super) async fn receive(&mut self, pull: &mut Pull) -> Result<Option<Chunk>> {
         let mut next = pin!(pull.next());
+
         // This registers a no-op waker, so arriving events do not wake the task during the pause.
         let chunk = if let Some(ready) = next.as_mut().now_or_never() {
             ready?
@@ -38,9 +39,11 @@ impl Batching {
             }
             next.await?
         };
+
         if let Some(chunk) = &chunk {
             self.record(chunk.bytes.len(), Instant::now());
         }
+
         Ok(chunk)
     }
 
@@ -66,6 +69,7 @@ mod tests {
         let mut batching = Batching::new();
         let start = Instant::now();
         assert!(!batching.should_pause(start));
+
         batching.record(100, start);
         batching.record(100, start + INTERVAL / 2);
         assert!(batching.should_pause(start + INTERVAL / 2));

@@ -30,11 +30,13 @@ pub(super) async fn find(
     let mut starts = Vec::new();
     let mut follows_reset = false;
     let mut suffix = 1;
+
     if let Some(last) = last {
         let continuity = compare(store, &last, upstream).await?;
         if let Continuity::Intact(decoder) = continuity {
             return Ok(Tracker::new(decoder, last.end));
         }
+
         warn!(
             reason = ?continuity,
             end = %last.end,
@@ -42,6 +44,7 @@ pub(super) async fn find(
         );
         (follows_reset, suffix) =
             (matches!(continuity, Continuity::Reset), number(&last.name).unwrap_or(0) + 1);
+
         starts.push(if follows_reset {
             Start::Unknown
         } else {
@@ -55,14 +58,17 @@ pub(super) async fn find(
             needs::read(consumers, source, flavor).await.into_iter().map(|need| need.start),
         );
     }
+
     let mut first_idx = upstream.files.len() - 1;
     for start in &starts {
         first_idx = first_idx.min(file_idx(upstream, start).await?);
     }
+
     let end = Location::new(
         BinlogPosition::new(&upstream.files[first_idx].name, FIRST),
         Some(upstream.purged.clone()),
     );
+
     let server = upstream.facts.server_uuid.clone();
     let purged = upstream.purged.clone();
     let meta = Meta { stored: end.clone(), server, purged, follows_reset };
@@ -72,10 +78,12 @@ pub(super) async fn find(
         files: Vec::new(),
         end: end.clone(),
     };
+
     let index = format!("{}{}\n", shared.state.borrow().catalog.index_text(), subdir.name);
     store.put(INDEX, index).await?;
     store.put(&subdir.path(META), subdir.meta.to_toml()).await?;
     shared.state.send_modify(|state| state.catalog.subdirs.push(subdir));
+
     Ok(Tracker::new(Decoder::new(flavor), end))
 }
 
@@ -87,6 +95,7 @@ async fn file_idx(upstream: &Upstream, start: &Start) -> Result<usize> {
         Start::Unknown => return Ok(0),
     };
     let is_here = *server == upstream.facts.server_uuid && !position.is_empty();
+
     match gtid {
         Some(gtids) if !is_here => upstream.locate(gtids).await,
         _ if is_here || server.is_empty() => {

@@ -19,15 +19,18 @@ const MAX_TEXT_CHARS: usize = 1_000;
 pub(super) fn tables(detached: &[DetachedTable], pause: Option<&Pause>) -> Vec<pb::DetachedTable> {
     let mut sorted: Vec<&DetachedTable> = detached.iter().collect();
     sorted.sort_by_key(|table| (table.state, table.is_held_back, table.since.0));
+
     let mut shown = BTreeSet::new();
     if let Some(Pause::Error { report, .. }) = pause {
         shown.extend(start_location(&report.message));
     }
+
     let tables = sorted.into_iter().take(MAX_TABLES).map(|it| {
         let is_repeated =
             start_location(&it.reason).is_some_and(|location| !shown.insert(location));
         if is_repeated { table(it, &without_locations(&it.reason)) } else { table(it, &it.reason) }
     });
+
     tables.collect()
 }
 
@@ -59,6 +62,7 @@ fn table(table: &DetachedTable, reason: &str) -> pb::DetachedTable {
         DetachedState::Copying => pb::DetachedState::Copying,
         DetachedState::CatchingUp => pb::DetachedState::CatchingUp,
     };
+
     pb::DetachedTable {
         table: table.table.to_string(),
         target: table.target.to_string(),

@@ -52,6 +52,7 @@ fn caught_up() -> StatusView {
         remaining_seconds: Some(0),
         ..SyncView::default()
     }));
+
     view.progress.applied_until = Some(UnixMillis(100_000));
     view
 }
@@ -79,6 +80,7 @@ fn a_paused_subtask_falls_behind_and_its_rates_are_none() {
     let sync = sync_of(&paused, 160);
     assert_eq!((sync.seconds_behind_master, sync.recent_rps, sync.synced), (60, 0, false));
     assert_eq!(sync.remaining_seconds, -1);
+
     let status = status(&id(), &paused, UnixMillis(0));
     assert!(status.result.unwrap().is_canceled);
     assert_eq!(status.resumes_in_seconds, 0);
@@ -92,6 +94,7 @@ fn a_successor_that_never_ran_shows_what_others_have_left() {
         location: position.clone(),
         behind: Some(Duration::from_secs(behind)),
     };
+
     let board = Board::new();
     let view = board.succeed(id(), Epoch(3), 1, Some(&former(70)), UnixMillis(100_000)).read();
     let sync = sync_of(&view, 110);
@@ -100,9 +103,11 @@ fn a_successor_that_never_ran_shows_what_others_have_left() {
         ("(bin.000003, 1234)", "")
     );
     assert_eq!((sync.seconds_behind_master, sync.synced), (80, false));
+
     let report = report(&id(), &view, UnixMillis(0));
     assert_eq!(report.status.unwrap().unit(), pb::UnitType::Sync);
     assert_eq!(report.progress, Some(session::Progress::default()), "it has not seen the target");
+
     let unknown = board
         .succeed(id(), Epoch(3), 1, Some(&Former { behind: None, ..former(0) }), UnixMillis(0))
         .read();
@@ -115,12 +120,14 @@ fn a_pause_by_an_error_says_what_and_when_it_is_tried_again() {
     let report = Report::new(code, Retry::Backoff, "no answer").with_cause("timeout");
     let mut paused = caught_up();
     paused.stage = Stage::Paused;
+
     let mut shown = |resumes_at| {
         paused.pause = Some(Pause::Error { report: report.clone(), resumes_at });
         status(&id(), &paused, UnixMillis(5_000))
     };
     let soon = shown(Some(UnixMillis(12_500)));
     assert_eq!(soon.resumes_in_seconds, 7);
+
     let error = &soon.result.unwrap().errors[0];
     assert_eq!(
         (error.err_code, error.err_class.as_str(), error.err_scope.as_str()),
@@ -195,6 +202,7 @@ fn a_paused_copy_has_no_rate_and_a_finished_one_no_time_left() {
     let mut view = view(UnitView::Load(copying()));
     view.stage = Stage::Paused;
     assert_eq!((load_of(&view).bps, load_of(&view).eta_seconds), (0, -1));
+
     view.stage = Stage::Finished;
     view.unit_view = UnitView::Load(LoadView { chunks_done: 9, eta_seconds: None, ..copying() });
     let status = status(&id(), &view, UnixMillis(0));
@@ -221,6 +229,7 @@ fn errors_of_sources_are_reported_once_a_source() {
             view.source_error = Some(Report::new(code, Retry::Backoff, "no answer"));
         });
     }
+
     let reports = board.source_reports();
     assert_eq!(reports.len(), 1);
     assert_eq!(reports[0].result.as_ref().unwrap().errors[0].err_code, 10002);
@@ -239,11 +248,13 @@ fn of_many_tables_that_are_detached_those_come_first_that_need_an_operator() {
         command: String::new(),
         is_held_back: n < 4,
     };
+
     let view = view(UnitView::Sync(SyncView {
         detached: (0..2_000).map(table).collect(),
         is_synced: true,
         ..SyncView::default()
     }));
+
     let sync = sync_of(&view, 0);
     assert_eq!(
         (sync.detached_table_count, sync.detached_tables.len(), sync.unresolved_groups.len()),

@@ -38,6 +38,7 @@ impl Patience {
         let limit = self.shortest.max(last * 2);
         let result = timeout(limit, attempt).await.ok();
         *self.last.lock() = since.elapsed();
+
         if result.is_none() {
             let limit_ms = log_field::millis(limit);
             warn!(
@@ -45,6 +46,7 @@ impl Patience {
                 limit_ms, "a round of the copy is given up; the next one may take twice as long"
             );
         }
+
         result
     }
 }

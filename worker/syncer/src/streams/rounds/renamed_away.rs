@@ -29,6 +29,7 @@ pub(super) async fn give_up(
     let mut conn = streams.control.connect_reader().await?;
     let stored = table_defs::load(&mut conn, target).await?;
     let _closed = conn.disconnect().await;
+
     // A later version of a table replaces the earlier one.
     let versions = stored.iter().filter(|entry| entry.from_sequence_number <= at);
     let newest = BTreeMap::from_iter(versions.map(|entry| (&entry.table, entry)));
@@ -39,6 +40,7 @@ pub(super) async fn give_up(
                 && patterns.is_ghost_of(&table.table, &real.table)
         })
     };
+
     let mut statements = Vec::new();
     for entry in newest.values().copied() {
         if let Some(ToolTable::Original { of, is_changed, .. }) = &entry.tool_table
@@ -51,11 +53,13 @@ pub(super) async fn give_up(
                 renamed_to = %entry.table,
                 "the table has a trash name; its copy stays incomplete"
             );
+
             let tool_table = Some(ToolTable::Original {
                 of: of.clone(),
                 is_changed: *is_changed,
                 is_incomplete: true,
             });
+
             statements.extend(table_defs::put(
                 target,
                 &[StoredTableDef { tool_table, ..entry.clone() }],
@@ -64,5 +68,6 @@ pub(super) async fn give_up(
             statements.push(chunk::remove(target, of));
         }
     }
+
     streams.control.write(&statements).await
 }

@@ -65,6 +65,7 @@ impl RoundTask {
             );
             return Ok(false);
         };
+
         let copied = round.copy(view, &tables, rows).await;
         fail_point::pass("round-end");
         copied
@@ -80,17 +81,21 @@ impl RoundTask {
                 false,
             )
             .await;
+
             if since.elapsed() <= NEAR {
                 break;
             }
         }
+
         // The stream stands still meanwhile, so that it cannot pass the view.
         let Some(view) = self.to_open.wait(round.open_view(Some(&self.tables))).await else {
             return Ok(None);
         };
+
         let view = view?;
         fail_point::pass("round-view");
         let permit = self.to_reach.wait(self.advance(view.position.clone(), true)).await;
+
         Ok(permit.flatten().map(|permit| (view, permit)))
     }
 

@@ -71,6 +71,7 @@ impl Coded for Error {
                 (62664, "Stop the client that still writes, and repeat the rollback.")
             }
         };
+
         Code::new(number, Class::Validator, Scope::Internal, Level::High, workaround)
     }
 }

@@ -79,17 +79,21 @@ impl Table {
             })
             .map_err(Error::from)
         };
+
         let is_migrated = |name: &str| {
             in_source.table_def.column(name).is_some() && !in_source.projection.ignores(name)
         };
         let mut migrated = columns(&in_target);
         migrated.retain(|column| is_migrated(&column.name));
+
         let is_vector =
             |column: &Column| target.is_tidb && matches!(column.data_type, DataType::Vector { .. });
         let are_vectors: Vec<bool> = migrated.iter().map(is_vector).collect();
+
         for column in migrated.iter_mut().filter(|column| is_vector(column)) {
             column.data_type = DataType::LongBlob;
         }
+
         let copy = copy_of(migrated.clone())?;
         let selected = copy.selected_columns().1;
         let vector_idxs = (0..selected.len()).filter(|at| are_vectors[selected[*at]]).collect();
@@ -100,18 +104,21 @@ impl Table {
                 migrated.iter().any(|other| other.name.eq_ignore_ascii_case(&column.name));
             !is_supplied && column.generated.is_none() && !column.is_generated_invisible_key()
         });
+
         let kept = if own.is_empty() {
             None
         } else {
             let updated = own.iter().filter(|column| column.on_update.is_some());
             let assignments =
                 updated.map(|column| format!(",{0}={0}", quote_identifier(&column.name))).collect();
+
             Some(Kept {
                 selection: copy_of(own.clone())?,
                 insertion: copy_of([migrated, own].concat())?,
                 assignments,
             })
         };
+
         Ok(Self { plan: plan.ok_or(Error::Definition)?, copy, vector_idxs, kept })
     }
 
@@ -155,6 +162,7 @@ impl Table {
         let row: Vec<Option<&[u8]>> = values.iter().chain(kept).map(Option::as_deref).collect();
         let mut sql = copy.insert(Verb::Insert);
         copy.row(&row, &mut sql)?;
+
         Ok(Write { sql, n_times })
     }
 
@@ -220,5 +228,6 @@ fn columns(side: &ComparisonSide) -> Vec<Column> {
             ..column.clone()
         }
     };
+
     table_def.columns.iter().enumerate().map(column).collect()
 }

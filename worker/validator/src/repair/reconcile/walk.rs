@@ -111,6 +111,7 @@ impl<'a> Walk<'a> {
             Box::pin(self.walk()).await?;
             *self.tally = counted;
         }
+
         Ok(())
     }
 
@@ -120,18 +121,22 @@ impl<'a> Walk<'a> {
             let mut driver = traversal.driver;
             loop {
                 let mut upper = self.bound(&traversal, driver, lower.as_ref()).await?;
+
                 // The target may have many new rows after the former source's last one.
                 if upper.is_none() && !traversal.looks_up && driver == Server::Source {
                     driver = Server::Target;
                     upper = self.bound(&traversal, driver, lower.as_ref()).await?;
                 }
+
                 Box::pin(self.chunk(&traversal, &Chunk { lower, upper: upper.clone() })).await?;
                 if upper.is_none() {
                     break;
                 }
+
                 lower = upper;
             }
         }
+
         Box::pin(self.exchange()).await
     }
 
@@ -156,13 +161,16 @@ impl<'a> Walk<'a> {
         if !traversal.looks_up || traversal.driver == Server::Target {
             self.tally.n_compared += target.n_rows();
         }
+
         if let Some(suspects) = source.suspects(&target) {
             return Box::pin(self.settle(traversal, suspects)).await;
         }
+
         for buckets in source.rereads(&target) {
             let [source, target] = self.digests(traversal, chunk, Some(buckets)).await?;
             Box::pin(self.settle(traversal, source.suspects(&target).unwrap_or_default())).await?;
         }
+
         Ok(())
     }
 
@@ -189,12 +197,14 @@ impl<'a> Walk<'a> {
         let mut suspects = BTreeMap::from_iter(suspects);
         suspects
             .retain(|key, sides| !((wants_only_missing && sides[0]) || self.blocked.contains(key)));
+
         let keys: Vec<Key> = suspects.keys().cloned().collect();
         let detail = if self.servers.writer.is_some() { Detail::Target } else { Detail::None };
         let mut n_done = 0;
         while n_done < keys.len() {
             let mut batch = self.read(&keys[n_done..], detail).await?;
             n_done += batch.len();
+
             // A row that the scan has seen and the lookup has not must not pass for a deleted one.
             let n_read = batch.len();
             batch.retain(|key, versions| {
@@ -202,14 +212,17 @@ impl<'a> Walk<'a> {
                 !((in_source && versions.in_source.is_absent())
                     || (in_target && versions.in_target.is_absent()))
             });
+
             if self.servers.is_final && batch.len() < n_read {
                 return Err(Error::Vanished);
             }
+
             Box::pin(self.repair(batch)).await?;
             if self.n_blocked_bytes > BLOCKED_BYTES {
                 Box::pin(self.evict()).await?;
             }
         }
+
         Ok(())
     }
 
@@ -219,11 +232,14 @@ impl<'a> Walk<'a> {
         if batch.is_empty() || self.servers.writer.is_none() {
             return Ok(());
         }
+
         let (deletes, writes, written_keys) = self.statements(&batch)?;
         let writer = self.begin().await?;
         writer.execute(&deletes).await?;
+
         let duplicates = writer.execute(&writes).await?;
         writer.commit().await?;
+
         for idx in duplicates {
             let key = &written_keys[idx];
             batch.remove(key);
@@ -236,6 +252,7 @@ impl<'a> Walk<'a> {
         let add =
             |row: &Row, _: &[Option<&[u8]>]| stored.entry(row.key().to_vec()).or_default().add(row);
         self.servers.source.look_up_with(self.table.in_source(), ("NULL", 1), &keys, add).await?;
+
         let is_equal = batch
             .iter()
             .all(|(key, versions)| stored.remove(key).unwrap_or_default() == versions.in_target);
@@ -266,6 +283,7 @@ impl<'a> Walk<'a> {
             Vec::from_iter(self.delete_all(batch, |versions| versions.in_target.is_absent())?);
         let mut writes = Vec::new();
         let mut keys = Vec::new();
+
         for (key, versions) in batch {
             let Versions { hashes, values, kept, .. } = versions;
             let write = match self.action(versions) {
@@ -280,6 +298,7 @@ impl<'a> Walk<'a> {
             writes.push(write);
             keys.push(key.clone());
         }
+
         Ok((deletes, writes, keys))
     }
 
@@ -299,6 +318,7 @@ impl<'a> Walk<'a> {
                 n_rows += versions.in_source.n_rows();
             }
         }
+
         if keys.is_empty() { Ok(None) } else { self.table.delete(&keys, &hashes, n_rows).map(Some) }
     }
 
@@ -311,17 +331,20 @@ impl<'a> Walk<'a> {
         if self.table.kept_list().is_some() && !self.table.has_transactions() {
             return Err(Error::Exchange);
         }
+
         let keys = self.begin_deleting_blocked().await?;
         let mut n_done = 0;
         while n_done < keys.len() {
             let batch = self.read(&keys[n_done..], Detail::TargetAndKept).await?;
             let mut inserts = Vec::new();
             n_done += batch.len();
+
             for Versions { in_target, values, kept, .. } in batch.values() {
                 if !in_target.is_absent() {
                     inserts.push(self.table.insert(values, kept, in_target.n_rows())?);
                 }
             }
+
             if !self.writer()?.execute(&inserts).await?.is_empty() {
                 self.writer()?.roll_back().await?;
                 // While the target changes, rows that were read at different times may well
@@ -329,6 +352,7 @@ impl<'a> Walk<'a> {
                 return if self.servers.is_final { Err(Error::Duplicate) } else { Ok(()) };
             }
         }
+
         self.writer()?.commit().await?;
         let mut n_verified = 0;
         while self.servers.is_final && n_verified < keys.len() {
@@ -338,6 +362,7 @@ impl<'a> Walk<'a> {
                 return Err(Error::ValueNotKept);
             }
         }
+
         Ok(())
     }
 
@@ -345,10 +370,12 @@ impl<'a> Walk<'a> {
         if self.table.kept_list().is_some() {
             return Err(Error::Exchange);
         }
+
         // The first walk has left no wrong row that could be in the way.
         if self.eviction == Eviction::Refilling {
             return Err(Error::Duplicate);
         }
+
         self.eviction = Eviction::Done;
         self.begin_deleting_blocked().await?;
         Ok(self.writer()?.commit().await?)
@@ -361,12 +388,14 @@ impl<'a> Walk<'a> {
         let mut n_done = 0;
         self.n_blocked_bytes = 0;
         self.begin().await?;
+
         while n_done < keys.len() {
             let batch = self.read(&keys[n_done..], Detail::None).await?;
             n_done += batch.len();
             let deletes = Vec::from_iter(self.delete_all(&batch, |_| true)?);
             self.writer()?.execute(&deletes).await?;
         }
+
         Ok(keys)
     }
 
@@ -388,6 +417,7 @@ impl<'a> Walk<'a> {
         let table = self.table;
         let in_source = self.table.in_source();
         let key_hash = in_source.key_hash();
+
         loop {
             let keys = &keys[..in_source.batch_len(keys, self.n_batch_keys).min(self.n_batch_keys)];
             let mut batch: Batch =
@@ -397,14 +427,17 @@ impl<'a> Walk<'a> {
             let list = if detail == Detail::None { ("NULL", 1) } else { table.select_list() };
             let add = |row: &Row, selected: &[Option<&[u8]>]| {
                 let Some(versions) = batch.get_mut(row.key()) else { return };
+
                 if versions.in_target.is_absent()
                     && detail != Detail::None
                     && budget.admits(selected)
                 {
                     versions.values = table.values(selected);
                 }
+
                 versions.in_target.add(row);
             };
+
             self.servers.target.look_up_with(&table.plan.target, list, keys, add).await?;
             if let Some(list) = table.kept_list().filter(|_| detail == Detail::TargetAndKept) {
                 let add = |row: &Row, selected: &[Option<&[u8]>]| {
@@ -417,6 +450,7 @@ impl<'a> Walk<'a> {
                 };
                 self.servers.source.look_up_with(in_source, list, keys, add).await?;
             }
+
             if budget.is_exceeded() {
                 self.n_batch_keys = keys.len() / 2;
                 continue;
@@ -430,6 +464,7 @@ impl<'a> Walk<'a> {
                 versions.hashes.insert(String::from_utf8_lossy(hash).into_owned());
             };
             self.servers.source.look_up_with(in_source, (key_hash.as_str(), 1), keys, add).await?;
+
             return Ok(batch);
         }
     }

@@ -48,6 +48,7 @@ impl Applier {
         if self.connected.is_some() {
             return Ok(());
         }
+
         let not_committed = |error| ApplierOutcome::NotCommitted { error };
         let mut conn = self.target.connector().connect().await.map_err(not_committed)?;
         let facts = facts(&mut conn).await.map_err(not_committed)?;
@@ -60,21 +61,26 @@ impl Applier {
                 now: now.uuid,
             });
         }
+
         self.check_commits(&mut conn).await?;
+
         // Kill this applier's earlier connections, unless the server has restarted and may have
         // reused their ids.
         for stale in self.stale.iter().filter(|stale| stale.server.is_same_run(&now)) {
             session::kill(&mut conn, &facts, stale).await.map_err(not_committed)?;
         }
+
         let session = session::identify(&mut conn, &facts, self.target.epoch, Some(self.row()))
             .await
             .map_err(not_committed)?;
         self.n_opened += 1;
         self.connected = Some(ApplierConnection { conn, session, facts });
+
         let registered = self.register().await;
         if registered.is_err() {
             self.abandon();
         }
+
         registered
     }
 
@@ -102,15 +108,18 @@ impl Applier {
         let (Some(expected), Some(connected)) = (expected, &mut self.connected) else {
             return Ok(());
         };
+
         let compared = tokio::time::timeout(
             self.answer_timeout,
             compare(&mut connected.conn, &self.target, &expected),
         );
+
         let error = Error::Timeout { seconds: self.answer_timeout.as_secs() };
         let compared = compared.await.unwrap_or(Err(ApplierOutcome::NotCommitted { error }));
         if compared.is_err() {
             self.abandon();
         }
+
         compared
     }
 
@@ -122,16 +131,19 @@ impl Applier {
             row_version: 0,
             batch_crc: 0,
         };
+
         // Lock the progress row, retrying on lock wait timeouts, and register only if it still has
         // our epoch.
         for n_tries in 1.. {
             let Some(ApplierConnection { conn, session, .. }) = &mut self.connected else {
                 break;
             };
+
             let not_committed = |source| ApplierOutcome::NotCommitted {
                 error: Error::Query { doing: "register an applier's connection", source },
             };
             conn.query_drop("BEGIN").await.map_err(not_committed)?;
+
             let rows =
                 match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
                     .await
@@ -149,6 +161,7 @@ impl Applier {
                     }
                     Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
                 };
+
             if let Some(row) = rows.first()
                 && row.epoch == attempt.epoch
                 && row.cluster_id == attempt.cluster_id
@@ -158,18 +171,22 @@ impl Applier {
                     packet.push(';');
                     packet.push_str(&session::forget_sql(&self.target, stale));
                 }
+
                 conn.query_drop(packet).await.map_err(not_committed)?;
                 fail_point::pass("register");
                 conn.query_drop("COMMIT").await.map_err(not_committed)?;
                 self.stale.clear();
                 fail_point::pass("registered");
+
                 return Ok(());
             }
+
             // The row is missing or not ours. Report that like an epoch check whose UPDATE matched
             // 0 rows.
             let verdict = classify_update(&attempt, 0, rows.first());
             return Err(ApplierOutcome::of_fence(verdict).unwrap_or(ApplierOutcome::RowMissing));
         }
+
         Err(ApplierOutcome::RowMissing)
     }
 }
@@ -191,6 +208,7 @@ async fn compare(
             }
             Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
         };
+
     match known.lost(&rows) {
         None => Ok(()),
         Some(lost) if lost.found == 0 => Err(ApplierOutcome::RowMissing),

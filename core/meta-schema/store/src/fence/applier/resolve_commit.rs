@@ -46,12 +46,14 @@ impl Applier {
         let mut lost_probes = 0;
         let mut last = lost;
         let mut pauses = Pauses::new(Duration::from_millis(80), Duration::from_secs(1));
+
         // A probe's response may be lost too. Count such probes, because each may have incremented
         // the version.
         for n_tries in 0..Self::RESOLVE_TRIES {
             if n_tries > 0 {
                 tokio::time::sleep(pauses.after_failure()).await;
             }
+
             last = match self.open().await {
                 Err(ApplierOutcome::NotCommitted { error }) => error,
                 Err(outcome) => return outcome,
@@ -69,6 +71,7 @@ impl Applier {
                 },
             };
         }
+
         ApplierOutcome::Unresolved { error: last }
     }
 
@@ -85,17 +88,20 @@ impl Applier {
                 source: closed(),
             });
         };
+
         let failed =
             |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
         if let Err(source) = conn.query_drop("BEGIN").await {
             return failed(source);
         }
+
         let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
             .await
         {
             Ok(rows) => rows,
             Err(error) => return ProbeResult::Failed(error.into()),
         };
+
         let verdict = classify_unknown_commit(attempt, lost_probes, rows.first());
         let (committed, row_version) = match verdict {
             CommitVerdict::Committed { row_version } => (true, row_version),
@@ -109,23 +115,29 @@ impl Applier {
                 return ProbeResult::Ended(ApplierOutcome::Broken(breach));
             }
         };
+
         if let Err(source) =
             conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await
         {
             return failed(source);
         }
+
         if conn.affected_rows() != 1 {
             return failed(closed());
         }
+
         let mark = self.target.acknowledged().mark();
         if let Err(source) = fail_point::sent("probe", conn.query_drop("COMMIT")).await {
             return ProbeResult::Lost(Error::Query { doing: "resolve a lost commit", source });
         }
+
         tracing::info!(applier = self.applier, committed, "a lost COMMIT is resolved");
         if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
             return ProbeResult::Ended(outcome);
         }
+
         fail_point::pass("resolved");
+
         // The stored version is now `row_version + 1`. The caller increments its own count only
         // after a commit.
         let counted = if committed {
@@ -134,6 +146,7 @@ impl Applier {
             CommitVerdict::NotCommitted { row_version }
         };
         self.ahead = counted.ahead(owner_row_version).unwrap_or_default();
+
         ProbeResult::Ended(if committed {
             ApplierOutcome::Committed {
                 affected: Vec::new(),

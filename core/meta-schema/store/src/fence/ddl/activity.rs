@@ -73,15 +73,18 @@ pub(in crate::fence) async fn of_connection(
             older,
         };
     }
+
     if product == Product::TiDb {
         return Activity::Unknown;
     }
+
     let sql = format!(
         "SELECT COALESCE(state, ''), time FROM information_schema.processlist WHERE id = {id}"
     );
     let Some((state, seconds)) = first::<(String, i64)>(conn, sql).await else {
         return Activity::Unknown;
     };
+
     let sql = if product == Product::MariaDb {
         format!(
             "SELECT FLOOR(progress) FROM information_schema.processlist \
@@ -94,8 +97,10 @@ pub(in crate::fence) async fn of_connection(
              (thread_id) WHERE processlist_id = {id} AND work_estimated > 0"
         )
     };
+
     let percent = first(conn, sql).await;
     let mut older = Vec::new();
+
     if state.contains("metadata lock") {
         // `trx_started` is in the time zone of the server's machine. Both times are rounded to
         // seconds.
@@ -107,6 +112,7 @@ pub(in crate::fence) async fn of_connection(
         );
         older = clients(conn, sql).await.unwrap_or_default();
     }
+
     Activity::Statement { state, percent, older }
 }
 
@@ -120,6 +126,7 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
         let sql = format!(
             "{select} id FROM {transactions} WHERE session_id = {id} AND state = 'LockWaiting'"
         );
+
         let waiting: u64 = first(conn, sql).await?;
         let sql = format!(
             "{select} DISTINCT {account} FROM information_schema.data_lock_waits w \
@@ -127,14 +134,17 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
              JOIN information_schema.{prefix}processlist p ON p.id = t.session_id \
              WHERE w.trx_id = {waiting}"
         );
+
         return Some(clients(conn, sql).await.unwrap_or_default());
     }
+
     let transactions = "information_schema.innodb_trx";
     let sql = format!(
         "SELECT trx_id FROM {transactions} WHERE trx_mysql_thread_id = {id} \
          AND trx_state = 'LOCK WAIT'"
     );
     let waiting: u64 = first(conn, sql).await?;
+
     // The first is that of MariaDB and MySQL 5.7.
     for (waits, trx) in [
         ("information_schema.innodb_lock_waits", "trx"),
@@ -149,6 +159,7 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
             return holders;
         }
     }
+
     // The lock wait tables are inaccessible or disabled. List all transactions that hold row locks
     // and predate the wait.
     let sql = format!(
@@ -157,6 +168,7 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
          WHERE p.id <> {id} AND t.trx_rows_locked > 0 AND t.trx_started <= ours.trx_wait_started \
          ORDER BY t.trx_started"
     );
+
     Some(clients(conn, sql).await.unwrap_or_default())
 }
 
@@ -172,6 +184,7 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
         );
         behind = first(conn, sql).await.map(|(id, state)| (id, JobState::of_number(state)));
     }
+
     let mut n_table_rows = 0;
     if n_rows > 0 {
         let schema = literal(&table.schema);
@@ -182,6 +195,7 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
         );
         n_table_rows = first(conn, sql).await.unwrap_or_default();
     }
+
     let prefix = cluster_prefix(conn).await;
     let blockers = clients(conn, blockers_sql(behind.map_or(id, |(id, _)| id), prefix)).await;
     Activity::Job { id, state, is_stopped_by_system, n_rows, n_table_rows, behind, blockers }

@@ -63,29 +63,35 @@ impl DdlPacket {
         let dml = sql.strip_suffix("; COMMIT");
         let is_step = as_row_step(sql).is_some();
         let check = check_sql(facts);
+
         // `mark` is an SQL comment with the intent's UUID. On TiDB, a worker that takes over does
         // not kill marked statements. A read-only step stays unmarked, because that worker could
         // not get its result anyway.
         let mark = if facts.is_tidb && dml.is_some() && !is_step { "" } else { mark };
         let statement = SingleStatement::marked(mark, dml.unwrap_or(sql));
         let mut packet = Self::default();
+
         // PREPARE may wait for a metadata lock, so it never runs while the progress row is locked.
         if dml.is_none() {
             packet.push(Failed::Ddl, statement.preparation());
         }
+
         packet.push(Failed::Lead, ["BEGIN", fence]);
         packet.push(Failed::Check, [check]);
         packet.push(Failed::Lead, [sent]);
+
         if dml.is_some() {
             packet.push(Failed::Ddl, ["COMMIT"]);
             packet.push(Failed::Ddl, statement.preparation());
         }
+
         if is_step {
             packet.push(Failed::Ddl, ["BEGIN", statement.execution()]);
             packet.push(Failed::StepEnd, [done, check, "COMMIT"]);
         } else {
             packet.push(Failed::Ddl, [statement.execution()]);
         }
+
         packet
     }
 
@@ -144,9 +150,11 @@ impl Applier {
         {
             return Executed::Yes;
         }
+
         if let Err(outcome) = self.prepare(piece, announced).await {
             return Executed::No(outcome);
         }
+
         let row_version = finish.row_version + self.ahead;
         let attempt = Attempt {
             applier: self.applier,
@@ -155,16 +163,19 @@ impl Applier {
             row_version,
             batch_crc: crc32fast::hash(announced.uuid.as_bytes()),
         };
+
         let row = self.row();
         let Some(ApplierConnection { conn, facts, session }) = &mut self.connected else {
             return Executed::No(not_sent(closed()));
         };
+
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
         let step = as_row_step(&piece.statement);
         let done = row_step::done_sql(&self.target, announced);
         let mark = format!("/* {} */ ", announced.lock_name());
         let all = DdlPacket::new(&piece.statement, &mark, facts, [&fence, &sent, &done]);
+
         let product = facts.product();
         let id = session.connection;
         let since = Instant::now();
@@ -179,11 +190,14 @@ impl Applier {
                 activity,
             });
         };
+
         show(Activity::Unknown);
+
         // From `sent` until `known`, the subtask counts this packet as a write with an unknown
         // outcome.
         self.target.sent();
         self.waiting.set(true);
+
         let results = tokio::select! {
             biased;
             results = fail_point::sent("ddl", packet::run(conn, all.to_bytes(), FOR_EVER)) => {
@@ -196,6 +210,7 @@ impl Applier {
                 packet::Results::failed(error)
             }
         };
+
         self.waiting.set(false);
         if self.waiting.is_left() {
             // Store only a conclusive response. After an error at a step's end, its intent shows
@@ -209,8 +224,10 @@ impl Applier {
                 self.target.left_answers.put(announced, facts.run(), answer);
                 self.target.known();
             }
+
             return Executed::Open(self.left_behind());
         }
+
         let Some(source) = results.error else {
             self.ahead += 1;
             self.target.known();
@@ -218,6 +235,7 @@ impl Applier {
             self.leave(piece, announced).await;
             return Executed::Yes;
         };
+
         let number =
             error_number::number(&source).filter(|number| !error_number::ends_connection(*number));
         let error = Error::execute(&piece.statement)(source);
@@ -234,9 +252,11 @@ impl Applier {
                 }
             }
         };
+
         if !matches!(executed, Executed::Open(_)) || number.is_some() {
             self.target.known();
         }
+
         executed
     }
 
@@ -252,6 +272,7 @@ impl Applier {
         if answer.is_err() {
             self.abandon();
         }
+
         matches!(answer, Ok(Ok(Some(_))))
     }
 
@@ -265,9 +286,11 @@ impl Applier {
         let sql_mode = piece.settings.sql_mode.as_deref().map(literal);
         let mut settings = settings_sql(&piece.settings);
         settings.extend(as_row_step(&piece.statement).map(|_| row_step::WAIT_FOR_LOCKS.to_owned()));
+
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
             return Err(not_sent(closed()));
         };
+
         let prepared = async {
             for sql in &settings {
                 match conn.query_drop(sql).await {
@@ -284,12 +307,15 @@ impl Applier {
                     Err(source) => return Err(source),
                 }
             }
+
             // Not optional: in another mode, strings would end elsewhere than in the source.
             if let Some(mode) = sql_mode {
                 conn.query_drop(format!("SET SESSION sql_mode = {mode}")).await?;
             }
+
             running_ddl::take_lock(conn, announced).await
         };
+
         match prepared.await {
             Ok(()) => Ok(()),
             Err(source) => {
@@ -328,6 +354,7 @@ impl Applier {
             "a DDL was not answered"
         );
         self.connected = None;
+
         match self.resolve(attempt, finish.row_version, error).await {
             ApplierOutcome::Committed { .. } => {
                 // `resolve` counted the owner's next row_version, but the owner does not count this
@@ -363,6 +390,7 @@ impl Applier {
             // The next try, or a takeover, reads the row as it is.
             Err(outcome) => return Executed::Open(outcome),
         }
+
         self.leave(piece, announced).await;
         let kind = error_number::kind(number);
         if failed == Failed::Ddl
@@ -377,6 +405,7 @@ impl Applier {
             );
             return Executed::Yes;
         }
+
         match kind {
             error_number::FailureKind::Statement if failed == Failed::Ddl => {
                 Executed::No(ApplierOutcome::Data { number, statement: 0, error })
@@ -412,6 +441,7 @@ impl Applier {
             }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
+
         // The KILL may have come too late: compare the table with its prior state, which the intent
         // has.
         match now.map(|now| classify_sent(&sent, &now)) {
@@ -430,6 +460,7 @@ impl Applier {
             Some(connected) => row::owners(&mut connected.conn, &self.target, which).await,
             None => Err(row::ReadError::Server(closed())),
         };
+
         match read {
             Ok(rows) => match rows.first().map(|row| row.row_version) {
                 Some(found) if found == attempt.row_version + 1 => Ok(true),

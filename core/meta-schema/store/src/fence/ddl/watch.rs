@@ -27,6 +27,7 @@ pub(super) async fn watch(
 ) -> Infallible {
     loop {
         tokio::time::sleep(INTERVAL).await;
+
         let watched: Result<()> = async {
             let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
             while conn.ping().await.is_ok() {
@@ -39,9 +40,11 @@ pub(super) async fn watch(
                 }
                 tokio::time::sleep(INTERVAL).await;
             }
+
             Ok(())
         }
         .await;
+
         if let Err(error) = watched {
             tracing::debug!(error = %dm_model::error::Chain(&error), "cannot watch a DDL");
         }

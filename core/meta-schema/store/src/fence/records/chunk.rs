@@ -55,6 +55,7 @@ fn values(target: &FenceTarget, chunk: &ChunkRow) -> String {
     let position = chunk.snapshot.as_ref().map(|location| &location.position);
     let snap_gtid =
         chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
+
     format!(
         "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.key(),
@@ -131,6 +132,7 @@ pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Ve
 
 async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
+
     let name = target.table(TABLE);
     let own = target.condition();
     let sql = format!(
@@ -138,18 +140,21 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
     );
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
+
     rows.iter()
         .map(|row| {
             let state: String = column(row, TABLE, 9, "state")?;
             let file: Option<String> = column(row, TABLE, 12, "snap_file")?;
             let offset: Option<u64> = column(row, TABLE, 13, "snap_off")?;
             let set = gtid(column(row, TABLE, 14, "snap_gtid")?, target.source_flavor, TABLE)?;
+
             // A master may read the table before a worker has added this column.
             let partitions: Option<String> =
                 if row.len() > 19 { column(row, TABLE, 19, "src_partitions")? } else { None };
             let split = |names: String| {
                 Vec::from_iter(names.split_terminator(SEPARATOR).map(str::to_owned))
             };
+
             Ok(ChunkRow {
                 table: TableName::new(
                     column::<String>(row, TABLE, 2, "src_schema")?,

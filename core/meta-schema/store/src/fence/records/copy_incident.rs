@@ -71,6 +71,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
     let mut incidents = Incidents::new();
+
     for row in &rows {
         let text = |at, name| column::<String>(row, COPY_INCIDENT, at, name);
         let table = TableName::new(text(0, "src_schema")?, text(1, "src_table")?);
@@ -81,5 +82,6 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
             incidents.insert((table, incident), column::<u32>(row, COPY_INCIDENT, 3, "n_times")?);
         }
     }
+
     Ok(incidents)
 }

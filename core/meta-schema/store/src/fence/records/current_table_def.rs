@@ -54,19 +54,23 @@ pub async fn replace(
 ) -> Result<TableDefOutcome> {
     let mut conn = target.connector().connect().await?;
     meta_version::check(&mut conn, target, Lock::Without).await?;
+
     // The subtask may have paused before its first takeover.
     tables::ensure_meta_tables(&mut conn, &target.meta_schema).await?;
     let (Some(resume), rows) = begin(&mut conn, target, Lock::ForUpdate).await? else {
         return Ok(TableDefOutcome::InUse);
     };
+
     let low = resume.low_watermark;
     let replaced =
         || rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
     if replaced().any(|row| resume.committed_above.contains(row.from_sequence_number)) {
         return Ok(TableDefOutcome::InUse);
     }
+
     // Until the first transaction is committed, the current row is that of the full copy.
     let planned = replaced().find(|row| row.copied.is_some());
+
     // The bounds of an unfinished table's chunks are values of its current key.
     let current = rows.iter().rfind(|row| row.table == *table && row.from_sequence_number <= low);
     if current.is_some_and(|row| chunk_key(&row.create_sql) != chunk_key(&create_sql))
@@ -77,6 +81,7 @@ pub async fn replace(
     {
         return Ok(TableDefOutcome::InUse);
     }
+
     let delete_later = format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} \
          AND from_sequence_number > {low}",
@@ -85,6 +90,7 @@ pub async fn replace(
         literal(&table.schema),
         literal(&table.table)
     );
+
     let row = TableDefRow {
         table: table.clone(),
         from_sequence_number: low,
@@ -95,7 +101,9 @@ pub async fn replace(
     for sql in [delete_later.into_bytes(), table_def::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;
     }
+
     let _closed = conn.disconnect().await;
+
     Ok(TableDefOutcome::Replaced)
 }
 
@@ -103,6 +111,7 @@ pub async fn replace(
 fn chunk_key(create_sql: &str) -> Option<Vec<(String, DataType, bool)>> {
     let (_, _, table) = parse_create(create_sql, SqlMode::default()).ok()?;
     let columns = table.identity()?.into_iter().filter_map(|idx| table.columns.get(idx));
+
     Some(
         columns
             .map(|column| (column.name.to_lowercase(), column.data_type.clone(), column.unsigned))

@@ -51,6 +51,7 @@ pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite;
     let own = target.condition();
     let tables = target.table(DEFERRED_INDEX);
     let intents = target.table(INTENT);
+
     [
         format!("DELETE FROM {tables} WHERE target_schema = {schema} AND target_table = {name}"),
         format!(
@@ -71,6 +72,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredT
     let sql = format!("SELECT target_schema, target_table, create_sql, {own} FROM {name}");
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
+
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, DEFERRED_INDEX, at, name);
         Ok(DeferredTable {
@@ -79,5 +81,6 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredT
             is_own: column(row, DEFERRED_INDEX, 3, "task")?,
         })
     };
+
     rows.iter().map(read).collect()
 }

@@ -33,5 +33,6 @@ pub async fn load<S: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) ->
     );
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
+
     rows.iter().map(|row| json_column(row, MERGED_TABLE, 0, "lock_state")).collect()
 }

@@ -29,6 +29,7 @@ pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<SqlWrite> {
             binary(events)
         ))
     };
+
     let pieces: Vec<&[u8]> =
         if events.is_empty() { vec![events] } else { events.chunks(PIECE_BYTES).collect() };
     pieces.into_iter().enumerate().map(insert).collect()
@@ -113,6 +114,7 @@ async fn select(
     which: &str,
 ) -> Result<Vec<(String, Vec<u8>)>> {
     const TABLE: &str = tables::PREPARED;
+
     let sql = format!(
         "SELECT xid, events FROM {} WHERE {} AND {which} ORDER BY xid, piece",
         target.table(TABLE),
@@ -121,6 +123,7 @@ async fn select(
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
     let mut transactions: Vec<(String, Vec<u8>)> = Vec::new();
+
     for row in &rows {
         let xid: String = column(row, TABLE, 0, "xid")?;
         let piece: Vec<u8> = column(row, TABLE, 1, "events")?;
@@ -129,5 +132,6 @@ async fn select(
             Some(_) | None => transactions.push((xid, piece)),
         }
     }
+
     Ok(transactions)
 }

@@ -31,15 +31,18 @@ pub fn reset(
             source_uuid: start.source_uuid.clone(),
             ..ProgressRow::first(stream, applier, target.cluster_id.clone(), target.epoch, slicing)
         };
+
         let set: String = row::assignments(&first.touch())
             .iter()
             .map(|(name, value)| format!("{name} = {value}, "))
             .collect();
         let insert = row::insert_sql(target, &first);
+
         SqlWrite::new(format!(
             "{insert} ON DUPLICATE KEY UPDATE {set}row_version = row_version + 1, batch_crc = NULL"
         ))
     };
+
     (0..n_appliers).map(reset_row).collect()
 }
 
@@ -82,6 +85,7 @@ pub fn detach_intents(
     let table = target.table(tables::INTENT);
     let condition = target.condition();
     let control = StreamId::CONTROL;
+
     SqlWrite::new(format!(
         "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} \
          AND sequence_number > {low_watermark}"

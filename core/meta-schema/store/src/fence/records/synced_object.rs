@@ -52,6 +52,7 @@ pub(crate) async fn free_name(
         if !schema::is_view(conn, &view).await? {
             continue;
         }
+
         let key = |name: &str| {
             if facts.lower_case_table_names == 0 {
                 literal(name)
@@ -59,6 +60,7 @@ pub(crate) async fn free_name(
                 literal(&name.to_lowercase())
             }
         };
+
         let sql = format!(
             "SELECT 1 FROM {} WHERE task = {} AND kind = 'VIEW' AND target_schema = {} \
              AND target_name = {} AND is_managed",
@@ -67,6 +69,7 @@ pub(crate) async fn free_name(
             key(&view.schema),
             key(&view.table)
         );
+
         let is_managed = match conn.query_first::<u8, _>(sql).await {
             Err(error) if error_number::number(&error) == Some(NO_SUCH_TABLE) => false,
             row => row.map_err(Error::query("read which views DM has created"))?.is_some(),
@@ -74,10 +77,12 @@ pub(crate) async fn free_name(
         if !is_managed {
             return Err(StoreError::ViewHasName { view }.into());
         }
+
         let sql = format!("DROP VIEW IF EXISTS {view}");
         conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
         tracing::info!(%view, "view dropped, because a replicated table takes its name");
     }
+
     Ok(())
 }
 

@@ -45,10 +45,12 @@ pub async fn load(
     let sql = format!("SELECT src_schema, src_table, sequence_number FROM {name} WHERE {own}");
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read which tables have to be compared"))?;
+
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, TABLE_CHECK, at, name);
         let table = TableName::new(text(0, "src_schema")?, text(1, "src_table")?);
         Ok((table, SequenceNumber(column(row, TABLE_CHECK, 2, "sequence_number")?)))
     };
+
     rows.iter().map(read).collect()
 }

@@ -40,5 +40,6 @@ pub async fn load_empty<N: DeserializeOwned>(
     let sql = format!("SELECT contents FROM {name} WHERE task = {task} AND {about}");
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read which tables were found empty"))?;
+
     rows.iter().map(|row| json_column(row, TABLE_COPY, 0, "contents")).collect()
 }

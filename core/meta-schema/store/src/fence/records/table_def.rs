@@ -56,6 +56,7 @@ pub struct CopiedTable {
 pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
     let copied = table_def.copied.as_ref();
     let table_id = copied.and_then(|copied| copied.table_id);
+
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, \
          existence, src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, \
@@ -110,6 +111,7 @@ pub async fn tables_of_task(
     target: &FenceTarget,
 ) -> Result<BTreeMap<String, StoredTables>> {
     const TABLE: &str = tables::TABLE_DEF;
+
     let sql = format!(
         "SELECT source, src_schema, src_table, target_was_empty IS NOT NULL, existence FROM {} \
          WHERE task = {} AND src_table <> '' ORDER BY from_sequence_number",
@@ -119,6 +121,7 @@ pub async fn tables_of_task(
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the tables of other sources"))?;
     let mut all: BTreeMap<String, StoredTables> = BTreeMap::new();
+
     for row in &rows {
         let text = |at, name| column::<String>(row, TABLE, at, name);
         let stored = all.entry(text(0, "source")?).or_default();
@@ -127,6 +130,7 @@ pub async fn tables_of_task(
             .insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row)?);
         stored.is_copied |= column::<bool>(row, TABLE, 3, "target_was_empty")?;
     }
+
     Ok(all)
 }
 
@@ -138,6 +142,7 @@ pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) 
         "SELECT 1 FROM {stored} WHERE {own} AND {} AND NOT target_was_empty",
         is_table(table)
     );
+
     Ok(conn
         .query_first::<u8, _>(sql)
         .await
@@ -161,6 +166,7 @@ pub async fn other_task(
          GROUP BY {key} HAVING MAX(from_sequence_number) = MAX(IF(existence = 'gone', NULL, \
          from_sequence_number))) existing LEFT JOIN {validated} USING ({key})"
     );
+
     let rows: Vec<(String, Option<String>)> =
         conn.query(sql).await.map_err(Error::query("read the tables of other tasks"))?;
     let name = routed.to_string().to_lowercase();
@@ -168,6 +174,7 @@ pub async fn other_task(
         serde_json::from_str::<TableStatus>(status)
             .is_ok_and(|it| it.target.to_string().to_lowercase() != name)
     };
+
     Ok(rows
         .into_iter()
         .find(|(_, status)| !status.as_deref().is_some_and(is_elsewhere))
@@ -207,6 +214,7 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefR
 /// As [`load`], with the defaults of schemas. These have an empty table name.
 pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
     const TABLE: &str = tables::TABLE_DEF;
+
     let sql = format!(
         "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, from_sequence_number",
         target.table(TABLE),
@@ -214,6 +222,7 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
     );
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
+
     let read = |row: &Row| {
         Ok(TableDefRow {
             table: TableName::new(
@@ -233,6 +242,7 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
             },
         })
     };
+
     rows.iter().map(read).collect()
 }
 

@@ -89,11 +89,13 @@ pub async fn load_of_task<R: DeserializeOwned>(
         .query(sql)
         .await
         .map_err(Error::query("read which tables of the task are detached"))?;
+
     let read = |row: &Row| {
         let source = column(row, TABLE_STREAM, 4, "source")?;
         let progress = json_column(row, TABLE_STREAM, 2, "progress")?;
         Ok((source, name(row)?, progress, json_column(row, TABLE_STREAM, 3, "reason")?))
     };
+
     rows.iter().map(read).collect()
 }
 
@@ -139,5 +141,6 @@ pub async fn detached(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Table
         format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND NOT (stream <=> 0)");
     let rows: Vec<(String, String)> =
         conn.query(sql).await.map_err(Error::query("read the detached tables"))?;
+
     Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
 }

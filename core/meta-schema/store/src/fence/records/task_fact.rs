@@ -91,10 +91,12 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
             ("binlog_file_server", literal(&identity.server)),
         ],
     };
+
     let (names, values): (Vec<&str>, Vec<String>) =
         columns.iter().map(|(name, value)| (*name, value.clone())).unzip();
     let set: Vec<String> =
         columns.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+
     SqlWrite::new(format!(
         "INSERT INTO {} (task, source, {}) VALUES ({}, {}) ON DUPLICATE KEY UPDATE {}",
         target.table(tables::FACT),
@@ -112,6 +114,7 @@ fn json_or_null(value: Option<&impl Serialize>) -> String {
 /// What is stored about the subtask; nothing where the tables do not exist yet.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
     const TABLE: &str = tables::FACT;
+
     let sql = format!(
         "SELECT n_appliers, start_time, binlog_file, binlog_file_created, binlog_file_server \
          FROM {} WHERE {}",
@@ -128,10 +131,12 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
             });
         }
     };
+
     let Some(row) = row else { return Ok(TaskFacts::default()) };
     let file: Option<String> = column(&row, TABLE, 2, "binlog_file")?;
     let created: Option<i64> = column(&row, TABLE, 3, "binlog_file_created")?;
     let server: Option<String> = column(&row, TABLE, 4, "binlog_file_server")?;
+
     Ok(TaskFacts {
         n_appliers: column::<Option<u16>>(&row, TABLE, 0, "n_appliers")?.unwrap_or_default(),
         start_time: column(&row, TABLE, 1, "start_time")?,
@@ -148,12 +153,14 @@ pub async fn unseen_tables(
     target: &FenceTarget,
 ) -> Result<BTreeMap<String, Vec<TableName>>> {
     const TABLE: &str = tables::FACT;
+
     let facts = target.table(TABLE);
     let task = literal(target.subtask.task.as_str());
     let sql = format!(
         "SELECT source, unseen_tables FROM {facts} WHERE task = {task} \
          AND unseen_tables IS NOT NULL"
     );
+
     let rows: Vec<Row> = conn
         .query(sql)
         .await
@@ -161,6 +168,7 @@ pub async fn unseen_tables(
     let read = |row: &Row| {
         Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?))
     };
+
     rows.iter().map(read).collect()
 }
 
@@ -180,6 +188,7 @@ pub async fn last_table_command(
         .query_first(sql)
         .await
         .map_err(dm_mysql::Error::query("read the last command for a table"))?;
+
     Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
 }
 
@@ -225,5 +234,6 @@ async fn json<T: DeserializeOwned>(
         .query_first(sql)
         .await
         .map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
+
     row.map(|row| json_column(&row, tables::FACT, 0, name)).transpose()
 }

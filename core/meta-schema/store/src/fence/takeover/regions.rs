@@ -18,6 +18,7 @@ pub(super) async fn spread(conn: &mut Conn, target: &FenceTarget, rows: &[Progre
     if keys.is_empty() {
         return;
     }
+
     let split = format!("SPLIT TABLE {} BY {}", target.table(tables::PROGRESS), keys.join(", "));
     for sql in [
         "SET SESSION tidb_wait_split_region_finish = 0, tidb_wait_split_region_timeout = 5",

@@ -40,10 +40,12 @@ pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b Alter
         .enumerate()
         .flat_map(|(at, it)| it.taken.iter().map(move |name| (name, at)))
         .collect();
+
     let last_primary_key = names.iter().rposition(|it| it.given.contains(&ElementName::PrimaryKey));
     let mut runs = Vec::new();
     let mut start = 0;
     let mut last = 0;
+
     for (at, own) in names.iter().enumerate() {
         // A run extends to the last clause that refers to a name which one of its clauses gives
         // out. DROP PRIMARY KEY also stays with the new primary key, because servers refuse an
@@ -56,6 +58,7 @@ pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b Alter
             start = at + 1;
         }
     }
+
     runs
 }
 
@@ -64,6 +67,7 @@ impl ClauseNames {
         let column = |name: &str| ElementName::Column(name.to_lowercase());
         let constraint = |name: &str| ElementName::Constraint(name.to_lowercase());
         let mut names = Self::default();
+
         match change {
             Change::AddColumn { def, .. } => names.add_column(def),
             Change::AddList { elements, .. } => {
@@ -109,6 +113,7 @@ impl ClauseNames {
             | Change::Inert
             | Change::NotModelled => {}
         }
+
         names
     }
 
@@ -151,6 +156,7 @@ fn index_name(def: &IndexDef) -> Option<ElementName> {
     if !def.index.name.is_empty() {
         return Some(index(&def.index.name));
     }
+
     match &def.index.parts.first()?.on {
         IndexOn::Column(column) => Some(ElementName::Index(column.to_lowercase())),
         IndexOn::Expression(_) => None,

@@ -18,6 +18,7 @@ pub(super) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     {
         return Vec::new();
     }
+
     let edit = |def: &ColumnDef| {
         let [word] = source.lexed.tokens.get(def.type_run.clone())? else { return None };
         let meanings = [("DATE", "DATETIME"), ("BLOB", "LONGBLOB")];
@@ -25,6 +26,7 @@ pub(super) fn edits(statement: &Statement) -> Vec<(Span, String)> {
             meanings.iter().find(|(said, _)| source.raw(word).eq_ignore_ascii_case(said))?;
         Some((word.span, (*meant).to_owned()))
     };
+
     columns(&statement.body).into_iter().filter_map(edit).collect()
 }
 
@@ -32,6 +34,7 @@ fn columns(body: &Body) -> Vec<&ColumnDef> {
     fn of_element(element: &Element) -> Option<&ColumnDef> {
         if let Element::Column(def) = element { Some(def) } else { None }
     }
+
     let mut found = Vec::new();
     if let Body::CreateTable(create) = body {
         found.extend(create.elements.iter().filter_map(of_element));
@@ -50,5 +53,6 @@ fn columns(body: &Body) -> Vec<&ColumnDef> {
             }
         }
     }
+
     found
 }

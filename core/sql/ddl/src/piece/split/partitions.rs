@@ -13,6 +13,7 @@ impl Split<'_> {
     pub(super) fn partitions_in_steps(&self, alter: &AlterTable) -> Option<Vec<String>> {
         // `what` returns the clauses other than ALGORITHM and LOCK.
         let [clause] = super::what(alter)[..] else { return None };
+
         match &clause.change {
             // `DROP PARTITION IF EXISTS p0, p1` becomes one statement per partition, so that a
             // missing one does not keep the others from being dropped. Every second token is a
@@ -20,6 +21,7 @@ impl Split<'_> {
             Change::Partition(PartitionChange::Drop { n_partitions: 2.. }) => {
                 let head = head(alter, self.names.first()?);
                 let names = clause.guard.as_ref()?.end..clause.run.end;
+
                 Some(
                     names
                         .step_by(2)
@@ -41,6 +43,7 @@ impl Split<'_> {
         let exchange = |at| {
             format!("ALTER TABLE {table} EXCHANGE PARTITION {} WITH TABLE {other}", self.word(at))
         };
+
         if is(start + 1, "PARTITION") {
             return Some(vec![
                 format!("CREATE TABLE IF NOT EXISTS {other} LIKE {table}"),
@@ -49,10 +52,12 @@ impl Split<'_> {
                 format!("ALTER TABLE {table} DROP PARTITION {}", self.word(start + 2)),
             ]);
         }
+
         let partition = (start + 3..end).find(|at| is(*at, "TO") && is(at + 1, "PARTITION"))? + 1;
         let end = if is(end - 1, "VALIDATION") { end - 2 } else { end };
         let unchecked =
             if end < clause.run.end && is(end, "WITHOUT") { " WITHOUT VALIDATION" } else { "" };
+
         Some(vec![
             format!("ALTER TABLE {table} ADD PARTITION ({})", self.slice(&(partition..end))),
             exchange(partition + 1) + unchecked,

@@ -19,6 +19,7 @@ fn check_runs(sqls: &[&str], expected: &Expect) {
             all += &format!("{}\n", piece.with_clauses(run).unwrap().unwrap().text());
         }
     }
+
     expected.assert_eq(&all);
 }
 
@@ -182,10 +183,12 @@ fn rename_replaces_names_and_nothing_else() {
         "create  table if not exists `a``b!`.`T` /* `a``b`.t */ (x int comment 'a``b.t', \
          foreign key(x) references `a``b!`.`T`(y))"
     );
+
     let ansi = ParseContext { sql_mode: SqlMode::ANSI_QUOTES, ..ParseContext::default() };
     let pieces =
         crate::pieces(r#"alter table "s"."t" add "c" varchar(3) default 'x'"#, &ansi, "").unwrap();
     assert_eq!(pieces[0].text(), r#"ALTER TABLE `s`.`t` add "c" varchar(3) default 'x'"#);
+
     let pieces =
         crate::pieces("create database d charset utf8", &ParseContext::default(), "").unwrap();
     assert_eq!(
@@ -225,6 +228,7 @@ fn the_types_of_oracle_mode_are_written_out() {
         sql_mode: SqlMode::ORACLE,
         ..ParseContext::default()
     };
+
     let text =
         texts_in("alter table t add date date, modify b blob, add (c blob(9), d date)", &context);
     assert_eq!(

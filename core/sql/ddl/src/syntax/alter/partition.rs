@@ -46,13 +46,16 @@ impl Parser<'_> {
             "FIRST" | "LAST" if self.is_word(1, "PARTITION") => P::Other,
             _ => return Ok(None),
         };
+
         if matches!(change, P::Add { .. } | P::Drop { .. }) {
             self.at += 2;
             // Called for their side effect: they record the tokens of IF EXISTS or IF NOT EXISTS
             // for the clause.
             let _is_guarded = self.if_exists() || self.if_not_exists();
         }
+
         self.skip_to_end()?;
+
         Ok(Some(change))
     }
 
@@ -62,6 +65,7 @@ impl Parser<'_> {
         if !self.take(&["WITH", "TABLE"]) {
             return self.expected("WITH TABLE");
         }
+
         let with = self.table(TableRole::ExchangePartner)?;
         self.skip_to_end()?;
         Ok(P::Exchange { partition, with })
@@ -84,6 +88,7 @@ impl Parser<'_> {
                 | TokenKind::Number => {}
             }
         }
+
         n_commas + 1
     }
 

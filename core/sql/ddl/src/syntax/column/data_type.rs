@@ -14,11 +14,13 @@ impl Parser<'_> {
         } else {
             return self.expected("a type");
         };
+
         let national = word == "NATIONAL";
         let word = if national { self.name()?.to_ascii_uppercase() } else { word };
         if national || matches!(word.as_str(), "NCHAR" | "NVARCHAR") {
             def.column.charset = Some("utf8mb3".to_owned());
         }
+
         def.column.data_type = match word.as_str() {
             "TINYINT" | "INT1" => self.integer(DataType::TinyInt)?,
             "BOOL" | "BOOLEAN" => DataType::TinyInt,
@@ -143,6 +145,7 @@ impl Parser<'_> {
                 DataType::Other { text: self.source.portable_slice(start..self.at) }
             }
         };
+
         Ok(())
     }
 
@@ -157,6 +160,7 @@ impl Parser<'_> {
         if !self.take_symbol('(') {
             return Ok(None);
         }
+
         let precision = self.number()?;
         let scale = if self.take_symbol(',') { Some(self.number()?) } else { None };
         self.need_symbol(')', "`)` after a precision")?;
@@ -182,6 +186,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.need_symbol(')', "`)` after the members")?;
         Ok(members)
     }

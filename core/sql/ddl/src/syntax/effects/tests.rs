@@ -60,6 +60,7 @@ fn triggers_and_views_pass_a_write_on() {
                    FROM r FOR UPDATE; SET @b = 1; IF (NEW.a) THEN CALL p; END IF; \
                    SET STATEMENT a=1 FOR UPDATE o.u SET v = 1; DELETE FROM w; END";
     assert_eq!(shown(of_program(trigger, &context, "d")), "Delete d.w, Update o.u, Call d.p");
+
     let view = "CREATE VIEW v AS select (select 1 from r) AS a from \
                 ((`o`.`t` join u on((a = b))) join w) where a";
     assert_eq!(

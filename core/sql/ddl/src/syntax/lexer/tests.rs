@@ -21,6 +21,7 @@ fn executable_comments_open_by_version_and_server() {
     let sql = "a /*!80023 b */ /*!50700 c */ /*M! d */ /*M!100301 e */ /*T! f */ /*T![x] g */ /*! \
                h */ /* i */ j";
     let maria = ParseContext { flavor: Flavor::MariaDb, ..mysql(101_118) };
+
     assert_eq!(words(sql, &mysql(80_100)), ["a", "b", "c", "h", "j"]);
     assert_eq!(words(sql, &mysql(50_744)), ["a", "c", "h", "j"]);
     assert_eq!(words(sql, &maria), ["a", "d", "e", "h", "j"]);
@@ -49,6 +50,7 @@ fn numbers_and_names_that_begin_with_digits_are_told_apart() {
             .map(|t| (sql[t.span.start..t.span.end].to_owned(), t.kind))
             .collect()
     };
+
     let texts: Vec<String> = kinds("1 1.5 .5 1e5 1e+5 1.5e-3 0x1F x'1f' b'01' 0b01")
         .into_iter()
         .map(|(text, kind)| {
@@ -56,6 +58,7 @@ fn numbers_and_names_that_begin_with_digits_are_told_apart() {
             text
         })
         .collect();
+
     assert_eq!(texts.len(), 10);
     assert_eq!(kinds("1a")[0].1, TokenKind::Word);
     assert_eq!(kinds("d.1e5").len(), 3);

@@ -18,6 +18,7 @@ impl Parser<'_> {
         if self.ended() {
             return Err(Error::Empty);
         }
+
         let word = self.raw(0).to_ascii_uppercase();
         let kind = match word.as_str() {
             "CREATE" => return self.create(),
@@ -80,6 +81,7 @@ impl Parser<'_> {
             | "RESTART" | "CLONE" | "SPLIT" | "TRACE" | "BACKUP" | "RESTORE" => Kind::Session,
             _ => return self.unknown(),
         };
+
         self.skip_rest();
         Ok((kind, Body::Head))
     }
@@ -106,6 +108,7 @@ impl Parser<'_> {
         if !self.take(&["SET", "STATEMENT"]) {
             return None;
         }
+
         while !self.ended() {
             // A connector may put its own prefix before the application's.
             if self.take(&["FOR"]) && !self.are_words(&["SET", "STATEMENT"]) {
@@ -113,23 +116,28 @@ impl Parser<'_> {
             }
             self.skip_one().ok()?;
         }
+
         None
     }
 
     fn maintained_tables(&mut self) -> Result<(), Error> {
         self.at += 1;
         self.take_any(&["NO_WRITE_TO_BINLOG", "LOCAL", "INCREMENTAL"]);
+
         if !self.take_any(&["TABLE", "TABLES", "VIEW"]) {
             self.skip_rest();
             return Ok(());
         }
+
         loop {
             self.table(TableRole::Target)?;
             if !self.take_symbol(',') {
                 break;
             }
         }
+
         self.skip_rest();
+
         Ok(())
     }
 
@@ -145,6 +153,7 @@ impl Parser<'_> {
                 if self.is_symbol(0, '(') {
                     self.skip_group()?;
                 }
+
                 if self.take_symbol('@') {
                     self.skip_one()?;
                     // A host without quotes is several tokens.
@@ -171,6 +180,7 @@ impl Parser<'_> {
         self.at += 1;
         let or_replace = self.take(&["OR", "REPLACE"]);
         self.skip_definition_prefix()?;
+
         if self.take_any(&["DATABASE", "SCHEMA"]) {
             let guarded = self.if_not_exists();
             return self.database(Kind::CreateDatabase, or_replace, guarded);
@@ -179,6 +189,7 @@ impl Parser<'_> {
             let create = self.create_table(or_replace, false)?;
             return Ok((Kind::CreateTable, Body::CreateTable(Box::new(create))));
         }
+
         if self.take(&["TEMPORARY", "TABLE"]) || self.take(&["GLOBAL", "TEMPORARY", "TABLE"]) {
             let create = self.create_table(or_replace, true)?;
             return Ok((Kind::CreateTemporaryTable, Body::CreateTable(Box::new(create))));
@@ -188,17 +199,20 @@ impl Parser<'_> {
             self.table(TableRole::Target)?;
             return self.head(Kind::CreateView);
         }
+
         if self.is_any(
             0,
             &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "COLUMNAR", "INDEX", "ONLINE", "OFFLINE"],
         ) {
             return self.create_index(or_replace);
         }
+
         if self.take(&["SEQUENCE"]) || self.take(&["TEMPORARY", "SEQUENCE"]) {
             self.if_not_exists();
             self.table(TableRole::Target)?;
             return self.head(Kind::Sequence);
         }
+
         self.other_noun()
     }
 
@@ -219,6 +233,7 @@ impl Parser<'_> {
             | "STATISTICS" | "PREPARE" | "RANGE" | "MASKING" => Kind::Session,
             _ => return self.unknown_from_start(),
         };
+
         self.head(kind)
     }
 
@@ -233,6 +248,7 @@ impl Parser<'_> {
         if self.is_word(0, "SPATIAL") && self.is_word(1, "REFERENCE") {
             return self.head(Kind::Session);
         }
+
         let kind = match self.raw(0).to_ascii_uppercase().as_str() {
             "UNIQUE" => IndexKind::Unique,
             "FULLTEXT" => IndexKind::Fulltext,
@@ -240,6 +256,7 @@ impl Parser<'_> {
             _ => IndexKind::Key,
         };
         let start = self.at;
+
         // Table definitions cannot represent these index types, so the statement's effect is marked
         // as unknown below.
         let foreign = self.take_any(&["VECTOR", "COLUMNAR"]);
@@ -247,24 +264,30 @@ impl Parser<'_> {
         if !self.take(&["INDEX"]) {
             return self.expected("INDEX");
         }
+
         let if_not_exists = self.if_not_exists();
         let name = if self.is_word(0, "ON") && !self.is_word(1, "ON") {
             String::new()
         } else {
             self.name()?
         };
+
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;
         }
+
         self.skip_lock_wait()?;
         if !self.take(&["ON"]) {
             return self.expected("ON");
         }
+
         self.table(TableRole::Target)?;
         let def = self.index_body(name, kind)?;
+
         if foreign {
             self.not_modelled.push(start..self.at);
         }
+
         Ok((
             Kind::CreateIndex,
             Body::CreateIndex { or_replace, def: IndexDef { if_not_exists, ..def } },
@@ -274,6 +297,7 @@ impl Parser<'_> {
     fn alter(&mut self) -> Result<(Kind, Body), Error> {
         self.at += 1;
         self.skip_definition_prefix()?;
+
         if self.take_any(&["DATABASE", "SCHEMA"]) {
             let guarded = self.if_exists();
             return self.database(Kind::AlterDatabase, false, guarded);
@@ -283,14 +307,17 @@ impl Parser<'_> {
             self.table(TableRole::Target)?;
             return self.head(Kind::AlterView);
         }
+
         if self.take(&["SEQUENCE"]) {
             self.if_exists();
             self.table(TableRole::Target)?;
             return self.head(Kind::Sequence);
         }
+
         if self.is_any(0, &["TABLE", "IGNORE", "ONLINE", "OFFLINE"]) {
             return Ok((Kind::AlterTable, Body::AlterTable(self.alter_table()?)));
         }
+
         self.other_noun()
     }
 
@@ -300,6 +327,7 @@ impl Parser<'_> {
             let guarded = self.if_exists();
             return self.database(Kind::DropDatabase, false, guarded);
         }
+
         let temporary = self.take(&["TEMPORARY"]) || self.take(&["GLOBAL", "TEMPORARY"]);
         if self.take_any(&["TABLE", "TABLES"]) {
             let if_exists = self.if_exists();
@@ -309,16 +337,19 @@ impl Parser<'_> {
             let kind = if temporary { Kind::DropTemporaryTable } else { Kind::DropTable };
             return Ok((kind, Body::DropTable { if_exists }));
         }
+
         if self.take(&["VIEW"]) {
             self.if_exists();
             self.dropped_names()?;
             return self.head(Kind::DropView);
         }
+
         if self.take(&["SEQUENCE"]) {
             self.if_exists();
             self.dropped_names()?;
             return self.head(Kind::Sequence);
         }
+
         if self.take(&["INDEX"])
             || self.take(&["ONLINE", "INDEX"])
             || self.take(&["OFFLINE", "INDEX"])
@@ -328,15 +359,19 @@ impl Parser<'_> {
             if !self.take(&["ON"]) {
                 return self.expected("ON");
             }
+
             self.table(TableRole::Target)?;
             while !self.at_item_end() {
                 self.skip_one()?;
             }
+
             return Ok((Kind::DropIndex, Body::DropIndex { name, if_exists }));
         }
+
         if self.is_word(0, "PREPARE") {
             return self.head(Kind::Session);
         }
+
         self.other_noun()
     }
 
@@ -357,6 +392,7 @@ impl Parser<'_> {
         if !self.take_any(&["TABLE", "TABLES"]) {
             return self.expected("TABLE or USER");
         }
+
         let if_exists = self.if_exists();
         loop {
             self.table(TableRole::RenameFrom)?;
@@ -364,6 +400,7 @@ impl Parser<'_> {
             if !self.take(&["TO"]) {
                 return self.expected("TO");
             }
+
             self.table(TableRole::RenameTo)?;
             if !self.take_symbol(',') {
                 return Ok((Kind::RenameTable, Body::RenameTable { if_exists }));
@@ -375,8 +412,10 @@ impl Parser<'_> {
     /// can also be the name.
     fn at_database_option(&self) -> bool {
         const RESERVED: [&str; 6] = ["CHARACTER", "CHAR", "COLLATE", "DEFAULT", "READ", "SET"];
+
         let is_option_next = self.is_any(1, &RESERVED)
             || self.is_any(1, &["CHARSET", "ENCRYPTION", "COMMENT", "UPGRADE"]);
+
         self.is_any(0, &RESERVED)
             || self.is_symbol(1, '=')
             || self.is_text(1)
@@ -400,6 +439,7 @@ impl Parser<'_> {
             collation: None,
             name_span: Span { start: here, end: here },
         };
+
         if kind != Kind::AlterDatabase || !self.at_database_option() {
             let at = self.at;
             database.name = Some(self.name()?);
@@ -407,10 +447,12 @@ impl Parser<'_> {
                 database.name_span = token.span;
             }
         }
+
         while !self.ended() && !self.is_symbol(0, ';') {
             if self.take_symbol(',') {
                 continue;
             }
+
             self.take(&["DEFAULT"]);
             if self.take_charset_words() {
                 self.take_symbol('=');
@@ -422,6 +464,7 @@ impl Parser<'_> {
                 self.skip_one()?;
             }
         }
+
         Ok((kind, Body::Database(database)))
     }
 }

@@ -49,6 +49,7 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
                 continue;
             }
         };
+
         for piece in &pieces {
             n += 1;
             let again = crate::pieces(piece.text(), &context, "")
@@ -56,8 +57,10 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
             if again != Ok(vec![piece.text().to_owned()]) {
                 writeln!(wrong, "{}\n    {}\n    {again:?}", entry.sql, piece.text()).unwrap();
             }
+
             let is_as_written = piece.statement().treatment() == Treatment::Ddl
                 && crate::piece::engine_option::edits(piece.statement()).is_empty();
+
             // The only name in the committed corpus that some server reserves. No keyword may get
             // quotes.
             let quoted = piece.text().replace(" vector INT", " `vector` INT");
@@ -65,12 +68,14 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
                 writeln!(wrong, "{}\n    {}", piece.text(), piece.rename(&|name| name.clone()))
                     .unwrap();
             }
+
             // The filter has a name for every change of a table.
             if piece.kind() == StatementKind::AlterTable && piece.event_kind(None).is_none() {
                 writeln!(wrong, "{} has no event kind", piece.text()).unwrap();
             }
         }
     }
+
     assert!(wrong.is_empty(), "{wrong}");
     assert!(n > 200);
 }
@@ -84,6 +89,7 @@ fn definitions_of_the_corpus_survive_printing() {
         else {
             continue;
         };
+
         let sql = table.to_create_sql(&dm_model::TableName::new("s", "t"));
         let (_, _, again) = crate::table::parse_create(&sql, SqlMode::parse(&entry.sql_mode))
             .unwrap_or_else(|error| panic!("{error}\n{}\n{sql}", entry.sql));
@@ -91,6 +97,7 @@ fn definitions_of_the_corpus_survive_printing() {
         assert_eq!(again.hash(), table.hash());
         n += 1;
     }
+
     assert!(n > 50, "{n}");
 }
 
@@ -122,6 +129,7 @@ fn what_is_skipped_and_what_must_stop_is_told_by_kind() {
     ] {
         assert_eq!(treatment(sql), Ok(Treatment::Skip), "{sql}");
     }
+
     for sql in [
         "BEGIN",
         "COMMIT",
@@ -133,6 +141,7 @@ fn what_is_skipped_and_what_must_stop_is_told_by_kind() {
     ] {
         assert_eq!(treatment(sql), Ok(Treatment::Transaction), "{sql}");
     }
+
     for sql in [
         "INSERT INTO t VALUES (1)",
         "update t set a=1",
@@ -143,6 +152,7 @@ fn what_is_skipped_and_what_must_stop_is_told_by_kind() {
     ] {
         assert_eq!(treatment(sql), Ok(Treatment::Dml), "{sql}");
     }
+
     for sql in [
         "",
         " ;",
@@ -177,6 +187,7 @@ fn settings_for_one_statement_are_cut_off() {
     )
     .unwrap();
     assert_eq!(pieces[0].text(), "ALTER TABLE `d`.`t` add c int");
+
     let pieces = crate::pieces(
         "SET STATEMENT a=1 FOR create index i on t (c)",
         &ParseContext::default(),

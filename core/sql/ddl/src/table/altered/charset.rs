@@ -22,6 +22,7 @@ impl Table {
         if setting.flavor == Flavor::MariaDb {
             changes.sort_by_key(|change| !matches!(change, Change::ConvertCharset { .. }));
         }
+
         let mut last = None;
         let mut has_collation = false;
         for change in changes {
@@ -45,6 +46,7 @@ impl Table {
                 _ => {}
             }
         }
+
         Ok(last)
     }
 
@@ -61,8 +63,10 @@ impl Table {
             } else if !column.data_type.has_charset() {
                 continue;
             }
+
             column.charset = None;
             column.collation = None;
+
             if to.charset == "binary" {
                 column.data_type = column.data_type.as_binary();
             } else if let Some(n_bytes) = column.data_type.max_text_bytes()
@@ -72,8 +76,10 @@ impl Table {
                 column.data_type = DataType::text_for(n_bytes / u64::from(old) * u64::from(new));
             }
         }
+
         self.charset = Some(to.charset.clone());
         self.collation.clone_from(&to.collation);
+
         Ok(())
     }
 
@@ -90,6 +96,7 @@ impl Table {
                 return Ok(());
             }
         };
+
         let relies = |table: &Self, idx: usize| {
             let column = &table.columns[idx];
             column.data_type.has_charset() && column.charset.is_none() && column.collation.is_none()
@@ -99,6 +106,7 @@ impl Table {
         if !relying.is_empty() {
             let Some(old) = self.default_charset().map(str::to_owned) else { return Err(Unknown) };
             let collation = self.collation.clone();
+
             // Write the old default into these columns. Repeating the same charset also needs that
             // if the table has an explicit collation, which the option may reset.
             if new != Some(old.as_str()) || collation.is_some() {
@@ -114,7 +122,9 @@ impl Table {
                 }
             }
         }
+
         self.set_option(option);
+
         Ok(())
     }
 }
@@ -133,5 +143,6 @@ fn conversion(
             (default, collation.or(schema.and_then(|schema| schema.collation.as_deref())))
         }
     };
+
     Ok(Conversion { charset: charset.to_owned(), collation: collation.map(str::to_owned) })
 }

@@ -37,6 +37,7 @@ pub(super) fn altered(
 ) -> Result<Vec<Slot>, Unknown> {
     let resolve = |definition: &Defined<'_>| {
         let Some(conversion) = conversion else { return next.resolve(definition.def) };
+
         // For `MODIFY c TEXT, CONVERT TO …`, MySQL derives the type from both the old and the new
         // column. That is not reproduced here.
         let is_long =
@@ -47,14 +48,17 @@ pub(super) fn altered(
         {
             return Err(Unknown);
         }
+
         next.resolve(&converted(definition.def, conversion, flavor))
     };
+
     let defined = definitions(before, changes);
     for definition in &defined {
         if definition.old.is_some_and(|old| before.column(old).is_none()) {
             return Err(Unknown);
         }
     }
+
     let mut slots = Vec::new();
     for column in &next.columns {
         let is_own = |name: &str| name.eq_ignore_ascii_case(&column.name);
@@ -64,32 +68,39 @@ pub(super) fn altered(
         {
             continue;
         }
+
         let was = Some(column.name.clone());
         match defined.iter().find(|definition| definition.old.is_some_and(is_own)) {
             Some(definition) => slots.push(Slot { column: resolve(definition)?, was }),
             None => slots.push(Slot { column: kept(column, changes), was }),
         }
     }
+
     let moves = |definition: &&Defined<'_>| {
         definition.old.is_none() || *definition.position != ColumnPosition::Same
     };
+
     for definition in defined.iter().filter(moves) {
         // A column keeps its old position until its own clause is applied, so an earlier AFTER
         // refers to that position.
         slots.retain(|slot| {
             !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
         });
+
         let at = match definition.position {
             ColumnPosition::Same => slots.len(),
             ColumnPosition::First => 0,
             ColumnPosition::After(name) => position(&slots, name).ok_or(Unknown)? + 1,
         };
+
         slots.insert(
             at,
             Slot { column: resolve(definition)?, was: definition.old.map(str::to_owned) },
         );
     }
+
     check(before, &slots, changes)?;
+
     Ok(slots)
 }
 
@@ -99,10 +110,12 @@ fn converted(def: &ColumnDef, to: &Conversion, flavor: Flavor) -> ColumnDef {
     if flavor == Flavor::MariaDb && def.column.data_type == DataType::Json {
         def.column.data_type = DataType::LongText;
     }
+
     if def.column.data_type.has_charset() && def.column.charset.as_deref() != Some("binary") {
         def.column.charset = Some(to.charset.clone());
         def.column.collation = to.collation.clone().filter(|_| !def.binary_collation);
     }
+
     def
 }
 
@@ -115,6 +128,7 @@ fn definitions<'a>(before: &Table, changes: &[&'a Change]) -> Vec<Defined<'a>> {
             earlier.old.is_none() && earlier.def.column.name.eq_ignore_ascii_case(name)
         })
     };
+
     for change in changes {
         match change {
             Change::AddColumn { if_not_exists, def, position }
@@ -146,6 +160,7 @@ fn definitions<'a>(before: &Table, changes: &[&'a Change]) -> Vec<Defined<'a>> {
             _ => {}
         }
     }
+
     defined
 }
 
@@ -172,6 +187,7 @@ fn kept(column: &Column, changes: &[&Change]) -> Column {
             _ => {}
         }
     }
+
     kept
 }
 

@@ -42,6 +42,7 @@ pub(super) fn kept_indexes(
             return Err(Unknown);
         }
     }
+
     Ok(before
         .indexes
         .iter()
@@ -74,6 +75,7 @@ fn kept_index(
             _ => {}
         }
     }
+
     kept.parts =
         index.parts.iter().filter_map(|part| kept_part(before, part, columns, flavor)).collect();
     (!kept.parts.is_empty()).then_some(kept)
@@ -90,6 +92,7 @@ fn kept_part(
     let slot = slot_of(columns, name)?;
     let (idx, old) = before.column(name)?;
     let new = &slot.column.data_type;
+
     // After `DROP c, ADD c VARCHAR(20)`, the new column inherits the old one's indexes with their
     // key length: an index on an INT becomes `c(4)`.
     let prefix = match slot.was {
@@ -102,6 +105,7 @@ fn kept_part(
         }
         Some(_) => part.prefix.filter(|_| old.data_type.takes_prefix()),
     };
+
     // A prefix that is not shorter than the new column is dropped, and so is one for a type without
     // prefixes.
     let prefix =
@@ -122,6 +126,7 @@ fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
         DataType::Set { members } => members.join(",").chars().count(),
         _ => return None,
     };
+
     let n_bytes = length_in_keys(data_type)?;
     let width = u32::from(max_bytes_per_char(before.column_charset(idx)?)?);
     Some(n_bytes / width).filter(|n| *n > 0 && n_bytes as usize != n_chars * width as usize)
@@ -168,11 +173,13 @@ pub(super) fn kept_foreign_keys(
             _ => {}
         }
     }
+
     for name in kept.iter_mut().flat_map(|key| &mut key.columns) {
         if let Some(slot) = slot_of(columns, name) {
             name.clone_from(&slot.column.name);
         }
     }
+
     Ok(kept)
 }
 
@@ -219,6 +226,7 @@ pub(super) fn add(
             _ => {}
         }
     }
+
     keys.finish()
 }
 
@@ -250,6 +258,7 @@ fn add_constraint(
         Constraint::Check { .. } => {}
         Constraint::Other => return Err(Unknown),
     }
+
     Ok(())
 }
 
@@ -257,6 +266,7 @@ fn add_index(keys: &mut NewKeys<'_>, def: &IndexDef) -> Result<(), Unknown> {
     if def.if_not_exists && keys.table.index(def.guarded_name()).is_some() {
         return Ok(());
     }
+
     let is_missing = |part: &IndexPart| {
         matches!(
             &part.on,
@@ -266,6 +276,8 @@ fn add_index(keys: &mut NewKeys<'_>, def: &IndexDef) -> Result<(), Unknown> {
     if def.index.parts.iter().any(is_missing) {
         return Err(Unknown);
     }
+
     keys.add_index(def.index.clone());
+
     Ok(())
 }

@@ -19,10 +19,12 @@ impl ValueCheck<'_> {
         let Some(after) = self.ddl.after.filter(|table| table.checks != Checks::Any) else {
             return Some(StopsIf::HasRows);
         };
+
         let is_json = |column: &&Column| {
             column.data_type == DataType::Json
                 || (after.checks == Checks::Json && column.data_type == DataType::LongText)
         };
+
         let invalid =
             |new: &Column| match self.ddl.kept_columns().find(|(_, kept)| kept.name == new.name) {
                 Some((old, _)) => {
@@ -35,6 +37,7 @@ impl ValueCheck<'_> {
                 // JSON.
                 None => (!new.nullable || new.default.is_some()).then_some(StopsIf::HasRows),
             };
+
         after.columns.iter().filter(is_json).filter_map(invalid).reduce(StopsIf::or)
     }
 }

@@ -27,6 +27,7 @@ impl ValueCheck<'_> {
         else {
             return Vec::new();
         };
+
         let keeps_charset = from.as_deref().map(charset_of) == Some(charset_of(&to));
         let lost = from
             .filter(|_| !keeps_charset)
@@ -35,6 +36,7 @@ impl ValueCheck<'_> {
         let grown = old.data_type.max_text_bytes();
         let grows = old.data_type == new.data_type
             || grown.is_some_and(|old| own.is_some_and(|own| old < own));
+
         lost.into_iter()
             .chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows)))
             .collect()
@@ -51,6 +53,7 @@ impl ValueCheck<'_> {
             .or(new.data_type.max_text_bytes().map(|n| n / width))?;
         let always_fits =
             old.data_type.declared_length().is_some_and(|old| u64::from(old) <= n_chars);
+
         (!always_fits && self.ddl.mapping.type_in_target(self.ddl.after, new) != new.data_type)
             .then(|| format!("CHAR_LENGTH({}) > {n_chars}", quote_identifier(&old.name)))
     }
@@ -67,6 +70,7 @@ impl ValueCheck<'_> {
         {
             return None;
         }
+
         let text = utf8_hex(&name);
         Some(match charset {
             "utf8mb3" | "ucs2" if !COMPLETE.contains(&charset_of(from)) => return None,

@@ -25,6 +25,7 @@ impl ClauseRewrite<'_> {
         run: Range<usize>,
     ) -> Result<(), TranslationRefusal> {
         self.rewrite.partition_options(run.clone());
+
         // TRUNCATE PARTITION ALL removes every row, wherever it is stored.
         if let Some(table) = self
             .ddl
@@ -38,13 +39,16 @@ impl ClauseRewrite<'_> {
                 &what,
                 "partitioned-table/#partitioning-types",
             );
+
             // EXCHANGE also brings in another table's rows, so an empty table does not make it
             // safe.
             if matches!(change, PartitionChange::Exchange { .. }) {
                 return Err(TranslationRefusal::Unsupported(reason));
             }
+
             self.doubts.push(Doubt { reason, stops_if: StopsIf::HasRows });
         }
+
         if self.ddl.servers.is_to_tidb()
             && self
                 .rewrite
@@ -53,6 +57,7 @@ impl ClauseRewrite<'_> {
         {
             self.leave_out_clause(run);
         }
+
         Ok(())
     }
 
@@ -67,12 +72,14 @@ impl ClauseRewrite<'_> {
         let text = table.partitioning();
         let text =
             if self.ddl.servers.is_to_tidb() { text_before(&text, "subpartition") } else { &text };
+
         // Only partitions by RANGE or LIST can be dropped, and their subpartitions go with them.
         let is_hashed =
             |word| mentions(text, word) && !matches!(change, PartitionChange::Drop { .. });
         if self.ddl.servers.is_to_tidb() && (is_hashed("key") || is_hashed("linear")) {
             return Some("KEY or LINEAR HASH");
         }
+
         let mut columns: Vec<&Column> =
             table.columns.iter().filter(|it| mentions(text, &it.name)).collect();
         if columns.is_empty() && is_hashed("key") {
@@ -88,6 +95,7 @@ impl ClauseRewrite<'_> {
             };
             columns = table.columns.iter().filter(is_in_key).collect();
         }
+
         // LIST partitioning is safe with a binary collation: a row either matches a listed value
         // exactly or is rejected. With MariaDB it could land in a DEFAULT partition instead.
         let takes_only_listed = |it: &Column| {
@@ -98,15 +106,18 @@ impl ClauseRewrite<'_> {
                 .mapping
                 .column_collation(Some(table), it)
                 .map(|own| self.ddl.mapping.in_target(&own, None));
+
             is_list
                 && !is_hashed("key")
                 && self.ddl.servers.source.product == Product::MySql
                 && collation.is_some_and(|name| name.ends_with("_bin"))
         };
+
         let has_substitute = |it: &&Column| {
             (self.ddl.mapping.compares_otherwise(table, it) && !takes_only_listed(it))
                 || self.ddl.mapping.type_in_target(Some(table), it) != it.data_type
         };
+
         columns
             .iter()
             .any(has_substitute)

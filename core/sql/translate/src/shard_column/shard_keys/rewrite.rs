@@ -39,6 +39,7 @@ pub(super) fn statement<'a>(
     let (removed, replaced, warnings) = Default::default();
     let mut rewrite =
         Rewrite { keys, tokens: Editor::new(piece), before, after, removed, replaced, warnings };
+
     match &piece.statement().body {
         Body::CreateTable(create) => {
             let mut elements = create.elements.iter().zip(&create.element_runs);
@@ -64,6 +65,7 @@ pub(super) fn statement<'a>(
         | Body::TruncateTable
         | Body::Head => return Ok((Some(piece.clone()), Vec::new())),
     }
+
     let replaced = rewrite.replaced.into_iter().map(|(at, text)| (at..at + 1, text)).collect();
     Ok((Some(piece.with_edits(rewrite.removed, replaced)?), rewrite.warnings))
 }
@@ -109,10 +111,12 @@ impl Rewrite<'_> {
             self.replace_attributes(def, &["PRIMARY", "KEY"], "NOT NULL");
             self.replace_attributes(def, &["UNIQUE"], "");
             self.replace_attributes(def, &["SERIAL"], "NOT NULL AUTO_INCREMENT");
+
             if self.tokens.is(def.type_run.start, &["SERIAL"]) {
                 self.replace(def.type_run.clone(), "BIGINT UNSIGNED NOT NULL AUTO_INCREMENT");
             }
         }
+
         if let Some(key) =
             def.references.as_ref().filter(|key| self.keys.fate(key) != Fate::Unchanged)
         {
@@ -123,6 +127,7 @@ impl Rewrite<'_> {
                 constraints.extend(self.leave_out(key));
             }
         }
+
         for constraint in constraints {
             self.token(run.end - 1).push_str(&format!(", {add}{constraint}"));
         }
@@ -161,6 +166,7 @@ impl Rewrite<'_> {
         let is_new = |index: &Index| {
             index.implicit && self.before.is_none_or(|it| it.index(&index.name).is_none())
         };
+
         self.after
             .as_ref()?
             .indexes
@@ -176,6 +182,7 @@ impl Rewrite<'_> {
         let (Some(drop), Some(before), Some(_)) = (drop, self.before, self.keys.name()) else {
             return;
         };
+
         let added = piece.added_columns();
         let is_gone = |on: &IndexOn| {
             matches!(
@@ -185,6 +192,7 @@ impl Rewrite<'_> {
                         && !added.iter().any(|it| it.eq_ignore_ascii_case(name))
             )
         };
+
         for index in
             before.indexes.iter().filter(|it| it.parts.iter().all(|part| is_gone(&part.on)))
         {
@@ -194,6 +202,7 @@ impl Rewrite<'_> {
                 }
                 other => *other == Change::DropPrimaryKey && index.kind == IndexKind::Primary,
             };
+
             let clause = match index.kind {
                 IndexKind::Primary => "DROP PRIMARY KEY, ".to_owned(),
                 // A plain index stays extended after its foreign key is dropped.
@@ -202,6 +211,7 @@ impl Rewrite<'_> {
                 }
                 IndexKind::Fulltext | IndexKind::Spatial => continue,
             };
+
             if !piece.alter_changes().any(drops_it) {
                 self.token(drop.run.start).insert_str(0, &clause);
             }

@@ -79,12 +79,14 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
     let (open, folded) = item.findings.split_at(item.findings.len().min(n_open));
     let shown = |it: &pb::CutoverFinding| {
         let tone = finding_tone(it);
+
         // Only the fixes of Data are commands on this task.
         let workaround = if item.name == Topic::Data.name() && it.command.is_empty() {
             it.fix.clone()
         } else {
             String::new()
         };
+
         let actions = suggested(
             &pb::ProcessError { workaround, ..Default::default() },
             &[("task", task)],
@@ -98,6 +100,7 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
             }
         }
     };
+
     html! {
         li data-key=(item.name) data-item=(item.name) data-state=(item.state) {
             h3 { (item.title) }

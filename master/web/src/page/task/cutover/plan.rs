@@ -51,6 +51,7 @@ impl<'a> Plan<'a> {
         });
         let action = dry_run
             .map_or_else(|| Action::on_task(&CUTOVER, task), |it| it.action.with_verb(&CUTOVER));
+
         Self {
             past,
             dry_run,
@@ -135,11 +136,13 @@ impl<'a> Plan<'a> {
                 format!("DM waits for {waiting_for}."),
             ),
         };
+
         let check = if self.dry_run.is_some() || self.checklist.is_some() {
             "Check again"
         } else {
             DRY_RUN.label
         };
+
         let behind =
             self.past.timeline.missing_for_cutover.iter().filter(|_| self.checklist.is_none());
         html! {
@@ -189,6 +192,7 @@ impl<'a> Plan<'a> {
                 input name=(name) value=(action.get(name)) placeholder=(example) spellcheck="false";
             }
         };
+
         let blocks = html! {
             select name="block" {
                 @for (kind, text) in BLOCKS {
@@ -196,12 +200,14 @@ impl<'a> Plan<'a> {
                 }
             }
         };
+
         let duration = |name: &str, default: &str| {
             html! {
                 input name=(name) value=(action.get(name)) placeholder=(default)
                     pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
             }
         };
+
         // The item Writers asks for this consent if it needs it.
         let asks_consent =
             self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
@@ -213,6 +219,7 @@ impl<'a> Plan<'a> {
             "close-sessions" | "move-idle-transactions" => has_proxies,
             _ => true,
         });
+
         let body = html! {
             div.pad.stack {
                 div.fields {
@@ -247,6 +254,7 @@ impl<'a> Plan<'a> {
                 }
             }
         };
+
         let apply =
             html! { button.button name="do" value=(DRY_RUN.name) { "Check with these options" } };
         ui::card("options", "Options", apply, body)

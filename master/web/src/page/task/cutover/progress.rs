@@ -26,6 +26,7 @@ use crate::{
 pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
     let status = cutover.0;
     let (tone, state) = cutover.look();
+
     // The console has its own buttons for the advice with a command.
     let advice = status.next_steps.iter().filter(|it| it.command.is_empty());
     html! {
@@ -73,6 +74,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
             }
         }
     };
+
     let title = if status.rehearsal {
         "Last rehearsal"
     } else if status.is_rollback() {
@@ -80,6 +82,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
     } else {
         "Last cutover"
     };
+
     ui::card("last", title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
 }
 
@@ -133,6 +136,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
             }
         }
     };
+
     let limit = html! {
         @if status.stage() == CutoverStage::Blocking {
             span.meter {
@@ -144,6 +148,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
             "the limit is " (millis(status.max_downtime_ms))
         }
     };
+
     let (block, means) =
         match status.sources.first().and_then(|source| BlockKind::parse(&source.block)) {
             None => (UNKNOWN, "not planned yet"),
@@ -158,6 +163,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
             Some(BlockKind::Server) => ("Server", "makes the source read-only"),
             Some(BlockKind::External) => ("External", "you stop the application"),
         };
+
     let watch = status
         .steps
         .iter()
@@ -169,6 +175,7 @@ fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
         Some(StepState::Done) => ("None seen", "DM no longer watches"),
         _ => (UNKNOWN, "watched after the commit point"),
     };
+
     html! {
         (ui::stat("Downtime", clock, limit))
         (ui::stat("Primary", side, address))
@@ -185,6 +192,7 @@ fn decision(frame: &Frame, cutover: Cutover) -> Markup {
         p { "If you have finished or undone it by hand, delete its record." }
         (ui::fixes(frame, cutover.offered(CutoverOp::ForgetCutover).as_slice()))
     };
+
     html! {
         div.card.problem.bad data-decision {
             header { h2 { "Check both servers first" } }
@@ -195,6 +203,7 @@ fn decision(frame: &Frame, cutover: Cutover) -> Markup {
 
 fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
     let Some(name) = cutover.0.outstanding_commands.first() else { return html! {} };
+
     html! {
         div.card.problem.warn data-outstanding=(name) {
             header { h2 { "The " (name) " command is outstanding" } }
@@ -254,6 +263,7 @@ fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Markup {
         Some(StepState::Failed) => Tone::Bad,
         Some(StepState::Waiting) | None => Tone::Neutral,
     };
+
     html! {
         li.(tone) data-step=(step.name) data-state=(step.state) {
             div {

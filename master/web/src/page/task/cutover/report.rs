@@ -26,12 +26,14 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
         Some(ShownVerdict::Different) => Tone::Bad,
         Some(ShownVerdict::Stale | ShownVerdict::Incomplete) | None => Tone::Warn,
     };
+
     let table_tone = |table: &pb::ReportedTable| match table.state() {
         Some(ReportedState::Equal) => Tone::Good,
         Some(ReportedState::Different) => Tone::Bad,
         Some(ReportedState::Accepted | ReportedState::Pending | ReportedState::NotCompared)
         | None => Tone::Warn,
     };
+
     let tables = html! {
         table {
             thead { tr { th { "Source table" } th { "Result" } th.num { "Rows" } } }
@@ -48,6 +50,7 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
         }
         (listing.pager(report.tables.len()))
     };
+
     let body = html! {
         (layout::heading(
             html! {
@@ -63,6 +66,7 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
             }))
         }
     };
+
     layout::document(frame, Kind::Form, "Validation report", body)
 }
 
@@ -76,6 +80,7 @@ pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
 pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
     let task = cutover.0.task.as_str();
+
     // The record of a rollback has its sides swapped.
     let (from, to) = if status.is_rollback() { ("From", "To") } else { ("Source", "Target") };
     let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());

@@ -25,6 +25,7 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
             div.way { p { (text) } (ui::fixes(frame, &[action])) }
         }
     };
+
     let body = html! {
         div.pad.ways {
             @if !cutover.0.target_unreachable {
@@ -54,6 +55,7 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
             }
         }
     };
+
     let replication = html! {
         @if back.is_empty() {
             span.muted { "No reverse replication" }
@@ -61,6 +63,7 @@ pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
             a href=(Url::task(back, "")) { "Reverse replication" }
         }
     };
+
     ui::card("rollback", "Rollback", replication, body)
 }
 
@@ -72,6 +75,7 @@ pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> 
     let is_offered = status.is_rollback() && status.can_roll_back && frame.offers(&action);
     let list = status.checklist.as_ref().filter(|list| is_offered && !list.ready)?;
     let tools = html! { span.muted { (list.verdict) } button.button { "Roll back again" } };
+
     Some(html! {
         form method="get" action=(Url::new("action")) {
             (form::hidden(action.url().params.iter()))

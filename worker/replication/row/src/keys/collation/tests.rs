@@ -45,6 +45,7 @@ fn what_unicode_collations_call_equal_folds_alike() {
         ("1〇", "10"),
         ("a\u{1}b", "ab"),
     ];
+
     for collation in [
         "utf8mb4_unicode_ci",
         "utf8mb4_unicode_520_ci",
@@ -56,6 +57,7 @@ fn what_unicode_collations_call_equal_folds_alike() {
         equal(collation, &everywhere);
         equal(collation, &[("ß", "ss"), ("a ", "a"), ("a\u{3000}", "a")]);
     }
+
     equal("utf8mb4_general_ci", &[("ß", "s"), ("É", "e"), ("😀", "\u{1D400}")]);
     equal("utf8mb4_0900_ai_ci", &[("가", "\u{1100}\u{1161}")]);
     equal("utf8mb3_general_ci", &[("😀", "?")]);
@@ -72,6 +74,7 @@ fn letters_of_every_script_tell_rows_apart() {
             &["中国", "中文", "日本", "лес", "лис", "θεα", "θεο", "가", "나", "ab", "ac"],
         );
     }
+
     different("gbk_chinese_ci", &["中国", "中文", "国中"]);
     different("cp1251_general_ci", &["лес", "лис"]);
     different("latin1_swedish_ci", &["anna", "emma", "otto"]);
@@ -85,6 +88,7 @@ fn languages_have_their_own_letters() {
     equal("utf8mb4_german2_ci", &[("ä", "ae")]);
     equal("latin1_german2_ci", &[("ä", "ae")]);
     equal("latin1_swedish_ci", &[("Ä", "\\"), ("ü", "Y"), ("é", "e")]);
+
     // Two letters that are one: `aa` is `å` in Danish.
     equal("utf8mb4_da_0900_ai_ci", &[("aa", "å")]);
     different("utf8mb4_da_0900_ai_ci", &["b1", "b2", "c"]);
@@ -95,6 +99,7 @@ fn bytes_are_compared_as_bytes() {
     assert_eq!(fold("utf8mb4_bin"), Fold::Bin { narrow: false });
     assert_eq!(fold("utf8mb4_0900_bin"), Fold::Bytes);
     assert_eq!(fold("binary"), Fold::Bytes);
+
     equal("latin1_bin", &[("a ", "a")]);
     different("latin1_bin", &["a", "A", "ä"]);
     for name in ["latin2_czech_cs", "gb18030_chinese_ci", "utf8mb4_klingon_ci"] {
@@ -114,6 +119,7 @@ proptest! {
                 other.push('\u{308}');
             }
         }
+
         other.extend(std::iter::repeat_n(' ', spaces));
         for collation in ["utf8mb4_unicode_ci", "utf8mb4_0900_as_cs", "uca1400_ai_ci"] {
             prop_assert_eq!(folded(collation, &text), folded(collation, &other));

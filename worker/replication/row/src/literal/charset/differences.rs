@@ -23,6 +23,7 @@ static DIFFERENCES: LazyLock<BTreeMap<&[u8], Characters>> = LazyLock::new(|| {
             all.entry(charset.as_bytes()).or_default().extend(run);
         }
     }
+
     all
 });
 
@@ -37,6 +38,7 @@ pub(super) fn decode(
         Some(encoding) => encoding.decode_without_bom_handling_and_without_replacement(bytes),
         None => std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii()).map(Into::into),
     };
+
     let Some(differences) = DIFFERENCES.get(charset) else { return plain(bytes).map(Into::into) };
     let mut text = String::with_capacity(bytes.len());
     let mut done = 0;
@@ -49,8 +51,10 @@ pub(super) fn decode(
             text.push(*character);
             done = end;
         }
+
         at = end;
     }
+
     Some(text + &plain(bytes.get(done..)?)?)
 }
 

@@ -37,10 +37,12 @@ impl DdlAssigner<'_> {
             !self.detached.has_table(parent)
                 && !self.schemas.target_name(parent).is_some_and(is_merged)
         };
+
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
         if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
             return Ok(None);
         }
+
         // Once the main stream has passed this DDL, it has no earlier DDL left and has reported
         // which tables are behind.
         if self.detached.stream() != StreamId::MAIN
@@ -49,6 +51,7 @@ impl DdlAssigner<'_> {
             // The event is handled again when the main stream has passed it.
             return Err(Blocked::SchemaDdl(own.clone()));
         }
+
         // A new key waits for its lagging parent. A RENAME waits for any lagging table if the
         // source uses foreign keys, because this stream cannot see whether that table has yet to
         // add a key that references the old name.
@@ -57,6 +60,7 @@ impl DdlAssigner<'_> {
             .detached
             .behind(self.cursor.number())
             .filter(|table| !self.detached.has_table(table));
+
         Ok(behind.find(|table| may_add_key || parents.contains(table)).cloned())
     }
 }

@@ -44,21 +44,25 @@ impl DdlAssigner<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Assignment, Interrupt> {
         let number = self.cursor.number();
+
         // There is nothing to decide if this stream applies every table, or if the DDL is already
         // committed.
         let is_open = self.detached.is_in_use() && !self.cursor.numbering.was_committed(number);
         let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else {
             return Ok(Assignment::ThisStream);
         };
+
         let name = schema_name(schema);
         let is_drop = *kind == StatementKind::DropDatabase;
         let mut own = self.known_in(schema);
+
         // Fail if a source failover has changed the order of transactions since these names were
         // detached.
         self.detached.check_table_order(self.cursor, &name)?;
         own.iter()
             .filter(|_| is_drop)
             .try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
+
         // From here on, `own` holds the schema's tables that this stream applies.
         own.retain(|table| self.detached.applies(table, number));
         let has_schema = self.detached.applies(&name, number);
@@ -68,11 +72,13 @@ impl DdlAssigner<'_> {
         {
             return Err(Blocked::SchemaDdl(name).into());
         }
+
         if !is_drop && !scope_before(self.config, self.schemas, plan, event).stops_rows {
             // This CREATE or ALTER DATABASE does not conflict with row changes, so the tables need
             // not be suspended. Their own later DDLs wait for the schema anyway.
             own.clear();
         }
+
         // Collect what must reach the DDL first. If another stream has the schema, that stream
         // executes the DDL, and our tables wait for the schema if it lags. Otherwise the DDL waits
         // for lagging schemas and tables that it affects or depends on.
@@ -84,6 +90,7 @@ impl DdlAssigner<'_> {
         } else {
             Vec::new()
         };
+
         if !has_schema {
             plan.parts.clear();
             plan.left_out.clear();
@@ -101,6 +108,7 @@ impl DdlAssigner<'_> {
             partners.extend(awaited);
             partners.sort();
             partners.dedup();
+
             // In a MySQL target, ALTER DATABASE waits for running DDL in the database and blocks
             // all queries there meanwhile. A catch-up stream may be running such a DDL, so the
             // schema is suspended. The coordinator, which assigns tables to streams, resumes it
@@ -113,14 +121,17 @@ impl DdlAssigner<'_> {
                         && is_reached_by_schema(self.config, schema, it)
                 });
         }
+
         if partners.is_empty() && !may_meet_ddl {
             return Ok(Assignment::ThisStream);
         }
+
         // Instead of blocking, suspend our tables, those that foreign keys connect to them, and the
         // schema if it is ours.
         let mut leaving = self.foreign_key_resolver().fk_group(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
         leaving.retain(|table| self.detached.has_table(table));
+
         // Link them as partners so that all resume in one stream: the schema names what it waits
         // for, and each table names the schema and the previous table.
         let mut suspended = Vec::new();
@@ -140,9 +151,11 @@ impl DdlAssigner<'_> {
             };
             suspended.push(row);
         }
+
         // Discard the cached lookups of which targets other sources write to: they may be outdated
         // by the next DDL.
         self.schemas.sharing.forget();
+
         Ok(Assignment::OtherStream(suspended))
     }
 
@@ -157,6 +170,7 @@ impl DdlAssigner<'_> {
             .map(|(name, _)| name)
             .chain(self.schemas.table_defs.tool_tables().keys());
         let all = routed.chain(stored).chain(self.detached.tables());
+
         all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it))
             .cloned()
             .collect()
@@ -168,7 +182,9 @@ impl DdlAssigner<'_> {
         if kind == StatementKind::CreateDatabase {
             return Vec::new();
         }
+
         let existing = self.census().of_all_targets();
+
         // A target that other sources write to is spared in any case, so there is no need to wait
         // for its tables.
         let is_ours =
@@ -177,6 +193,7 @@ impl DdlAssigner<'_> {
         if is_ours(TargetObject::Schema(target_schema.clone())) {
             awaited = existing.awaited_by_schema(schema, &target_schema);
         }
+
         let dropped = existing
             .of_schema(schema)
             .into_values()
@@ -186,6 +203,7 @@ impl DdlAssigner<'_> {
         {
             awaited.extend(existing.awaited(target, |table| table.schema == schema));
         }
+
         awaited
     }
 }

@@ -43,8 +43,10 @@ impl DdlExecutor<'_> {
             Some(Exchange { table: piece.target()?, partition: partition.to_lowercase() })
         })?;
         let table = &exchange.table;
+
         // Otherwise the target may have other partitions, or none.
         let is_executed = event.instead.is_none() && !plan.parts.is_empty();
+
         // Safe mode covers whole transactions. Its REPLACE must neither cascade in the target, nor
         // hit another shard's row.
         let allows_safe_mode = !self.config.parent_keys && !self.config.merges.is_sharded;
@@ -57,6 +59,7 @@ impl DdlExecutor<'_> {
         if !(is_executed && allows_safe_mode && has_key && has_ranges) {
             return None;
         }
+
         restarts.remove(table).map(|_| exchange)
     }
 
@@ -90,8 +93,10 @@ impl DdlExecutor<'_> {
         before: &Table,
     ) -> bool {
         let Some(exchanged) = self.unfinished.exchanged(table) else { return false };
+
         piece.alter_changes().any(|change| {
             let Change::Partition(change) = change else { return false };
+
             match change {
                 PartitionChange::Reorganize | PartitionChange::Split => {
                     exchanged.iter().any(|partition| has_word(piece.text(), partition))

@@ -35,6 +35,7 @@ pub(super) fn record(
         let loses_rows =
             matches!(kept, KeptRows::In(_)) && unfinished.held(&table) != HeldRows::All;
         let kept_rows = Some(Box::new(kept));
+
         if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
             (entry.kept_rows, entry.loses_rows) = (kept_rows, loses_rows);
         } else if plan.followed.iter().all(empties) {
@@ -79,15 +80,18 @@ fn find(
         {
             continue;
         }
+
         for table in tables.iter().filter(|table| Some(*table) != piece.renamed_to().as_ref()) {
             // RENAME and EXCHANGE PARTITION move the rows to their other table.
             let receiver = changed_tables(piece).into_iter().find(|other| other != table);
             let to = receiver.as_ref().and_then(|it| schemas.target_name(it));
+
             // Skip tables that are not replicated, and moves within one target table.
             let Some(mut from) = schemas.target_name(table).filter(|it| Some(it) != to.as_ref())
             else {
                 continue;
             };
+
             // `is_dropped` is true if any executed statement changes the target table, including
             // TRUNCATE and RENAME.
             if !schemas.is_dropped(table, &plan.parts) && !plan.shards.contains_key(table) {
@@ -104,6 +108,7 @@ fn find(
             }
         }
     }
+
     found
 }
 

@@ -33,16 +33,19 @@ impl DdlExecutor<'_> {
         let ddl = self.cursor.number();
         let config = self.config;
         let table_defs = &self.schemas.table_defs;
+
         // An earlier run has committed the DDL, and stored its pending comparisons with it.
         if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
             return BTreeSet::new();
         }
+
         // After `binlog skip` or `replace` (`instead`), the operator is responsible for the rows.
         // `plan.shards` holds DDL that runs later, on a merged target table.
         let is_executed =
             event.instead.is_none() && !(plan.parts.is_empty() && plan.shards.is_empty());
         let needs_check = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
+
             // `Numbers` are AUTO_INCREMENT values. `Checked` conversions are verified by a query
             // before the ALTER; `Unchecked` values can only be verified by a comparison.
             match config.translator.computed_values(piece, table_defs.table(&table)) {
@@ -64,6 +67,7 @@ impl DdlExecutor<'_> {
                 Some(ComputedValues::Checked) => plan.shards.contains_key(&table),
             }
         };
+
         self.schemas.unchecked.follow(&plan.followed, ddl, needs_check)
     }
 

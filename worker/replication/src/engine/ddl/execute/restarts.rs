@@ -43,6 +43,7 @@ impl DdlExecutor<'_> {
         if !self.may_restart() {
             return found;
         }
+
         // The marker that the table gets if its rows stay. `None` for a finished table.
         let marker = |found: &Restarts, table: &TableName| {
             found.get(table).copied().or(unfinished.get(table).map(|coverage| match coverage {
@@ -50,6 +51,7 @@ impl DdlExecutor<'_> {
                 Coverage::Ranges(_) | Coverage::ExceptPartitions { .. } => Restart::Stale,
             }))
         };
+
         if event.parsed.is_err() {
             let sql = event.text.sql.to_lowercase();
             let named = unfinished.keys().filter(|table| sql.contains(&table.table.to_lowercase()));
@@ -57,12 +59,14 @@ impl DdlExecutor<'_> {
                 .filter_map(|table| Some((table.clone(), marker(&found, table)?)))
                 .collect();
         }
+
         let mut trial = self.schemas.table_defs.trial(self.cursor.number());
         for piece in &plan.followed {
             let tables = changed_tables(piece);
             let freed = FreedNames::by(piece);
             let before = piece.target().and_then(|table| trial.table(&table).cloned());
             trial.follow(piece);
+
             match (piece.target(), piece.renamed_to(), &freed) {
                 (Some(from), Some(to), FreedNames::Table(_)) => {
                     let restart = match (marker(&found, &from), marker(&found, &to)) {
@@ -91,10 +95,12 @@ impl DdlExecutor<'_> {
                 }
                 (None, ..) => {}
             }
+
             let gone = freed
                 .among(unfinished)
                 .chain(freed.among(&found))
                 .filter(|it| !living_on.contains(it));
+
             for table in gone.cloned().collect::<Vec<_>>() {
                 // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones
                 // must still be deleted, and so must those of a shard that was being overwritten.
@@ -104,11 +110,13 @@ impl DdlExecutor<'_> {
                         Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. }
                     ) || self.unfinished.held(&table) == HeldRows::All
                 };
+
                 let is_stale = unfinished.get(&table).is_some_and(is_outdated)
                     && !self.schemas.is_dropped(&table, &plan.parts);
                 found.insert(table, if is_stale { Restart::Stale } else { Restart::Empty });
             }
         }
+
         found
     }
 
@@ -127,6 +135,7 @@ impl DdlExecutor<'_> {
             if !self.is_own(&table) || (was_stale && restart == Restart::Stale) {
                 continue;
             }
+
             if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
                 entry.restarts_copy = Some(restart);
             } else {
@@ -135,6 +144,7 @@ impl DdlExecutor<'_> {
                     if restart == Restart::Stale { Existence::Exists } else { entry.existence };
                 stored.push(StoredTableDef { existence, restarts_copy: Some(restart), ..entry });
             }
+
             self.unfinished.restart(table, restart);
         }
     }
@@ -164,6 +174,7 @@ impl DdlExecutor<'_> {
             .into_iter()
             .flat_map(|key| key.columns)
             .map(|at| &before.columns[at].name);
+
         keeps_coverage(before, after, ranges)
             && can_locate(before) == can_locate(after)
             && key.all(|name| {
@@ -182,6 +193,7 @@ impl DdlExecutor<'_> {
         if !self.config.parent_keys || !self.may_restart() {
             return None;
         }
+
         let is_partial = |parent: TableName| {
             self.is_own(&parent) && self.unfinished.held(&parent) != HeldRows::All
         };
@@ -193,6 +205,7 @@ impl DdlExecutor<'_> {
                 && self.unfinished.held(child) != HeldRows::None
                 && self.is_own(child)
         };
+
         self.schemas.table_defs.tables().find(is_orphan).map(|(child, _)| child.clone())
     }
 }

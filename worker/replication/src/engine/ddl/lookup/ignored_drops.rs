@@ -33,17 +33,20 @@ impl DdlLookup<'_> {
                 .answer_from(self.cursor, table, self.cursor.stream.transaction_location())?
                 .lineage;
             let name = key.name.as_deref().unwrap_or_default();
+
             // A replacement that does not mention the key implies that the source kept it;
             // `binlog skip` implies that it did not.
             let said = event.instead.map(|_| {
                 let given = event.text.statements(event.instead);
                 !given.is_empty() && !given.iter().any(|sql| has_word(sql, name))
             });
+
             // An unknown outcome matters only if DM replays the key's cascades and the ALTER has
             // other clauses. On its own, DROP CONSTRAINT copies the table only if a session setting
             // forces that.
             let matters =
                 self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
+
             // The lineage begins with this ALTER, so `Some(true)` means that the key survived it.
             match lineage.outlives_first_piece(&key).or(said) {
                 Some(true) => self.schemas.table_defs.found.ignored_drops.push(name.to_owned()),
@@ -63,6 +66,7 @@ impl DdlLookup<'_> {
                 Some(false) | None => {}
             }
         }
+
         Ok(())
     }
 }

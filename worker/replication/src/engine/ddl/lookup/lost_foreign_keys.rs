@@ -27,7 +27,9 @@ impl DdlLookup<'_> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else {
             return Ok(());
         };
+
         let at_risk = self.tables_at_risk(table, &new_name);
+
         // If DM replays cascades, any child table without a tracked definition may reference this
         // table too.
         let is_unknown = |child: &&TableName| {
@@ -35,11 +37,13 @@ impl DdlLookup<'_> {
                 && *child != table
                 && self.schemas.table_defs.table(child).is_none()
         };
+
         let unknown: Vec<TableName> =
             self.foreign_keys.children().filter(is_unknown).cloned().collect();
         if at_risk.is_empty() && unknown.is_empty() {
             return Ok(());
         }
+
         // If the table was renamed back, its children now reference the old name whether or not
         // their keys were lost.
         let is_renamed_back = self
@@ -49,11 +53,13 @@ impl DdlLookup<'_> {
             .gets_name(table);
         let mut found = BTreeMap::new();
         let mut is_open = false;
+
         // Otherwise unknown children are looked up in the source when their cascades are needed.
         let unknown = if is_renamed_back { unknown } else { Vec::new() };
         for child in &unknown {
             is_open |= self.may_have_cascade(child, [table, &new_name])?;
         }
+
         // Record each table's keys after the ALTER. `is_open` is set if the fate of a cascading key
         // remains unknown.
         for (name, has_cascades) in &at_risk {
@@ -75,6 +81,7 @@ impl DdlLookup<'_> {
                 | KeysThen::Hidden => is_open |= has_cascades,
             }
         }
+
         if is_open && self.config.cascades {
             let why = "the source has lost the foreign keys from and to this table if it \
                        has copied it, and later statements hide that. If it has kept them, \
@@ -86,13 +93,16 @@ impl DdlLookup<'_> {
                 .doubts
                 .insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
+
         self.schemas.table_defs.found.foreign_keys_after = found;
+
         // The answers describe this position, and must not be reused for a later one.
         at_risk
             .keys()
             .chain(&unknown)
             .chain([&new_name])
             .for_each(|asked| self.schemas.table_defs.forget_answer(asked));
+
         Ok(())
     }
 
@@ -106,6 +116,7 @@ impl DdlLookup<'_> {
         let target_of = |table| self.schemas.target_name(table);
         let in_target = target_of(parent[0]);
         let Some(target) = target_of(child) else { return Ok(false) };
+
         if let KeysThen::Known(keys) =
             &self.schemas.answer_from(self.cursor, child, self.cursor.after_event())?.foreign_keys
         {
@@ -113,10 +124,12 @@ impl DdlLookup<'_> {
                 .iter()
                 .any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
         }
+
         // The source no longer shows the child's keys at this position, so use those of its target
         // table.
         let refers =
             |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
+
         Ok(self
             .schemas
             .target_table_def(&target)?
@@ -138,6 +151,7 @@ impl DdlLookup<'_> {
                 has_cascades.map(|it| (if name == table { new_name } else { name }.clone(), it)),
             );
         }
+
         at_risk
     }
 }

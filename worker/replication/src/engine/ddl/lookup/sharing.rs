@@ -22,6 +22,7 @@ impl DdlLookup<'_> {
         if event.instead.is_some() {
             return None;
         }
+
         let pieces = event.ddl_pieces();
         for schema in pieces
             .iter()
@@ -39,6 +40,7 @@ impl DdlLookup<'_> {
                 let _route = self.schemas.catalog.route(self.config, table);
             }
         }
+
         // Without `shard-mode`, a CREATE runs whether or not its target is shared.
         // `is_unknown_to_ddl`: the other sources' rules leave the question open, and no answer is
         // cached.
@@ -51,6 +53,7 @@ impl DdlLookup<'_> {
         for object in &unknown {
             self.schemas.ask_sharing(object);
         }
+
         unknown.into_iter().next_back()
     }
 
@@ -67,8 +70,10 @@ impl DdlLookup<'_> {
                 .flat_map(|it| it.of_schema(schema).into_values())
                 .cloned()
                 .map(TargetObject::Table);
+
             return dropped.chain(target.map(TargetObject::Schema)).collect();
         }
+
         let target = |table| self.schemas.target_name(&table).map(TargetObject::Table);
         changed_tables(piece).into_iter().filter_map(target).collect()
     }
@@ -79,12 +84,14 @@ impl DdlLookup<'_> {
         if !self.config.merges.is_sharded {
             return None;
         }
+
         let created = event
             .ddl_pieces()
             .iter()
             .find(|piece| piece.kind() == StatementKind::CreateTable)?
             .target()?;
         let target = self.schemas.target_of(&created).ok()??;
+
         // If the definition is not cached, this requests it and returns what to wait for as the
         // error.
         self.schemas.target_table_def(&target).err()

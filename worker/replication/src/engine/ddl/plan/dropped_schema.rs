@@ -25,6 +25,7 @@ impl DdlPlanner<'_> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let mut drops = Vec::new();
         let mut schema_stays = self.is_schema_shared(schema)?;
+
         // Prepare a DROP TABLE for each table, and determine whether one of them forces the target
         // database to stay.
         for (table, target) in self.existing.of_schema(schema) {
@@ -32,6 +33,7 @@ impl DdlPlanner<'_> {
             let is_shard = |(other, presence)| other != table && presence == Presence::Exists;
             schema_stays |=
                 target.schema == target_schema && self.existing.of_target(target).any(is_shard);
+
             for drop in
                 dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)?
             {
@@ -44,6 +46,7 @@ impl DdlPlanner<'_> {
                 }
             }
         }
+
         // A table needs its own DROP only if the target's DROP DATABASE does not cover it.
         let mut parts = Vec::new();
         for (table, target, drop) in
@@ -57,6 +60,7 @@ impl DdlPlanner<'_> {
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
             }
         }
+
         if schema_stays {
             plan.left_out.push(format!(
                 "DROP DATABASE `{schema}`: `{target_schema}` holds other tables, too; \
@@ -65,6 +69,7 @@ impl DdlPlanner<'_> {
         } else {
             parts.extend(self.translated(piece, &mut plan.warnings)?);
         }
+
         Ok(parts)
     }
 }

@@ -87,12 +87,14 @@ pub fn merged_steps(
         version: config.source_version,
         tidb_comments: true,
     };
+
     // Track the merged table in memory (`true`: case-sensitive names), so that each piece is
     // translated against the result of the previous one.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), execution.from.clone());
     let mut steps = Vec::new();
     let mut warnings = Vec::new();
+
     // `instead` is an operator's `binlog skip` (`Nothing`) or `binlog replace`; `before` is
     // `binlog inject`.
     let (replacement, own): (&[String], &[String]) = match operators.instead {
@@ -100,14 +102,17 @@ pub fn merged_steps(
         Some(Instead::Nothing) => (&[], &[]),
         Some(Instead::Statements(given)) => (given, &[]),
     };
+
     // An operator may also name the merged table itself, which is not routed.
     let route = |table: &TableName| {
         target_of(config, table).filter(|_| table != target).unwrap_or_else(|| table.clone())
     };
+
     for (number, sql) in (0..).zip(operators.before.iter().chain(replacement)) {
         let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
         steps.push(MergedStep::new(number, &piece, &route));
     }
+
     // A repairable step is a query that fails if the ALTER could compute other values than in the
     // source. That failure is ignored if each shard is compared and repaired afterwards, which
     // expression filters or the task's `where` (`has_condition`) rule out.
@@ -121,15 +126,18 @@ pub fn merged_steps(
                 translate(config, ShardKeys::of_target(&config.router, target), &piece, subject)?;
             warnings
                 .extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
+
             for (step, number) in translation.steps.iter().zip(&mut numbers) {
                 let merged = MergedStep::new(number, &step.piece, &TableName::clone);
                 let ignorable =
                     if step.is_repairable && is_compared { REPAIRABLE } else { merged.ignorable };
                 steps.push(MergedStep { n_fallbacks: step.n_fallbacks, ignorable, ..merged });
             }
+
             tracker.apply(&piece);
         }
     }
+
     Ok((steps, warnings))
 }
 
@@ -154,11 +162,13 @@ impl DdlPlanner<'_> {
             }
             (_, Some(_)) => {}
         }
+
         // The first changed table with a shared target decides. Without one, the piece is
         // translated as usual.
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
             let is_sharded = self.config.merges.is_sharded;
+
             // Without a shard-DDL lock, every shard sends its CREATE TABLE, and only the first
             // takes effect.
             if (piece.kind() == StatementKind::CreateTable && !is_sharded)
@@ -166,6 +176,7 @@ impl DdlPlanner<'_> {
             {
                 continue;
             }
+
             let has_target =
                 matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
             match piece.kind() {
@@ -181,8 +192,10 @@ impl DdlPlanner<'_> {
                 _ if is_sharded => self.for_lock(piece, table, plan)?,
                 _ => return Err(Error::Merged { table, target }),
             }
+
             return Ok(Vec::new());
         }
+
         let Config { router, source, .. } = self.config;
         let mark = |table: &TableName| {
             router.shard_column(table)?;
@@ -196,6 +209,7 @@ impl DdlPlanner<'_> {
                 why: "its rows would need another value in the shard column",
             });
         }
+
         self.translated(piece, &mut plan.warnings)
     }
 
@@ -203,6 +217,7 @@ impl DdlPlanner<'_> {
     /// on.
     fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
+
         // An earlier run has already committed this DDL and stored the shard's new definition.
         if self.table_defs.is_followed() {
             return Ok(());
@@ -210,14 +225,17 @@ impl DdlPlanner<'_> {
         if changed_tables(piece).len() > 1 {
             return Err(refusal("it moves rows or names between tables"));
         }
+
         let is_new = piece.kind() == StatementKind::CreateTable;
         let before = self.projected_table(&table);
         let before = before.as_deref();
+
         if is_new {
             // Fail if the new shard's definition, such as its inherited charset, could not be
             // determined.
             self.refuse_guess(&table)?;
         }
+
         // Compute the shard's new definition in memory, on top of the statement's earlier pieces.
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
@@ -228,6 +246,7 @@ impl DdlPlanner<'_> {
                 tracker.put(name, table_def.clone());
             }
         }
+
         tracker.apply(piece);
         let after = tracker
             .table(&table)
@@ -237,16 +256,19 @@ impl DdlPlanner<'_> {
             // CREATE TABLE IF NOT EXISTS was a no-op.
             return Ok(());
         }
+
         let first = ShardChange {
             statements: Vec::new(),
             before: before.filter(|_| !is_new).cloned(),
             after: after.clone(),
         };
+
         let change = plan.shards.entry(table).or_insert(first);
         change.after = after;
         if !is_new {
             change.statements.push(self.routed(piece)?.sql);
         }
+
         Ok(())
     }
 
@@ -280,10 +302,12 @@ impl DdlPlanner<'_> {
         let (Some(target), Some(_)) = (self.target_of(&from)?, self.target_of(&to)?) else {
             return Ok(Vec::new());
         };
+
         let marks = self.own_mark(&from, &target).zip(self.mark(&to, &target));
         let Some((old, new)) = marks.filter(|(old, new)| old != new && !new.is_empty()) else {
             return Ok(Vec::new());
         };
+
         // The target's own timestamps must not change with the mark.
         let kept = self.projected_table(&from).into_iter().flat_map(|table| {
             let automatic = table.columns.iter().filter(|column| column.on_update.is_some());
@@ -292,6 +316,7 @@ impl DdlPlanner<'_> {
             )
         });
         let set = Vec::from_iter(new.chunks(1).map(mark_condition).chain(kept)).join(", ");
+
         Ok(vec![repeatable_dml(
             &format!("UPDATE {target} SET {set} WHERE {}", mark_condition(&old)),
             target.clone(),
@@ -312,6 +337,7 @@ impl DdlPlanner<'_> {
         for shard in self.table_defs.names().chain(known).chain([table]) {
             self.mark(shard, target).into_iter().for_each(|mark| marks.add(shard, target, &mark));
         }
+
         let in_other_sources = self
             .sharing
             .with_others(&merges.others, &TargetObject::Table(target.clone()))
@@ -322,6 +348,7 @@ impl DdlPlanner<'_> {
             target,
             OtherWriters { in_this_source: true, in_other_sources },
         );
+
         self.mark(table, target).filter(|_| is_own)
     }
 
@@ -352,7 +379,9 @@ impl DdlPlanner<'_> {
         {
             return Ok(true);
         }
+
         let mut others: BTreeMap<&TableName, Presence> = self.existing.of_target(target).collect();
+
         // The statement's other tables count too, as in `DROP TABLE t1, t2` with both routed to
         // `target`.
         for other in named {
@@ -360,6 +389,7 @@ impl DdlPlanner<'_> {
                 others.entry(other).or_insert(Presence::Exists);
             }
         }
+
         others.remove(table);
         match others.first_key_value() {
             None => Ok(false),

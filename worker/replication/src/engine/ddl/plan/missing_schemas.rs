@@ -28,11 +28,13 @@ impl DdlPlanner<'_> {
             };
             let Some(new) = new else { continue };
             let Some(target) = self.target_of(&new)? else { continue };
+
             let is_moved = !self
                 .config
                 .router
                 .route_schema(&new.schema)
                 .is_ok_and(|schema| schema == target.schema);
+
             if is_moved && parts.iter().any(|part| part.targets.contains(&target)) {
                 missing.push(Part {
                     sql: format!(
@@ -54,6 +56,7 @@ impl DdlPlanner<'_> {
                 });
             }
         }
+
         Ok(missing)
     }
 }

@@ -17,7 +17,9 @@ impl DdlPlanner<'_> {
         let Some(ddl) = self.source_ddl(piece).filter(|_| !self.table_defs.is_followed()) else {
             return Ok(());
         };
+
         ddl.check_renames(|table| is_replicated(self.config, table))?;
+
         // A new shard that only the route's pattern matches would add the column to the merged
         // table.
         if let Some(table) = piece.target().filter(|_| piece.kind() == StatementKind::CreateTable)
@@ -28,6 +30,7 @@ impl DdlPlanner<'_> {
                 ddl.rules.check_covers(shard, &table, created.as_ref())?;
             }
         }
+
         Ok(())
     }
 
@@ -54,6 +57,7 @@ impl DdlPlanner<'_> {
         let model =
             piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let before = self.table_defs.table(model.as_ref().unwrap_or(&table));
+
         Some(SourceDdl {
             rules,
             piece,

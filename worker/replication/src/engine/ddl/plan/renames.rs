@@ -35,6 +35,7 @@ impl DdlPlanner<'_> {
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
+
         // Collapse chains such as `a TO tmp, tmp TO b`, so that each final name maps to the
         // original one.
         for (from, to) in renames.iter().filter_map(|piece| piece.target().zip(piece.renamed_to()))
@@ -42,6 +43,7 @@ impl DdlPlanner<'_> {
             let old = old_names.remove(&from).unwrap_or(from);
             old_names.insert(to, old);
         }
+
         let mut tables = Vec::new();
         for (new, old) in old_names {
             let in_target = self.target_of(&old)?.zip(self.target_of(&new)?);
@@ -53,6 +55,7 @@ impl DdlPlanner<'_> {
                 });
             }
         }
+
         // `n_fallbacks`: how many of the following steps run only if the target rejects this one.
         let part =
             |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
@@ -67,13 +70,16 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
     let (Some(sql), false) = (renames_together(&texts), parts.len() < 2) else { return parts };
     let mut whole = parts.remove(0);
     whole.sql = sql;
+
     for part in parts {
         whole.targets.extend(part.targets);
     }
+
     // In a cyclic rename, the first name exists both before and after.
     if whole.targets.iter().skip(1).any(|table| *table == whole.targets[0]) {
         whole.effect = DdlEffect::Identity;
     }
+
     vec![whole]
 }
 

@@ -26,9 +26,11 @@ impl DdlPlanner<'_> {
             return Ok(None);
         }
         let Some(piece) = &self.filtered(piece, sql)? else { return Ok(None) };
+
         let is_allowed = |table: &TableName| self.config.block_allow.allows_table(table);
         let (replicated, filtered): (Vec<TableName>, Vec<TableName>) =
             changed_tables(piece).into_iter().partition(is_allowed);
+
         // Recognized steps of an online schema change were rewritten earlier. Any other use of a
         // tool's table cannot run, because the target has no such table.
         for (_, table) in piece.tables() {
@@ -42,19 +44,23 @@ impl DdlPlanner<'_> {
                 TableKind::Ghost | TableKind::Trash => return Err(Error::OnlineDdl { table }),
             }
         }
+
         // For example, `RENAME TABLE a TO b` where only one of the names is replicated.
         if let (Some(table), Some(filtered)) = (replicated.first(), filtered.first()) {
             return Err(Error::HalfFiltered { table: table.clone(), filtered: filtered.clone() });
         }
+
         if let Some(table) = piece.target().filter(|_| piece.adds_system_versioning()) {
             return Err(Error::Map {
                 table: table.clone(),
                 source: dm_row::mapping::Error::SystemVersioned { table },
             });
         }
+
         if self.stays_within_one_target(piece)? || self.is_view(piece) {
             return Ok(None);
         }
+
         self.projected(piece)
     }
 
@@ -90,6 +96,7 @@ impl DdlPlanner<'_> {
             Some(table) => (table.schema.as_str(), table.table.as_str()),
             None => (piece.database().unwrap_or_default(), ""),
         };
+
         piece.filtered(before, |kinds| {
             let events: Vec<EventName> =
                 kinds.iter().filter_map(|kind| kind.as_str().parse().ok()).collect();
@@ -129,15 +136,18 @@ impl DdlPlanner<'_> {
             | Body::DropIndex { .. }
             | Body::Head => false,
         };
+
         let names: Vec<TableName> = piece.tables().map(|(_, table)| table).collect();
         let is_like = piece.tables().any(|(role, _)| role == TableRole::LikeSource);
         if !is_rename && !is_like {
             return Ok(false);
         }
+
         let mut targets = Vec::with_capacity(names.len());
         for table in &names {
             targets.push(self.target_of(table)?);
         }
+
         Ok(targets.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1]))
     }
 
@@ -157,12 +167,14 @@ impl DdlPlanner<'_> {
                 converts_charset: false,
             });
         }
+
         let mut names = std::collections::BTreeMap::new();
         for table in piece.tables().map(|(_, table)| table).chain(piece.sequences()) {
             // A table that is only referred to and not replicated keeps its name.
             let target = self.target_of(&table)?.unwrap_or_else(|| table.clone());
             names.insert(table, target);
         }
+
         Ok(table_part(piece, &|table| names.get(table).unwrap_or(table).clone()))
     }
 
@@ -179,6 +191,7 @@ pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName
     // opens a transaction. DDL commits it implicitly; DML needs a COMMIT.
     let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
     let statement = piece.statement();
+
     Part {
         sql: piece.rename(route) + commit,
         targets: changed_tables(piece)
@@ -325,6 +338,7 @@ mod tests {
             ("ALTER TABLE t DROP PARTITION p, q", &[]),
             ("ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES p (x)", &[]),
         ];
+
         for (sql, want) in all {
             let pieces = pieces(sql, &ParseContext::default(), "d").unwrap();
             assert_eq!(pieces.iter().map(ignorable).collect::<Vec<_>>(), [want], "{sql}");

@@ -41,6 +41,7 @@ impl DdlPlanner<'_> {
     ) -> Result<Vec<Part>, Error> {
         let table = piece.target();
         table.as_ref().map_or(Ok(()), |table| self.refuse_guess(table))?;
+
         let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
         let before = table.as_ref().and_then(|table| self.projected_table(table));
         let subject = Subject {
@@ -56,6 +57,7 @@ impl DdlPlanner<'_> {
                 format!("the source no longer shows which charset column `{}` had", column.name);
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
+
         let translation = match &table {
             Some(table) => translate(
                 self.config,
@@ -65,6 +67,7 @@ impl DdlPlanner<'_> {
             )?,
             None => self.config.translator.translate(piece, subject)?,
         };
+
         // Whether the table is compared with the source after the ALTER. It is not if checks alone
         // verify the new values (`Checked`), or if its rows are filtered, so that it differs
         // anyway.
@@ -79,6 +82,7 @@ impl DdlPlanner<'_> {
             |table| table.to_string(),
         );
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
+
         let part = |step: Step| {
             let mut part = Part {
                 if_unsupported: step.if_unsupported,
@@ -93,14 +97,17 @@ impl DdlPlanner<'_> {
                 part.ignorable =
                     if step.is_repairable && is_compared { REPAIRABLE } else { ignorable(piece) };
             }
+
             if matches!(
                 step.piece.clauses(),
                 [only] if may_find_no_constraint(piece, &only.change)
             ) {
                 part.ignorable = NO_CONSTRAINT;
             }
+
             Ok(part)
         };
+
         translation.steps.into_iter().map(part).collect()
     }
 }
@@ -118,6 +125,7 @@ pub(super) fn translate(
     let mut translation =
         piece.map(|it| config.translator.translate(&it, subject)).transpose()?.unwrap_or_default();
     translation.warnings.extend(warnings);
+
     Ok(translation)
 }
 

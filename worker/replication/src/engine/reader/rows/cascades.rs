@@ -70,6 +70,7 @@ impl CascadePlanner<'_> {
     /// Resolves the columns that foreign keys reference. The table's definition must be known.
     pub(super) fn parent(&self, routed: &Routed) -> Result<Parent, RunError> {
         let table = &routed.source;
+
         // Some tables lag behind the others. A cascade is correct only if all tables connected by
         // foreign keys are at the same position, so this binlog reader must apply them all.
         if self.detached.is_in_use() {
@@ -80,6 +81,7 @@ impl CascadePlanner<'_> {
                     .error(&Error::FkGroupSplit { table: table.clone(), other }));
             }
         }
+
         let referred = |name: &str| {
             let found =
                 self.schemas.table_defs.table(table).and_then(|it| Some((it, it.column(name)?)));
@@ -87,12 +89,14 @@ impl CascadePlanner<'_> {
                 let why = format!("a foreign key refers to `{name}`, which is none of its columns");
                 return Err(self.cursor.error(&Error::NoTableDef { table: table.clone(), why }));
             };
+
             Ok(Referred {
                 name: name.to_owned(),
                 index,
                 plan: LiteralPlan::new(table_def, column, column, self.config.dialect),
             })
         };
+
         let referred = self
             .foreign_keys
             .cascades()
@@ -100,6 +104,7 @@ impl CascadePlanner<'_> {
             .into_iter()
             .map(referred)
             .collect::<Result<_, _>>()?;
+
         Ok(Parent { table: table.clone(), referred })
     }
 
@@ -120,7 +125,9 @@ impl CascadePlanner<'_> {
                 }
             }
         };
+
         let cascades = Arc::clone(self.foreign_keys.cascades());
+
         // The copy is optimistic about cycles and about chunk keys that cascade. This error
         // restarts the table (ADR 102).
         let reach = self.reach(&parent.table, &action).map_err(|Undecidable(table)| {
@@ -129,12 +136,14 @@ impl CascadePlanner<'_> {
         if reach.targets.is_empty() {
             return Ok(None);
         }
+
         for target in &reach.targets {
             self.cursor.intake.use_whole([
                 self.schemas.catalog.schema_resource(&target.schema),
                 self.schemas.catalog.table_resource(target),
             ]);
         }
+
         let row = self.literals(parent, old, |_| true)?;
         let walk = Walk::new(cascades, reach.skipped, &parent.table, &action, row);
         if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
@@ -142,6 +151,7 @@ impl CascadePlanner<'_> {
                 .cursor
                 .error(&Error::CascadeReplay { table: step.link.target.clone() }));
         }
+
         Ok(Some(walk))
     }
 
@@ -191,6 +201,7 @@ impl CascadePlanner<'_> {
             let Some(value) = row.get(*index).filter(|it| **it != Value::Null) else {
                 return Ok((name.clone(), None));
             };
+
             let mut text = Vec::new();
             plan.write(value, &mut text).map_err(|cause| {
                 let source = mapping::Error::Value {
@@ -200,8 +211,10 @@ impl CascadePlanner<'_> {
                 };
                 self.cursor.error(&Error::Map { table: parent.table.clone(), source })
             })?;
+
             Ok((name.clone(), Some(text)))
         };
+
         parent.referred.iter().filter(|referred| is_wanted(referred.index)).map(literal).collect()
     }
 }

@@ -85,14 +85,17 @@ impl RowMapper<'_> {
         {
             return Ok(Arc::clone(&compiled.mapping));
         }
+
         let target = self.schemas.target_table_def(&routed.target)?;
         let source = self.source_table_def(table, routed, target.as_deref())?;
+
         let Some(target) = target else {
             return Err(self
                 .cursor
                 .error(&Error::TargetMissing { table: routed.target.clone() })
                 .into());
         };
+
         let mapping =
             self.schemas.catalog.compile(self.config, routed, &source, &target, Arc::clone(table));
         mapping.map_err(|error| self.cursor.error(&error).into())
@@ -128,10 +131,12 @@ impl RowMapper<'_> {
                         return Ok(table_def);
                     }
                 }
+
                 self.schemas.table_defs.forget(&routed.source);
                 return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
             }
         };
+
         // Foreign keys may have to be taken from the target table, so wait while a DDL there
         // renames their parent.
         if let Some(blocked) =
@@ -139,10 +144,12 @@ impl RowMapper<'_> {
         {
             return Err(blocked.into());
         }
+
         let table_def = answer
             .table_def(&routed.source, map, target, self.config.history_settings())
             .map_err(|why| {
                 let table = routed.source.clone();
+
                 // Such a table has hidden columns, so no definition fits its rows.
                 self.cursor.error(&match answer
                     .now
@@ -156,6 +163,7 @@ impl RowMapper<'_> {
                     false => Error::NoTableDef { table, why },
                 })
             })?;
+
         let table_def = self.foreign_keys.with_foreign_keys(
             self.cursor,
             self.schemas,
@@ -165,6 +173,7 @@ impl RowMapper<'_> {
             target,
         )?;
         self.schemas.table_defs.learn(&routed.source, Arc::clone(&table_def), self.cursor.number());
+
         Ok(table_def)
     }
 
@@ -179,12 +188,15 @@ impl RowMapper<'_> {
         if let Some(table_def) = self.schemas.catalog.table_def(&routed.source, map) {
             return Ok(Arc::clone(table_def));
         }
+
         let wait = Err(Blocked::Ddl(routed.target.clone()));
+
         // If the target checks foreign keys, a row must be ordered against its parent rows, which
         // needs the mapping.
         if self.config.parent_keys {
             return wait;
         }
+
         let fits = |table_def: &Arc<_>| fits(table_def, map, self.config.flavor);
         let table_def = match self.schemas.table_defs.knowledge(&routed.source) {
             Knowledge::Known(table_def) if fits(&table_def) => table_def,
@@ -195,11 +207,13 @@ impl RowMapper<'_> {
                 else {
                     return wait;
                 };
+
                 // After a later DROP FOREIGN KEY, for example, only the target still shows the keys
                 // to cascade on.
                 if self.config.cascades && answer.foreign_keys.needs_target() {
                     return wait;
                 }
+
                 let Ok(table_def) = self.foreign_keys.with_foreign_keys(
                     self.cursor,
                     self.schemas,
@@ -210,11 +224,13 @@ impl RowMapper<'_> {
                 ) else {
                     return wait;
                 };
+
                 self.schemas.table_defs.learn(
                     &routed.source,
                     Arc::clone(&table_def),
                     self.cursor.number(),
                 );
+
                 table_def
             }
             // The tracked definition does not match the rows. It is derived again after the DDL.
@@ -223,11 +239,13 @@ impl RowMapper<'_> {
                 return Err(self.schemas.ask_source(self.cursor, &routed.source));
             }
         };
+
         self.schemas.catalog.keep_table_def(
             &routed.source,
             Arc::clone(&table_def),
             Arc::clone(map),
         );
+
         Ok(table_def)
     }
 }

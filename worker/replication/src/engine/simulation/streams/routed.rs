@@ -24,6 +24,7 @@ pub(super) const ROUTED: [(&str, &str); 8] = [
     ("p", ""),
     ("q", ""),
 ];
+
 const N_TABLES: usize = 6;
 
 /// What the target tables hold, and what has emptied them.
@@ -50,6 +51,7 @@ impl Contents {
             words[at].split_once('.').map(|(schema, table)| TableName::new(schema, table))
         };
         let missing = format!("{sql} finds no table");
+
         match (words[0], table_at(2)) {
             ("CREATE", Some(table)) => drop(self.tables.entry(table).or_default()),
             ("CREATE", None) => {}
@@ -65,9 +67,11 @@ impl Contents {
             ("DROP", None) => self.tables.retain(|table, _| table.schema != words[2]),
             _ => return Err(format!("{sql} is not expected")),
         }
+
         if ["TRUNCATE", "DROP"].contains(&words[0]) {
             self.removals.insert((origin.to_owned(), words[..3].join(" ")));
         }
+
         Ok(())
     }
 
@@ -115,6 +119,7 @@ pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
             if author.existing.contains(&table) { Some(table) } else { others.first().copied() };
         let stranger = author.existing.iter().copied().find(|it| target(*it) != target(table));
         let stranger = stranger.filter(|it| author.others(*it).is_empty());
+
         match (old, rng.usize(..10)) {
             (None, 0..=2)
                 if stranger.is_some() && !author.wanted.tables.contains_key(&target(table)) =>
@@ -144,6 +149,7 @@ pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
             }
         }
     }
+
     author.source.wanted = Some(author.wanted);
     author.source
 }
@@ -200,9 +206,11 @@ impl Author {
         for table in own.into_iter().filter(|table| stays || target(*table).schema != schema) {
             self.remove_if_alone("DROP", table, &origin);
         }
+
         if !stays {
             self.wanted.ddl(&format!("DROP DATABASE {schema}"), &origin).unwrap();
         }
+
         self.existing = others.into_iter().collect();
         self.statement(format!("CREATE DATABASE {schema}"));
     }

@@ -105,6 +105,7 @@ impl Source {
                     let all = [FIRST_OF_D, SCHEMA, LATE_TABLE];
                     let created = &all[..3 - usize::from(moves_late_table)];
                     let dropped = if n_tables > LATE_TABLE { &all } else { created };
+
                     if rng.usize(..4) == 0 {
                         source.ddl(
                             format!("CREATE OR REPLACE DATABASE d /* {number} */"),
@@ -115,6 +116,7 @@ impl Source {
                         source.ddl(format!("DROP DATABASE d /* {number} */"), dropped, &[]);
                         source.ddl(format!("CREATE DATABASE d /* {number} */"), created, &[]);
                     }
+
                     n_tables = LATE_TABLE + rng.usize(..2);
                     for table in FIRST_OF_D..n_tables {
                         let like = (joins_schemas && rng.bool()).then(|| rng.usize(2..=3));
@@ -149,6 +151,7 @@ impl Source {
                 }
             }
         }
+
         source
     }
 
@@ -213,6 +216,7 @@ impl Source {
     pub(super) fn events(&self, from: &Location) -> Vec<Vec<u8>> {
         let mut binlog = Binlog::new(SHAPE);
         binlog.end = from.position.offset;
+
         for transaction in &self.log {
             let gtid = format!("11111111-1111-1111-1111-111111111111:{}", transaction.gtid);
             if !from
@@ -224,6 +228,7 @@ impl Source {
                 transaction.write(&mut binlog);
             }
         }
+
         binlog.stream(&from.position)
     }
 }

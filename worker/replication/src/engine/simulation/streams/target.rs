@@ -50,6 +50,7 @@ impl Target {
         let first = Some(Arc::new(create("")));
         let stored = |table| StoredTableDef::new(name(table), SequenceNumber(0), first.clone());
         let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
+
         Self {
             table_defs: (0..LATE_TABLE).map(stored).collect(),
             widest: create(&added),
@@ -100,6 +101,7 @@ impl Target {
                 let is_long = ddl.transaction.0.checked_rem(self.long_ddl_period) == Some(0)
                     && (!self.blocks_d
                         || source.changes_of(&ddl.origin_sql)[0].id >= 2 * FIRST_OF_D);
+
                 if ddl.piece + 1 < ddl.n_pieces {
                     // A successor may repeat it, so only the last piece counts as the change.
                 } else if !is_long {
@@ -112,8 +114,10 @@ impl Target {
                 {
                     return Ok(None);
                 }
+
                 self.contents.iter_mut().try_for_each(|it| it.ddl(&ddl.sql, &ddl.origin_sql))?;
                 self.commit((stream, ddl.applier), ddl.done, ddl.table_defs, &ddl.obsolete)?;
+
                 Input::DdlDone {
                     transaction: ddl.transaction,
                     piece: ddl.piece,
@@ -161,12 +165,14 @@ impl Target {
         if self.blocks_d && self.versions[..2 * FIRST_OF_D] != source.versions[..2 * FIRST_OF_D] {
             return Ok(Vec::new());
         }
+
         for (number, running) in &mut self.long_ddls {
             running.iter_mut().for_each(|(_, n_steps)| *n_steps -= 1);
             ended.extend(
                 running.take_if(|(_, n_steps)| *n_steps == 0).map(|(sql, _)| (*number, sql)),
             );
         }
+
         ended
             .into_iter()
             .map(|(number, sql)| self.execute_ddl(&sql, source).map(|()| number))
@@ -183,6 +189,7 @@ impl Target {
             let text = |column| String::from_utf8_lossy(after.get(column)).into_owned();
             self.change(text(0).parse().unwrap(), text(1).parse().unwrap())?;
         }
+
         for row in &batch.suspended {
             if let TableState::AtShardDdl(ddl) = &row.reason.state {
                 if self.contents.is_some() {
@@ -192,6 +199,7 @@ impl Target {
             }
             self.tables.insert(row.table.clone(), row.clone());
         }
+
         for stored in &batch.xa {
             match stored {
                 StoredEvents::Store { xid, events } => {
@@ -200,9 +208,11 @@ impl Target {
                 StoredEvents::Delete { xid } => self.prepared.remove(xid),
             };
         }
+
         self.archive.extend(
             batch.archived.iter().map(|it| ((it.number, it.xid.clone()), it.events.to_vec())),
         );
+
         Ok(())
     }
 
@@ -235,11 +245,13 @@ impl Target {
         let update = row.advance(progress).map_err(|error| error.to_string())?;
         row.apply(&update, None);
         self.table_defs.extend(table_defs);
+
         for ObsoleteVersions { table, before } in obsolete {
             self.table_defs.retain(|it| {
                 it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0)
             });
         }
+
         Ok(())
     }
 }
