@@ -121,6 +121,7 @@ impl LogStore {
         let database = Arc::new(database::open(&directory.join("db"))?);
         let mut facts = read_facts(&database)?;
         let cache = read_log(&database, &mut facts, Cache::new(cache_bytes))?;
+
         let acked = acked::AckedMark::open(&directory.join("acked")).map_err(Error::ReadLog)?;
         let last = facts.last.map_or(0, |id| id.index);
         if acked.index() > last {
@@ -145,9 +146,13 @@ impl LogStore {
         let cache = Arc::new(RwLock::new(cache));
         let writer = LogWriter::start(Arc::clone(&database), medium, acked, Arc::clone(&cache))
             .map_err(Error::Write)?;
-        let open = RwLock::new(Some(OpenStore { database, writer }));
+        let shared = Shared {
+            open: RwLock::new(Some(OpenStore { database, writer })),
+            cache,
+            facts: Mutex::new(facts),
+        };
 
-        Ok(Self { shared: Arc::new(Shared { open, cache, facts: Mutex::new(facts) }) })
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Writes what is in the queue and closes the database, also when there are other clones. Every
@@ -158,12 +163,14 @@ impl LogStore {
 
     fn send(&self, job: WriteJob) -> io::Result<()> {
         let open = self.shared.open.read();
-        open.as_ref().ok_or_else(writer::stopped)?.writer.send(job)
+        let store = open.as_ref().ok_or_else(writer::stopped)?;
+        store.writer.send(job)
     }
 
     fn database(&self) -> io::Result<Arc<rocksdb::DB>> {
         let open = self.shared.open.read();
-        Ok(Arc::clone(&open.as_ref().ok_or_else(writer::stopped)?.database))
+        let store = open.as_ref().ok_or_else(writer::stopped)?;
+        Ok(Arc::clone(&store.database))
     }
 
     /// To which cluster and node the store belongs; `None` for a new one.
@@ -190,10 +197,9 @@ impl LogStore {
             node_id: identity.node_id,
             store_uuid: identity.store_uuid.clone(),
         };
+        let value = Bytes::from(message.encode_to_vec());
 
-        self.put_meta(keys::MARKER.to_vec(), message.encode_to_vec().into())
-            .await
-            .map_err(Error::Write)?;
+        self.put_meta(keys::MARKER.to_vec(), value).await.map_err(Error::Write)?;
         self.shared.facts.lock().identity = Some(identity);
 
         Ok(())
@@ -216,18 +222,12 @@ impl LogStore {
             return Ok(known);
         }
 
-        self.put_meta(keys::peer(node), Bytes::copy_from_slice(store_uuid.as_bytes()))
-            .await
-            .map_err(Error::Write)?;
+        let value = Bytes::copy_from_slice(store_uuid.as_bytes());
+        self.put_meta(keys::peer(node), value).await.map_err(Error::Write)?;
 
-        Ok(self
-            .shared
-            .facts
-            .lock()
-            .peers
-            .entry(node)
-            .or_insert_with(|| store_uuid.to_owned())
-            .clone())
+        let mut facts = self.shared.facts.lock();
+        let known = facts.peers.entry(node).or_insert_with(|| store_uuid.to_owned());
+        Ok(known.clone())
     }
 
     /// The number of writes, and the latency of synced writes.
@@ -248,12 +248,14 @@ impl LogStore {
         let (start, end) = {
             let facts = self.shared.facts.lock();
             let first = facts.purged.map_or(0, |id| id.index + 1);
-            (start.max(first), end.min(facts.last.map_or(0, |id| id.index + 1)))
+            let after_last = facts.last.map_or(0, |id| id.index + 1);
+            (start.max(first), end.min(after_last))
         };
         if start >= end {
             return Ok(Vec::new());
         }
 
+        let is_limited = max_bytes < usize::MAX;
         let mut found = Vec::new();
         let mut next = start;
         while next < end {
@@ -263,7 +265,7 @@ impl LogStore {
                 if let Some(last) = cached.last() {
                     next = last.log_id.index + 1;
                     found.extend(cached);
-                    if max_bytes < usize::MAX {
+                    if is_limited {
                         break;
                     }
                     continue;
@@ -274,12 +276,12 @@ impl LogStore {
 
             let database = self.database()?;
             let read = move || database::read_entries(&database, next, on_disk_until, max_bytes);
-            let read = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
+            let stored = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
 
-            // Nothing is there: it was purged in the meantime.
-            next = read.last().map_or(on_disk_until, |last| last.log_id.index + 1);
-            found.extend(read);
-            if max_bytes < usize::MAX && !found.is_empty() {
+            // If the disk has none of these entries, they were purged in the meantime.
+            next = stored.last().map_or(on_disk_until, |last| last.log_id.index + 1);
+            found.extend(stored);
+            if is_limited && !found.is_empty() {
                 break;
             }
         }
@@ -297,6 +299,7 @@ pub(crate) fn read_identity(directory: &Path) -> Result<Option<StoreIdentity>, E
 
 fn marker_in(database: &rocksdb::DB) -> Result<Option<StoreIdentity>, Error> {
     let Some(bytes) = database::get_meta(database, keys::MARKER)? else { return Ok(None) };
+
     let identity = pb::StoreIdentity::decode(&*bytes).map_err(damaged("identity"))?;
     if identity.format != FORMAT {
         let source = Corrupt::Version(u8::try_from(identity.format).unwrap_or(u8::MAX));
@@ -316,18 +319,20 @@ fn damaged(what: &'static str) -> impl Fn(prost::DecodeError) -> Error {
 
 fn read_facts(database: &rocksdb::DB) -> Result<LogSummary, Error> {
     let mut facts = LogSummary { identity: marker_in(database)?, ..LogSummary::default() };
+
     if let Some(bytes) = database::get_meta(database, keys::VOTE)? {
-        facts.vote = Some(wire::vote_of(&pb::Vote::decode(&*bytes).map_err(damaged("vote"))?));
+        let vote = pb::Vote::decode(&*bytes).map_err(damaged("vote"))?;
+        facts.vote = Some(wire::vote_of(&vote));
     }
 
     if let Some(bytes) = database::get_meta(database, keys::COMMITTED)? {
-        facts.committed =
-            Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("commit index"))?));
+        let committed = pb::LogId::decode(&*bytes).map_err(damaged("commit index"))?;
+        facts.committed = Some(wire::log_id_of(&committed));
     }
 
     if let Some(bytes) = database::get_meta(database, keys::PURGED)? {
-        facts.purged =
-            Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("purge index"))?));
+        let purged = pb::LogId::decode(&*bytes).map_err(damaged("purge index"))?;
+        facts.purged = Some(wire::log_id_of(&purged));
     }
 
     facts.peers = database::read_peers(database)?;
@@ -373,14 +378,13 @@ fn read_log(
 /// The first index of a range, and the index after its last one.
 pub fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
-        Bound::Included(at) => *at,
-        Bound::Excluded(at) => at.saturating_add(1),
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index.saturating_add(1),
         Bound::Unbounded => 0,
     };
-
     let end = match range.end_bound() {
-        Bound::Included(at) => at.saturating_add(1),
-        Bound::Excluded(at) => *at,
+        Bound::Included(index) => index.saturating_add(1),
+        Bound::Excluded(index) => *index,
         Bound::Unbounded => u64::MAX,
     };
 
@@ -410,12 +414,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let (start, end) = bounds(range);
         let store = self.clone();
+
         let parts = stream::try_unfold(start, move |next| {
             let store = store.clone();
             async move {
                 let part = store.entries(next, end, READ_BYTES).await?;
                 let next = part.last().map(|last| last.log_id.index + 1);
-                Ok::<_, io::Error>(next.map(|next| (stream::iter(part.into_iter().map(Ok)), next)))
+                let entries = stream::iter(part.into_iter().map(Ok));
+                Ok::<_, io::Error>(next.map(|next| (entries, next)))
             }
         });
 
@@ -447,6 +453,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::SaveVote { vote: *vote, done })?;
         waiter.await.map_err(|_| writer::stopped())??;
+
         self.shared.facts.lock().vote = Some(*vote);
         Ok(())
     }
@@ -454,6 +461,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let value = committed.map(|id| wire::log_id_to(&id).encode_to_vec()).unwrap_or_default();
         self.shared.facts.lock().committed = committed;
+
         self.send(WriteJob::PutMeta {
             key: keys::COMMITTED.to_vec(),
             value: value.into(),
@@ -506,11 +514,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             facts.last = last_log_id.or(facts.purged);
             until
         };
-
         self.shared.cache.write().truncate(from);
+
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::Truncate { from, until, done })?;
-
         waiter.await.map_err(|_| writer::stopped())?
     }
 
@@ -524,8 +531,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             from
         };
-
         self.shared.cache.write().purge(log_id.index);
+
         self.send(WriteJob::Purge { from, upto: log_id })
     }
 }

@@ -10,7 +10,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
@@ -64,7 +64,6 @@ impl SnapshotStore {
 
         found.sort_by_key(|(meta, _)| meta.last_log_id);
         let newest = found.pop();
-
         for (_, path) in found {
             fs::remove_file(&path).map_err(error)?;
         }
@@ -77,6 +76,7 @@ impl SnapshotStore {
     pub(crate) fn check_covers(&self, purged: Option<LogId>) -> Result<(), Error> {
         let newest = self.newest.lock();
         let snapshot = newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+
         match purged {
             Some(purged) if snapshot < Some(purged) => Err(Error::LostSnapshot {
                 purged: purged.index,
@@ -92,6 +92,7 @@ impl SnapshotStore {
         let Some((_, path)) = newest.as_ref() else { return Ok(None) };
         let bytes = fs::read(path)?;
         drop(newest);
+
         let (meta, _) = check(&bytes)?;
         Ok(Some((meta, bytes.into())))
     }
@@ -110,12 +111,13 @@ impl SnapshotStore {
             }
             None => "empty.snapshot".to_owned(),
         };
-
         let path = self.directory.join(name);
+
         let temporary = path.with_extension("tmp");
         let mut file = File::create(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
+
         fs::rename(&temporary, &path)?;
         File::open(&self.directory)?.sync_all()?;
 
@@ -133,42 +135,40 @@ impl SnapshotStore {
 pub fn encode(meta: &SnapshotMeta, state: &State) -> io::Result<Bytes> {
     let meta = wire::snapshot_meta_to(meta).encode_to_vec();
     let meta_len = u32::try_from(meta.len()).map_err(io::Error::other)?;
+    let compressed = zstd::bulk::compress(&codec::encode_state(state), LEVEL)?;
+
     let mut bytes = Vec::new();
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&meta_len.to_le_bytes());
     bytes.extend_from_slice(&meta);
-    bytes.extend_from_slice(&zstd::bulk::compress(&codec::encode_state(state), LEVEL)?);
+    bytes.extend_from_slice(&compressed);
 
     let hash = Sha256::digest(&bytes);
     bytes.extend_from_slice(&hash);
+
     Ok(bytes.into())
 }
 
 /// Reads what [`encode`] has written.
 pub fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), Corrupt> {
     let (meta, compressed) = check(bytes)?;
-    let state = zstd::stream::Decoder::new(compressed)
-        .and_then(|decoder| {
-            let mut state = Vec::new();
-            io::Read::read_to_end(
-                &mut io::Read::take(decoder, MAX_STATE_BYTES as u64),
-                &mut state,
-            )?;
-            Ok(state)
-        })
+    let state = decompress(compressed)
         .map_err(|error| Corrupt::Invalid("compressed state", error.to_string()))?;
 
     Ok((meta, codec::decode_state(&state)?))
 }
 
+fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
+    let decoder = zstd::stream::Decoder::new(compressed)?;
+    let mut state = Vec::new();
+    decoder.take(MAX_STATE_BYTES as u64).read_to_end(&mut state)?;
+    Ok(state)
+}
+
 /// Verifies the hash, and returns the metadata and the compressed state.
 pub(crate) fn check(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), Corrupt> {
-    let Some((content, hash)) =
-        bytes.len().checked_sub(HASH).and_then(|at| bytes.split_at_checked(at))
-    else {
-        return Err(Corrupt::NotASnapshot);
-    };
-
+    let content_len = bytes.len().checked_sub(HASH).ok_or(Corrupt::NotASnapshot)?;
+    let (content, hash) = bytes.split_at(content_len);
     let rest = content.strip_prefix(MAGIC).ok_or(Corrupt::NotASnapshot)?;
     if Sha256::digest(content).as_slice() != hash {
         return Err(Corrupt::SnapshotHash);
@@ -178,7 +178,8 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), Corrupt> {
     let length = u32::from_le_bytes(*length) as usize;
     let (meta, state) = rest.split_at_checked(length).ok_or(Corrupt::NotASnapshot)?;
 
-    Ok((wire::snapshot_meta_of(&pb::SnapshotMeta::decode(meta)?)?, state))
+    let meta = pb::SnapshotMeta::decode(meta)?;
+    Ok((wire::snapshot_meta_of(&meta)?, state))
 }
 
 #[cfg(test)]

@@ -28,8 +28,7 @@ use self::hashes::Hashes;
 use crate::{
     codec,
     error::{Corrupt, Error},
-    snapshot_store,
-    snapshot_store::SnapshotStore,
+    snapshot_store::{self, SnapshotStore},
     types::{ApplyResponse, LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
@@ -131,17 +130,15 @@ impl AppliedState {
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
+
         let mut copy = None;
         let mut applied = None;
-
         if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
             // Entries and snapshots come one after the other, so the state does not change
             // meanwhile.
-            applied = Some(dm_state::apply(
-                copy.insert(self.state()),
-                slow.metadata(revision),
-                slow.command,
-            ));
+            let state = copy.insert(self.state());
+            let metadata = slow.metadata(revision);
+            applied = Some(dm_state::apply(state, metadata, slow.command));
         }
 
         let mut inner = self.inner.write();
@@ -169,23 +166,24 @@ impl AppliedState {
         drop(inner);
         self.revision.send_replace(revision);
 
-        Ok(ApplyResponse(applied.map(|applied| {
-            if !applied.touched.is_empty() {
-                // It is all right if nobody listens.
-                let _ = self
-                    .changes
-                    .send(StateChange::Applied { revision, touched: Arc::new(applied.touched) });
-            }
-            applied.reply
-        })))
+        let Some(applied) = applied else { return Ok(ApplyResponse(None)) };
+        if !applied.touched.is_empty() {
+            let change = StateChange::Applied { revision, touched: Arc::new(applied.touched) };
+            // It is all right if nobody listens.
+            let _ = self.changes.send(change);
+        }
+
+        Ok(ApplyResponse(Some(applied.reply)))
     }
 
     /// Replaces the present state by that of a snapshot.
     pub fn replace(&self, meta: &SnapshotMeta, state: State) {
         let revision = state.applied();
+
         let mut inner = self.inner.write();
         *inner = Inner { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         drop(inner);
+
         self.revision.send_replace(revision);
         let _ = self.changes.send(StateChange::Replaced { revision });
     }
@@ -257,9 +255,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 self.applied.apply(entry)?
             };
 
-            if self.hashes.is_due(index, self.applied.state().subtasks().len()) {
+            let n_subtasks = self.applied.state().subtasks().len();
+            if self.hashes.is_due(index, n_subtasks) {
                 self.hashes.compute(index, self.applied.state());
             }
+
             if let Some(responder) = responder {
                 responder.send(answer);
             }
@@ -280,10 +280,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let meta = meta.clone();
         let snapshots = Arc::clone(&self.snapshots);
         let applied = Arc::clone(&self.applied);
+
         let (meta, state) = blocking(move || {
-            let state = snapshot_store::decode(&snapshot)
-                .and_then(|(_, state)| check_version(&state).map(|()| state));
-            let state = state.map_err(|error| applied.stop(error))?;
+            let stop = |error: Corrupt| applied.stop(error);
+            let (_, state) = snapshot_store::decode(&snapshot).map_err(stop)?;
+            check_version(&state).map_err(stop)?;
+
             snapshots.publish(&meta, &snapshot)?;
             Ok((meta, state))
         })
@@ -322,13 +324,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         blocking(move || {
             let snapshot = snapshot_store::encode(&meta, &state)?;
 
-            // the log before it is deleted, so what is missing here would be lost
-            if snapshot_store::decode(&snapshot)?.1 != state {
-                return Err(Corrupt::Invalid(
-                    "snapshot",
-                    "it is not the state that it was made of".to_owned(),
-                )
-                .into());
+            // The log before the snapshot is deleted, so whatever the snapshot lacks would be lost.
+            let is_faithful = snapshot_store::decode(&snapshot)?.1 == state;
+            if !is_faithful {
+                let reason = "it is not the state that it was made of".to_owned();
+                return Err(Corrupt::Invalid("snapshot", reason).into());
             }
 
             snapshots.publish(&meta, &snapshot)?;

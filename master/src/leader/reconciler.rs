@@ -53,7 +53,7 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
 
         look_at_clock(&context, &leading, &mut last_look);
 
-        // an isolated leader must not give up workers that are connected to another one
+        // An isolated leader must not give up workers that are connected to another one.
         if leading.cluster.has_quorum_lease() {
             let turn = turn(&context, &leading, last_look, &mut moves, &mut last_plan);
             attended(turn, || look_at_clock(&context, &leading, &mut last_look)).await;
@@ -94,8 +94,8 @@ async fn turn(
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
 
-    let balance =
-        leading.placements.balance(&state, &leading.statuses, !state.cluster().rebalancing_off, at);
+    let may_rebalance = !state.cluster().rebalancing_off;
+    let balance = leading.placements.balance(&state, &leading.statuses, may_rebalance, at);
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
     }
@@ -112,23 +112,23 @@ async fn turn(
     // A plan has at most one step for each source, so its steps are independent.
     let commands: Vec<_> = plan.commands().collect();
     let results = leading.propose_all(commands).await;
-    let mut failure = None;
 
+    let mut failure = None;
     for (step, result) in plan.moves.iter().zip(results) {
         match result {
             Ok(_) => {
                 context.metrics.placed(step);
                 if let PlacementStep::Expire { .. } = step.step {
-                    for lost in &lost {
-                        context.metrics.session_expired(&lost.cause.to_string());
-                        if let Some(heard) = lost.heard {
-                            let took = now().0.saturating_sub(heard.0);
-                            context.metrics.failed_over(Duration::from_millis(took));
+                    for session in &lost {
+                        context.metrics.session_expired(&session.cause.to_string());
+                        if let Some(heard) = session.heard {
+                            let took_ms = now().0.saturating_sub(heard.0);
+                            context.metrics.failed_over(Duration::from_millis(took_ms));
                         }
                     }
                 }
             }
-            // the state has changed since; the next turn sees it
+            // The state has changed since the plan was made; the next turn sees the change.
             Err(Error::Rejected(rejection)) => info!(%rejection, "placement was refused"),
             Err(error) => failure = Some(error),
         }

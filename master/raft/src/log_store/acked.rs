@@ -13,6 +13,7 @@
 use std::{
     fs::{File, OpenOptions},
     io,
+    ops::Range,
     os::unix::fs::FileExt,
     path::Path,
 };
@@ -45,6 +46,7 @@ impl AckedMark {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+
         let mut bytes = [0u8; 2 * SLOT];
         let mut n_read = 0;
         while n_read < bytes.len() {
@@ -74,6 +76,7 @@ impl AckedMark {
         if vote <= self.vote {
             return Ok(());
         }
+
         self.vote = vote;
         self.write(self.index)
     }
@@ -85,6 +88,7 @@ impl AckedMark {
         }
 
         self.write(index)?;
+
         self.unsynced += 1;
         if self.unsynced >= SYNC_EVERY {
             self.sync()?;
@@ -123,23 +127,24 @@ impl AckedMark {
 
         let crc = crc32fast::hash(&slot[..CHECKED]);
         slot[CHECKED..].copy_from_slice(&crc.to_le_bytes());
-        self.file.write_all_at(&slot, (self.serial % 2) * SLOT as u64)
+
+        let offset = (self.serial % 2) * SLOT as u64;
+        self.file.write_all_at(&slot, offset)
     }
 }
 
 fn read_slot(slot: &[u8]) -> Option<(u64, u64, MarkedVote)> {
-    let number =
-        |range: std::ops::Range<usize>| slot[range].try_into().ok().map(u64::from_le_bytes);
-    let crc = u32::from_le_bytes(slot[CHECKED..].try_into().ok()?);
-    let serial = number(0..8)?;
-    let vote =
-        MarkedVote { term: number(16..24)?, node: number(24..32)?, committed: slot[32] != 0 };
+    let number = |range: Range<usize>| slot[range].try_into().ok().map(u64::from_le_bytes);
 
-    (crc == crc32fast::hash(&slot[..CHECKED]) && serial > 0).then_some((
-        serial,
-        number(8..16)?,
-        vote,
-    ))
+    let serial = number(0..8)?;
+    let index = number(8..16)?;
+    let term = number(16..24)?;
+    let node = number(24..32)?;
+    let vote = MarkedVote { term, node, committed: slot[32] != 0 };
+
+    let crc = u32::from_le_bytes(slot[CHECKED..].try_into().ok()?);
+    let is_valid = crc == crc32fast::hash(&slot[..CHECKED]) && serial > 0;
+    is_valid.then_some((serial, index, vote))
 }
 
 #[cfg(test)]

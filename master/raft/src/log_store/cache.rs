@@ -36,12 +36,12 @@ impl Cache {
 
     /// Everything up to `index` is on disk.
     pub(crate) fn flushed(&mut self, index: u64) {
-        while self.n_bytes > self.max_bytes {
-            let Some(first) = self.entries.first_entry().filter(|first| *first.key() <= index)
-            else {
-                return;
-            };
-            self.n_bytes -= first.remove().1;
+        while self.n_bytes > self.max_bytes
+            && let Some(oldest) = self.entries.first_entry()
+            && *oldest.key() <= index
+        {
+            let (_, n_bytes) = oldest.remove();
+            self.n_bytes -= n_bytes;
         }
     }
 
@@ -66,16 +66,19 @@ impl Cache {
     /// The entries from `start` on, below `end`, that are here without a gap. At most `max_bytes`,
     /// but always the first one. Empty when `start` itself is not here.
     pub(crate) fn run(&self, start: u64, end: u64, max_bytes: usize) -> Vec<LogEntry> {
+        let mut found = Vec::new();
         let mut n_bytes = 0usize;
-        self.entries
-            .range(start..end)
-            .zip(start..)
-            .take_while(|((index, (_, size)), expected)| {
-                n_bytes = n_bytes.saturating_add(*size);
-                *index == expected && (n_bytes <= max_bytes || *expected == start)
-            })
-            .map(|((_, (entry, _)), _)| entry.clone())
-            .collect()
+        for (expected, (index, (entry, size))) in (start..end).zip(self.entries.range(start..end)) {
+            n_bytes = n_bytes.saturating_add(*size);
+            let fits = n_bytes <= max_bytes || found.is_empty();
+            if *index != expected || !fits {
+                break;
+            }
+
+            found.push(entry.clone());
+        }
+
+        found
     }
 }
 
@@ -89,13 +92,8 @@ mod tests {
     fn filled(max_bytes: usize, upto: u64) -> Cache {
         let mut cache = Cache::new(max_bytes);
         for index in 0..=upto {
-            cache.insert(
-                LogEntry {
-                    log_id: LogId::new(LeaderId::new(1, 1), index),
-                    payload: EntryPayload::Blank,
-                },
-                10,
-            );
+            let log_id = LogId::new(LeaderId::new(1, 1), index);
+            cache.insert(LogEntry { log_id, payload: EntryPayload::Blank }, 10);
         }
 
         cache

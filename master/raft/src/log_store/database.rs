@@ -26,11 +26,12 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
+
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
-
     options.set_track_and_verify_wals_in_manifest(true);
+
     options.set_max_background_jobs(2);
     options.set_max_total_wal_size(64 * MIB as u64);
     options.set_recycle_log_file_num(0);
@@ -43,9 +44,11 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
         let mut family = Options::default();
         family.set_write_buffer_size(8 * MIB);
         family.set_compression_type(DBCompressionType::Lz4);
+
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&block_cache);
         family.set_block_based_table_factory(&blocks);
+
         ColumnFamilyDescriptor::new(name, family)
     });
 
@@ -64,7 +67,8 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
 /// them.
 fn unknown_family(options: &Options, path: &Path) -> Option<String> {
     let known = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, keys::CF_LOG, keys::CF_META];
-    DB::list_cf(options, path).ok()?.into_iter().find(|name| !known.contains(&name.as_str()))
+    let present = DB::list_cf(options, path).ok()?;
+    present.into_iter().find(|name| !known.contains(&name.as_str()))
 }
 
 pub(crate) fn family<'a>(database: &'a DB, name: &str) -> &'a ColumnFamily {
@@ -74,10 +78,9 @@ pub(crate) fn family<'a>(database: &'a DB, name: &str) -> &'a ColumnFamily {
 }
 
 pub(crate) fn get_meta(database: &DB, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-    database
-        .get_cf(family(database, keys::CF_META), key)
-        .map(|value| value.filter(|bytes| !bytes.is_empty()))
-        .map_err(unreadable)
+    let meta = family(database, keys::CF_META);
+    let value = database.get_cf(meta, key).map_err(unreadable)?;
+    Ok(value.filter(|bytes| !bytes.is_empty()))
 }
 
 fn unreadable(error: rocksdb::Error) -> Error {
@@ -110,10 +113,10 @@ pub(crate) fn for_each_entry(
     start: u64,
     mut visit: impl FnMut(u64, Bytes) -> Result<(), Error>,
 ) -> Result<(), Error> {
+    let log = family(database, keys::CF_LOG);
     let from = keys::entry(start);
-    for item in database
-        .iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward))
-    {
+
+    for item in database.iterator_cf(log, IteratorMode::From(&from, Direction::Forward)) {
         let (key, value) = item.map_err(unreadable)?;
         let Some(index) = keys::index(&key) else {
             return Err(Error::Damaged { what: "key of a log entry", source: Corrupt::Short });
@@ -131,12 +134,12 @@ pub(crate) fn read_entries(
     end: u64,
     max_bytes: usize,
 ) -> io::Result<Vec<LogEntry>> {
+    let log = family(database, keys::CF_LOG);
+    let from = keys::entry(start);
+
     let mut entries = Vec::new();
     let mut n_bytes = 0usize;
-    let from = keys::entry(start);
-    for item in database
-        .iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward))
-    {
+    for item in database.iterator_cf(log, IteratorMode::From(&from, Direction::Forward)) {
         let (key, value) = item.map_err(io::Error::other)?;
         let index = keys::index(&key).ok_or(Corrupt::Short)?;
         if index >= end {

@@ -145,6 +145,7 @@ impl LogWriter {
 
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
             dm_runtime::threads::priority::raise();
+
             while let Ok(first) = queue.recv() {
                 let mut batch = vec![first];
                 while batch.len() < MAX_JOBS {
@@ -164,7 +165,8 @@ impl LogWriter {
 
     /// Puts a job into the queue. The answer comes when it is on disk.
     pub(crate) fn send(&self, job: WriteJob) -> io::Result<()> {
-        self.jobs.as_ref().ok_or_else(stopped)?.send(job).map_err(|_| stopped())
+        let jobs = self.jobs.as_ref().ok_or_else(stopped)?;
+        jobs.send(job).map_err(|_| stopped())
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
@@ -172,19 +174,18 @@ impl LogWriter {
         let mut sorted = samples.recent.clone();
         sorted.sort_unstable();
 
-        let at = |percent: usize| {
-            sorted
-                .get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1)))
-                .copied()
-                .unwrap_or_default()
+        let last_idx = sorted.len().saturating_sub(1);
+        let percentile = |percent: usize| {
+            let idx = (sorted.len() * percent / 100).min(last_idx);
+            sorted.get(idx).copied().unwrap_or_default()
         };
 
         WriteStats {
             n_batches: samples.n_batches,
             n_entries: samples.n_entries,
-            p50: at(50),
-            p99: at(99),
-            max: at(100),
+            p50: percentile(50),
+            p99: percentile(99),
+            max: percentile(100),
         }
     }
 }
@@ -248,11 +249,11 @@ impl WriterState {
     fn write_batch(&mut self, jobs: &[WriteJob]) -> io::Result<()> {
         let log = database::family(&self.database, keys::CF_LOG);
         let meta = database::family(&self.database, keys::CF_META);
+
         let mut batch = WriteBatch::default();
         let mut last = None;
         let mut vote = None;
         let mut n_entries = 0;
-
         for job in jobs {
             match job {
                 WriteJob::Append { entries, .. } => {
@@ -263,11 +264,13 @@ impl WriterState {
                     }
                 }
                 WriteJob::Truncate { from, until, .. } => {
-                    self.acked.lower(from.saturating_sub(1))?;
+                    let last_kept = from.saturating_sub(1);
+                    self.acked.lower(last_kept)?;
+
                     if from < until {
                         batch.delete_range_cf(log, keys::entry(*from), keys::entry(*until));
                     }
-                    last = last.map(|last: u64| last.min(from.saturating_sub(1)));
+                    last = last.map(|last: u64| last.min(last_kept));
                 }
                 WriteJob::Purge { from, upto } => {
                     batch.put_cf(meta, keys::PURGED, wire::log_id_to(upto).encode_to_vec());
@@ -288,13 +291,14 @@ impl WriterState {
         self.samples.lock().add(started.elapsed(), n_entries);
 
         if let Some(vote) = vote {
-            // written before the answer, so that this file has every vote that was given
             tracing::info!(
                 term = vote.leader_id.term,
                 node = vote.leader_id.node_id,
                 committed = vote.committed,
                 "voted"
             );
+
+            // Written before the answer, so that the mark has every vote that was given.
             self.acked.voted(marked(&vote))?;
         }
 

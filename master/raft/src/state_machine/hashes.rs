@@ -50,6 +50,7 @@ impl Hashes {
     /// Computes a hash in a thread that may take its time.
     pub(crate) fn compute(self: &Arc<Self>, index: u64, state: State) {
         self.under_way.fetch_add(1, Ordering::Relaxed);
+
         let hashes = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
             hashes.put(index, state.digest());

@@ -40,34 +40,34 @@ pub async fn reconcile(
     request: Request,
 ) -> std::result::Result<Tally, Report> {
     config.from = config.from.server_at(&request.source_address).unwrap_or(config.from);
-    let failed = |action: String, error: Error| {
-        Report::new(error.code(), Retry::Never, format!("cannot {action}: {}", Chain(&error)))
+    let rules = config.rules().map_err(|error| Report::of(&error, Retry::Never))?;
+
+    let verb = if request.mode == Mode::Compare { "compare" } else { "repair" };
+    let failed = |object: &str, error: Error| {
+        let message = format!("cannot {verb} {object}: {}", Chain(&error));
+        Report::new(error.code(), Retry::Never, message)
     };
 
-    let rules = config.rules().map_err(|error| Report::of(&error, Retry::Never))?;
-    let verb = if request.mode == Mode::Compare { "compare" } else { "repair" };
-    let connected = Box::pin(connect(&config, &request)).await;
-    let mut servers =
-        connected.map_err(|error| failed(format!("{verb} the former source"), error))?;
+    let mut servers = Box::pin(connect(&config, &request))
+        .await
+        .map_err(|error| failed("the former source", error))?;
+
     let mut tally = Tally::default();
     for pair in &request.tables {
-        let outcome =
-            Box::pin(reconcile_table(&rules, &request, pair, &mut servers, &mut tally)).await;
-        outcome.map_err(|error| {
-            failed(format!("{verb} {} in the former source", pair.source), error)
-        })?;
+        Box::pin(reconcile_table(&rules, &request, pair, &mut servers, &mut tally))
+            .await
+            .map_err(|error| failed(&format!("{} in the former source", pair.source), error))?;
     }
 
     info!(task = %config.id.task, action = verb, %tally, "former source compared with the target");
-
     Ok(tally)
 }
 
 async fn connect(config: &SubtaskConfig, request: &Request) -> Result<Servers> {
     let mut source = Connection::open(config, &config.from, "former source".to_owned()).await?;
     source.set_isolation(Isolation::Committed).await?;
-
     let target = Connection::open(config, &config.target, "target".to_owned()).await?;
+
     let writer = match request.mode {
         Mode::Compare => None,
         Mode::FirstPass(token) | Mode::FinalPass(token) => {
@@ -77,7 +77,8 @@ async fn connect(config: &SubtaskConfig, request: &Request) -> Result<Servers> {
         }
     };
 
-    Ok(Servers { source, target, writer, is_final: matches!(request.mode, Mode::FinalPass(_)) })
+    let is_final = matches!(request.mode, Mode::FinalPass(_));
+    Ok(Servers { source, target, writer, is_final })
 }
 
 /// The target's rows already include what its triggers have written.
@@ -85,16 +86,17 @@ async fn require_no_trigger(source: &mut Connection, tables: &[TablePair]) -> Re
     let mut with_triggers = BTreeSet::new();
     let add = |row: &[Option<&[u8]>]| {
         if let [Some(schema), Some(table)] = row {
-            with_triggers.insert(TableName::new(
-                String::from_utf8_lossy(schema),
-                String::from_utf8_lossy(table),
-            ));
+            let schema = String::from_utf8_lossy(schema);
+            let table = String::from_utf8_lossy(table);
+            with_triggers.insert(TableName::new(schema, table));
         }
     };
     source.query(TRIGGERS, add).await?;
 
-    let found = tables.iter().find(|pair| with_triggers.contains(&pair.source));
-    found.map_or(Ok(()), |pair| Err(Error::Trigger { table: pair.source.clone() }))
+    match tables.iter().find(|pair| with_triggers.contains(&pair.source)) {
+        Some(pair) => Err(Error::Trigger { table: pair.source.clone() }),
+        None => Ok(()),
+    }
 }
 
 async fn reconcile_table(

@@ -97,13 +97,21 @@ impl<'a> Walk<'a> {
     pub(super) fn new(table: &'a Table, servers: &'a mut Servers, tally: &'a mut Tally) -> Self {
         let n_batch_keys =
             if table.plan.has_unique_key { BATCH_KEYS } else { BATCH_KEYS_WITHOUT_INDEX };
-        let blocked = BTreeSet::new();
-        let eviction = Eviction::None;
-        Self { table, servers, tally, n_batch_keys, blocked, n_blocked_bytes: 0, eviction }
+
+        Self {
+            table,
+            servers,
+            tally,
+            n_batch_keys,
+            blocked: BTreeSet::new(),
+            n_blocked_bytes: 0,
+            eviction: Eviction::None,
+        }
     }
 
     pub(super) async fn run(mut self) -> Result<()> {
         Box::pin(self.walk()).await?;
+
         if self.eviction == Eviction::Done {
             // The first walk has counted these rows.
             let counted = *self.tally;
@@ -151,9 +159,9 @@ impl<'a> Walk<'a> {
             Server::Source => &mut self.servers.source,
             Server::Target => &mut self.servers.target,
         };
-        Ok(server
-            .bound(&self.table.plan.readers(driver)[0], &traversal.order, lower, CHUNK_ROWS)
-            .await?)
+        let reader = &self.table.plan.readers(driver)[0];
+
+        Ok(server.bound(reader, &traversal.order, lower, CHUNK_ROWS).await?)
     }
 
     async fn chunk(&mut self, traversal: &Traversal, chunk: &Chunk) -> Result<()> {
@@ -168,7 +176,8 @@ impl<'a> Walk<'a> {
 
         for buckets in source.rereads(&target) {
             let [source, target] = self.digests(traversal, chunk, Some(buckets)).await?;
-            Box::pin(self.settle(traversal, source.suspects(&target).unwrap_or_default())).await?;
+            let suspects = source.suspects(&target).unwrap_or_default();
+            Box::pin(self.settle(traversal, suspects)).await?;
         }
 
         Ok(())
@@ -195,11 +204,14 @@ impl<'a> Walk<'a> {
         // An earlier traversal has covered the keys of the former source.
         let wants_only_missing = traversal.looks_up && traversal.driver == Server::Target;
         let mut suspects = BTreeMap::from_iter(suspects);
-        suspects
-            .retain(|key, sides| !((wants_only_missing && sides[0]) || self.blocked.contains(key)));
+        suspects.retain(|key, [in_source, _]| {
+            let is_covered = wants_only_missing && *in_source;
+            !is_covered && !self.blocked.contains(key)
+        });
 
         let keys: Vec<Key> = suspects.keys().cloned().collect();
         let detail = if self.servers.writer.is_some() { Detail::Target } else { Detail::None };
+
         let mut n_done = 0;
         while n_done < keys.len() {
             let mut batch = self.read(&keys[n_done..], detail).await?;
@@ -209,10 +221,10 @@ impl<'a> Walk<'a> {
             let n_read = batch.len();
             batch.retain(|key, versions| {
                 let [in_source, in_target] = suspects[key];
-                !((in_source && versions.in_source.is_absent())
-                    || (in_target && versions.in_target.is_absent()))
+                let left_source = in_source && versions.in_source.is_absent();
+                let left_target = in_target && versions.in_target.is_absent();
+                !left_source && !left_target
             });
-
             if self.servers.is_final && batch.len() < n_read {
                 return Err(Error::Vanished);
             }
@@ -236,7 +248,6 @@ impl<'a> Walk<'a> {
         let (deletes, writes, written_keys) = self.statements(&batch)?;
         let writer = self.begin().await?;
         writer.execute(&deletes).await?;
-
         let duplicates = writer.execute(&writes).await?;
         writer.commit().await?;
 
@@ -249,8 +260,9 @@ impl<'a> Walk<'a> {
 
         let keys: Vec<Key> = batch.keys().cloned().collect();
         let mut stored: BTreeMap<Key, Found> = BTreeMap::new();
-        let add =
-            |row: &Row, _: &[Option<&[u8]>]| stored.entry(row.key().to_vec()).or_default().add(row);
+        let add = |row: &Row, _: &[Option<&[u8]>]| {
+            stored.entry(row.key().to_vec()).or_default().add(row);
+        };
         self.servers.source.look_up_with(self.table.in_source(), ("NULL", 1), &keys, add).await?;
 
         let is_equal = batch
@@ -279,8 +291,8 @@ impl<'a> Walk<'a> {
     /// The deletes, which free unique values and so come first; the other statements; and the key
     /// of each of those.
     fn statements(&self, batch: &Batch) -> Result<(Vec<Write>, Vec<Write>, Vec<Key>)> {
-        let mut deletes =
-            Vec::from_iter(self.delete_all(batch, |versions| versions.in_target.is_absent())?);
+        let delete_extra = self.delete_all(batch, |versions| versions.in_target.is_absent())?;
+        let mut deletes = Vec::from_iter(delete_extra);
         let mut writes = Vec::new();
         let mut keys = Vec::new();
 
@@ -336,24 +348,25 @@ impl<'a> Walk<'a> {
         let mut n_done = 0;
         while n_done < keys.len() {
             let batch = self.read(&keys[n_done..], Detail::TargetAndKept).await?;
-            let mut inserts = Vec::new();
             n_done += batch.len();
 
+            let mut inserts = Vec::new();
             for Versions { in_target, values, kept, .. } in batch.values() {
                 if !in_target.is_absent() {
                     inserts.push(self.table.insert(values, kept, in_target.n_rows())?);
                 }
             }
 
-            if !self.writer()?.execute(&inserts).await?.is_empty() {
+            let duplicates = self.writer()?.execute(&inserts).await?;
+            if !duplicates.is_empty() {
                 self.writer()?.roll_back().await?;
                 // While the target changes, rows that were read at different times may well
                 // conflict.
                 return if self.servers.is_final { Err(Error::Duplicate) } else { Ok(()) };
             }
         }
-
         self.writer()?.commit().await?;
+
         let mut n_verified = 0;
         while self.servers.is_final && n_verified < keys.len() {
             let batch = self.read(&keys[n_verified..], Detail::None).await?;
@@ -385,13 +398,14 @@ impl<'a> Walk<'a> {
     /// longer blocked.
     async fn begin_deleting_blocked(&mut self) -> Result<Vec<Key>> {
         let keys = Vec::from_iter(std::mem::take(&mut self.blocked));
-        let mut n_done = 0;
         self.n_blocked_bytes = 0;
         self.begin().await?;
 
+        let mut n_done = 0;
         while n_done < keys.len() {
             let batch = self.read(&keys[n_done..], Detail::None).await?;
             n_done += batch.len();
+
             let deletes = Vec::from_iter(self.delete_all(&batch, |_| true)?);
             self.writer()?.execute(&deletes).await?;
         }
@@ -419,7 +433,8 @@ impl<'a> Walk<'a> {
         let key_hash = in_source.key_hash();
 
         loop {
-            let keys = &keys[..in_source.batch_len(keys, self.n_batch_keys).min(self.n_batch_keys)];
+            let n_keys = in_source.batch_len(keys, self.n_batch_keys).min(self.n_batch_keys);
+            let keys = &keys[..n_keys];
             let mut batch: Batch =
                 keys.iter().map(|key| (key.clone(), Versions::default())).collect();
             let mut budget = Budget { n_bytes: 0, is_limited: keys.len() > 1 };
@@ -437,8 +452,8 @@ impl<'a> Walk<'a> {
 
                 versions.in_target.add(row);
             };
-
             self.servers.target.look_up_with(&table.plan.target, list, keys, add).await?;
+
             if let Some(list) = table.kept_list().filter(|_| detail == Detail::TargetAndKept) {
                 let add = |row: &Row, selected: &[Option<&[u8]>]| {
                     if let Some(versions) = batch.get_mut(row.key())
