@@ -54,17 +54,17 @@ pub(super) fn has_work(cutover: &Cutover) -> bool {
 pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record: &CutoverRecord) {
     let Cutover { task, id, options, .. } = &record.cutover;
     let progress = context.cutovers.waiting_for(task, *id);
-    let migration =
-        match run::migration(context, task, &record.subtasks, options.clone(), progress.clone()) {
-            Ok(migration) => migration,
-            Err(error) => {
-                progress.send_replace(format!(
-                    "a master that can read the task's files: {}",
-                    Chain(&error)
-                ));
-                return sleep(RETRY).await;
-            }
-        };
+
+    let resolved =
+        run::migration(context, task, &record.subtasks, options.clone(), progress.clone());
+    let migration = match resolved {
+        Ok(migration) => migration,
+        Err(error) => {
+            let waiting_for = format!("a master that can read the task's files: {}", Chain(&error));
+            progress.send_replace(waiting_for);
+            return sleep(RETRY).await;
+        }
+    };
 
     let run = Run { context, leading, id: *id, migration };
     tokio::select! {
@@ -84,16 +84,12 @@ pub(super) async fn on_command_failed(
     command: TrafficCommand,
     reason: String,
 ) -> std::result::Result<(), Error> {
-    let finding = Finding::new(
-        Severity::Fatal,
-        &DriverProblem::Command { command: command.as_str(), reason },
-    );
+    let problem = DriverProblem::Command { command: command.as_str(), reason };
+    let finding = Finding::new(Severity::Fatal, &problem);
 
     if command != TrafficCommand::Pause {
-        context
-            .cutovers
-            .waiting_for(&cutover.task, cutover.id)
-            .send_replace(format!("a retry, because {}", finding.text));
+        let progress = context.cutovers.waiting_for(&cutover.task, cutover.id);
+        progress.send_replace(format!("a retry, because {}", finding.text));
     } else if cutover.step == Some(Step::PauseTraffic) {
         run::propose(leading, cutover, Event::Found(vec![finding])).await?;
         run::propose(leading, cutover, Event::Undo(Cause::Failed(Step::PauseTraffic))).await?;
@@ -105,7 +101,8 @@ pub(super) async fn on_command_failed(
 async fn run_steps(run: &Run<'_>) {
     let mut memory = Memory::Empty;
     let mut outage_began = None;
-    while let Some(record) = run.record().filter(|it| has_work(&it.cutover)) {
+
+    while let Some(record) = run.record().filter(|record| has_work(&record.cutover)) {
         if record.cutover.step.is_some_and(Step::is_timed) {
             outage_began.get_or_insert_with(Instant::now);
         }
@@ -113,6 +110,7 @@ async fn run_steps(run: &Run<'_>) {
         let next = decide(run, &record.cutover, outage_began);
         let decision_changes =
             until(run, |cutover| !has_work(cutover) || decide(run, cutover, outage_began) != next);
+
         let proposed = match next.clone() {
             Next::Wait | Next::End => {
                 if record.cutover.step == Some(Step::PauseTraffic) {
@@ -140,18 +138,21 @@ async fn run_steps(run: &Run<'_>) {
         if let Err(failure) = proposed {
             warn!(task = %run.migration.task, error = %failure, "the cutover cannot advance yet");
             run.migration.say(format!("a retry, because: {failure}"));
-            let _unchanged =
-                timeout(RETRY, until(run, |cutover| cutover.step != record.cutover.step)).await;
+
+            let step_changes = until(run, |cutover| cutover.step != record.cutover.step);
+            let _unchanged = timeout(RETRY, step_changes).await;
         }
     }
 }
 
 fn decide(run: &Run<'_>, cutover: &Cutover, outage_began: Option<Instant>) -> Next {
+    let elapsed_ms =
+        |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+
     cutover.next(View {
         term: run.leading.token.term,
         now: clock::wall(),
-        downtime_ms: outage_began
-            .map_or(0, |it| u64::try_from(it.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        downtime_ms: outage_began.map_or(0, elapsed_ms),
         is_client_gone: run.context.cutovers.is_client_gone(&cutover.task, cutover.id),
     })
 }
@@ -164,7 +165,8 @@ async fn execute(
     memory: &mut Memory,
 ) -> Result<Event> {
     let cutover = &record.cutover;
-    let point = record.cutover.commit_point.clone().unwrap_or_default();
+    let point = cutover.commit_point.clone().unwrap_or_default();
+
     match (step, std::mem::take(memory)) {
         (Step::Check, _) => {
             let (checked, event) = Box::pin(handover::check(run)).await?;
@@ -176,9 +178,8 @@ async fn execute(
             *memory = Memory::Checked(checked);
         }
         (Step::Prepare, Memory::Checked(checked)) => {
-            *memory = Memory::Prepared(Box::new(
-                Box::pin(handover::prepare(run, record, *checked)).await?,
-            ));
+            let prepared = Box::pin(handover::prepare(run, record, *checked)).await?;
+            *memory = Memory::Prepared(Box::new(prepared));
         }
         (Step::Hold, Memory::Prepared(mut prepared)) => {
             let event = Box::pin(prepared.hold(run)).await?;
@@ -236,16 +237,20 @@ async fn execute(
 /// Before the commit point, a result that cannot be recorded is a failure, too.
 async fn conclude(run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<()> {
     let task = &run.migration.task;
-    match async { run.propose(outcome?).await }.await {
+    let is_current_step = || run.record().is_some_and(|record| record.cutover.step == Some(step));
+
+    let recorded = match outcome {
+        Ok(event) => run.propose(event).await,
+        Err(failure) => Err(failure),
+    };
+
+    match recorded {
         Ok(()) => {
             info!(%task, step = step.as_str(), "cutover step completed");
             run.migration.say("");
             Ok(())
         }
-        Err(failure)
-            if step.precedes_commit()
-                && run.record().is_some_and(|it| it.cutover.step == Some(step)) =>
-        {
+        Err(failure) if step.precedes_commit() && is_current_step() => {
             warn!(%task, step = step.as_str(), error = %failure, "cutover step failed");
             run.propose(Event::Found(failure.0)).await?;
             run.propose(Event::Undo(Cause::Failed(step))).await
@@ -270,14 +275,15 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
             // A command cannot be fenced, so the leadership is at least confirmed just before it.
             run.confirm_leadership().await.ok()?;
 
+            let first_subtask = record.subtasks.first();
             let endpoints = Endpoints {
                 task: record.subject().to_string(),
-                source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),
+                source: first_subtask.map(|files| files.address.clone()).unwrap_or_default(),
                 target: record.target_address.clone(),
             };
-
             let endpoints =
                 if record.cutover.is_discarded() { endpoints.swapped() } else { endpoints };
+
             let outcome = match run.context.traffic.get(&endpoints.task) {
                 Some(commands) => {
                     tokio::select! {
@@ -304,8 +310,8 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
         };
 
         if done.await.is_none() {
-            let _unchanged =
-                timeout(RETRY, until(run, |cutover| due(cutover) != Some(command))).await;
+            let command_changes = until(run, |cutover| due(cutover) != Some(command));
+            let _unchanged = timeout(RETRY, command_changes).await;
         }
     }
 
@@ -314,11 +320,12 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
 
 /// Lifts validation's budget until the commit point or the undo. A comparison uses no validator.
 async fn keep_urgent(run: &Run<'_>) -> Infallible {
+    let is_over =
+        |cutover: &Cutover| cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit);
+
     tokio::select! {
         biased;
-        () = until(run, |cutover| {
-            cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit)
-        }) => std::future::pending().await,
+        () = until(run, is_over) => std::future::pending().await,
         never = proof::keep_urgent(&run.migration) => never,
     }
 }

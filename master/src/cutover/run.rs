@@ -58,10 +58,10 @@ pub(super) fn files_of(
     state: &State,
     task: &TaskName,
 ) -> std::result::Result<Vec<SubtaskFiles>, Error> {
-    let files = state
+    let subtasks = state
         .subtasks_of_task(task)
         .filter_map(|subtask| Some((subtask, state.source(&subtask.id.source)?)));
-    let files = files.map(|(subtask, source)| {
+    let files = subtasks.map(|(subtask, source)| {
         let from = config_of(context, state, &subtask.id)?.from;
         Ok(SubtaskFiles {
             source: source.id.clone(),
@@ -98,6 +98,7 @@ pub(super) fn migration(
 
     let mut migration = Migration::new(subtasks, options, progress)?
         .ok_or(Rejection::TaskUnknown { task: task.clone() })?;
+
     let state = context.leading.borrow().as_ref().map(|leading| leading.cluster.local());
     if let Some(state) = state {
         let opposite = TaskName::parse(reverse_name(task.as_str())).ok();
@@ -118,22 +119,24 @@ pub(super) fn migration(
 /// The accounts that the write blocks of all cutovers in force keep locked on the server at
 /// `address`.
 pub(super) fn locked_accounts(state: &State, address: &str) -> Vec<Account> {
+    let in_force =
+        state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some());
+
     let mut accounts = Vec::new();
-    for record in
-        state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some())
-    {
+    for record in in_force {
         let is_there = |source: &SourceId| {
             record.subtasks.iter().any(|files| files.source == *source && files.address == address)
         };
         let blocks = record.cutover.plan.blocks.iter().filter(|block| is_there(&block.source));
-        accounts.extend(blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| {
+
+        for restriction in blocks.flat_map(|block| &block.restrictions) {
             match restriction {
-                Restriction::LockedAccount(account) => Some(account.clone()),
+                Restriction::LockedAccount(account) => accounts.push(account.clone()),
                 Restriction::ReadOnly
                 | Restriction::SuperReadOnly
-                | Restriction::DisabledEvent { .. } => None,
+                | Restriction::DisabledEvent { .. } => {}
             }
-        }));
+        }
     }
 
     accounts
@@ -145,6 +148,7 @@ pub(super) fn is_task_restarted(state: &State, record: &CutoverRecord) -> bool {
     // An undo may start the task itself. After a commit point DM starts only reverse tasks, and the
     // record still changes.
     let since = if record.cutover.is_committed() { record.cutover.id } else { record.revision };
+
     let mut subtasks = state.subtasks_of_task(record.subject()).peekable();
     subtasks.peek().is_some()
         && subtasks
@@ -154,12 +158,8 @@ pub(super) fn is_task_restarted(state: &State, record: &CutoverRecord) -> bool {
 impl Run<'_> {
     /// `None` once an operator has deleted or replaced it.
     pub(super) fn record(&self) -> Option<Arc<CutoverRecord>> {
-        self.leading
-            .cluster
-            .local()
-            .cutover(&self.migration.task)
-            .filter(|it| it.cutover.id == self.id)
-            .cloned()
+        let state = self.leading.cluster.local();
+        state.cutover(&self.migration.task).filter(|record| record.cutover.id == self.id).cloned()
     }
 
     pub(super) async fn propose(&self, event: Event) -> Result<()> {
@@ -178,9 +178,11 @@ impl Run<'_> {
     /// again, on either side.
     pub(super) async fn report_missed_events(&self, cutover: &Cutover) -> Result<()> {
         let Some(blocked_at) = cutover.entered_at(Step::Block) else { return Ok(()) };
+
         self.migration.say("the schedules of the source's events");
         let findings =
             Box::pin(checklist::missed_events(&self.migration, cutover, blocked_at)).await;
+
         if findings.is_empty() { Ok(()) } else { self.propose(Event::Found(findings)).await }
     }
 
@@ -191,12 +193,9 @@ impl Run<'_> {
             let end = (offset + PART_BYTES..text.len())
                 .find(|end| text.is_char_boundary(*end))
                 .unwrap_or(text.len());
-            self.propose(Event::File {
-                name: name.to_owned(),
-                offset,
-                text: Secret(text[offset..end].to_owned()),
-            })
-            .await?;
+            let part = Secret(text[offset..end].to_owned());
+
+            self.propose(Event::File { name: name.to_owned(), offset, text: part }).await?;
             offset = end;
         }
 
@@ -206,10 +205,11 @@ impl Run<'_> {
     /// Those subtasks of the task on `sources` that still exist.
     pub(super) fn subtasks(&self, sources: &[SourceId]) -> Vec<SubtaskId> {
         let state = self.leading.cluster.local();
-        let ids = sources
+        sources
             .iter()
-            .map(|source| SubtaskId::new(self.migration.task.clone(), source.clone()));
-        ids.filter(|id| state.subtask(id).is_some()).collect()
+            .map(|source| SubtaskId::new(self.migration.task.clone(), source.clone()))
+            .filter(|id| state.subtask(id).is_some())
+            .collect()
     }
 
     /// Sets the mark in the target that forbids repairs and restarts, also to other clusters.
@@ -217,6 +217,7 @@ impl Run<'_> {
         let marks = self.migration.sources.iter().map(|source| async move {
             let mut config = source.config.clone();
             config.target = config.target.without_function_check();
+
             Box::pin(ValidationStore::connect(&config))
                 .await?
                 .set(Setting::CutOver(is_cut_over))
@@ -236,17 +237,16 @@ impl Run<'_> {
                 ..Default::default()
             };
             let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
-            succeeded("stop the task", stopped.map(|it| it.sources))?;
+            succeeded("stop the task", stopped.map(|response| response.sources))?;
         }
 
         let state = self.leading.cluster.local();
-        let unused = state.sources().find(|it| {
-            it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none()
+        let unused = state.sources().find(|record| {
+            record.id.as_str() == source && state.subtasks_of_source(&record.id).next().is_none()
         });
         if let Some(source) = unused {
-            self.leading
-                .propose(Command::DeleteSource(DeleteSource { source: source.id.clone() }))
-                .await?;
+            let delete = DeleteSource { source: source.id.clone() };
+            self.leading.propose(Command::DeleteSource(delete)).await?;
         }
 
         Ok(())
@@ -258,10 +258,9 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let config = vec![file.to_owned()];
         let request = pb::OperateSourceRequest {
             op: pb::SourceOp::StartSource.into(),
-            config,
+            config: vec![file.to_owned()],
             ..Default::default()
         };
         let created = Box::pin(api::source::operate(self.context, self.leading, request)).await;
@@ -273,7 +272,7 @@ impl Run<'_> {
     pub(super) async fn start_task(&self, request: pb::StartTaskRequest) -> Result<()> {
         let started =
             Box::pin(api::task::start_task::start(self.context, self.leading, request)).await;
-        succeeded("start the task", started.map(|it| it.subtasks.sources))
+        succeeded("start the task", started.map(|response| response.subtasks.sources))
     }
 }
 
@@ -284,9 +283,7 @@ pub(super) fn succeeded(
 ) -> Result<()> {
     let outcome = outcome.and_then(api::task::lifecycle::require_success);
     outcome.map_err(|error| {
-        Failure::from(DriverProblem::Task {
-            action,
-            reason: dm_model::error::Chain(&error).to_string(),
-        })
+        let reason = dm_model::error::Chain(&error).to_string();
+        Failure::from(DriverProblem::Task { action, reason })
     })
 }

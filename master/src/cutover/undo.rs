@@ -26,13 +26,17 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
     if record.cutover.has_repair_begun {
         // The repair may have ended before it let DM write.
         let restrictions = record.cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);
-        let obstacles: Vec<_> =
-            restrictions.filter(|it| **it == Restriction::SuperReadOnly).cloned().collect();
+        let obstacles: Vec<_> = restrictions
+            .filter(|restriction| **restriction == Restriction::SuperReadOnly)
+            .cloned()
+            .collect();
+
         Box::pin(write_block::lift(&mut source, &obstacles)).await?;
         repair::revoke(&run.migration, &mut source).await?;
     }
 
-    for trigger in record.cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
+    let programs = &record.cutover.programs;
+    for trigger in programs.iter().filter(|program| program.role == Role::SourceTrigger) {
         session::create_or_report(run, &mut source, trigger).await?;
     }
 
@@ -43,12 +47,12 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
 pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
     let lifts = run.migration.sources.iter().enumerate().map(|(source_idx, source)| async move {
         let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-        let Some(block) = block.filter(|it| !it.restrictions.is_empty()) else { return Ok(()) };
-        Box::pin(write_block::lift(
-            &mut session::source(run, source_idx).await?,
-            &block.restrictions,
-        ))
-        .await
+        let Some(block) = block.filter(|block| !block.restrictions.is_empty()) else {
+            return Ok(());
+        };
+
+        let mut session = session::source(run, source_idx).await?;
+        Box::pin(write_block::lift(&mut session, &block.restrictions)).await
     });
     join_all(lifts).await.into_iter().collect::<Result<()>>()?;
 
@@ -68,25 +72,25 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
 pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     let cutover = &record.cutover;
     let mut target = session::target(run).await?;
-    for program in cutover.programs.iter().rev().filter(|it| cutover.may_have_created(it.role)) {
-        session::remove(run, &mut target, program).await?;
+
+    for program in cutover.programs.iter().rev() {
+        if cutover.may_have_created(program.role) {
+            session::remove(run, &mut target, program).await?;
+        }
     }
 
     if cutover.commit_point.is_some() {
         Box::pin(write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
         run.mark_cut_over(false).await?;
+
         // The application may have written to the target.
         proof::request_pass(&run.migration).await?;
         restart(run, record).await?;
     }
 
     if cutover.has_entered(Step::HandOver) {
-        api::task::set_stage(
-            run.leading,
-            &run.subtasks(&cutover.plan.running),
-            DesiredStage::Running,
-        )
-        .await?;
+        let subtasks = run.subtasks(&cutover.plan.running);
+        api::task::set_stage(run.leading, &subtasks, DesiredStage::Running).await?;
     }
 
     if cutover.commit_point.is_none() {
@@ -102,6 +106,7 @@ async fn restart(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     for files in &record.subtasks {
         if run.subtasks(std::slice::from_ref(&files.source)).is_empty() {
             run.create_source(&files.source, files.source_file.as_str()).await?;
+
             let task = files.task_file.as_str().to_owned();
             let sources = vec![files.source.to_string()];
             run.start_task(pb::StartTaskRequest { task, sources, ..Default::default() }).await?;

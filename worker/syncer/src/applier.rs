@@ -209,6 +209,7 @@ impl ApplierTask {
         }
 
         self.answer(ApplierAnswer::Opened).await;
+
         let mut ping = interval(Applier::PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -236,9 +237,8 @@ impl ApplierTask {
                     ping.reset();
                 }
                 _ = ping.tick(), if worked_at.is_some() => {
-                    if self.applier.number() > 0
-                        && worked_at.is_some_and(|at| at.elapsed() >= IDLE_LIMIT)
-                    {
+                    let is_idle = |since: Instant| since.elapsed() >= IDLE_LIMIT;
+                    if self.applier.number() > 0 && worked_at.is_some_and(is_idle) {
                         self.applier.disconnect().await;
                         worked_at = None;
                         continue;
@@ -259,9 +259,10 @@ impl ApplierTask {
 
     async fn answer(&mut self, answer: ApplierAnswer) {
         let spent = std::mem::take(&mut self.spent);
-        // the driver may have ended; then nobody needs the answer
-        let _ =
-            self.answers.send(FromApplier { applier: self.applier.number(), answer, spent }).await;
+        let message = FromApplier { applier: self.applier.number(), answer, spent };
+
+        // The driver may have ended; then nobody needs the answer.
+        let _ = self.answers.send(message).await;
     }
 
     async fn open(&mut self) -> Result<(), ApplierEnd> {
@@ -311,7 +312,7 @@ impl ApplierTask {
                 );
                 Box::pin(row_by_row::write(self, &batch)).await?;
             }
-            done => done.map_err(|not| not.into_end_of(&batch, &self.shared))?,
+            done => done.map_err(|failure| failure.into_end_of(&batch, &self.shared))?,
         }
 
         Ok(ApplierAnswer::Committed(batch.id))
@@ -320,19 +321,18 @@ impl ApplierTask {
     /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target
     /// did not have as expected.
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
-        let mut statements: Vec<SqlWrite> =
-            table_defs::put(&self.shared.target, &batch.table_defs, &[]);
+        let target = &self.shared.target;
+        let mut statements: Vec<SqlWrite> = table_defs::put(target, &batch.table_defs, &[]);
 
         // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So
         // these are saved in the target: `xa` for transactions that are still prepared, `archived`
         // for committed ones.
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
-        let target = &self.shared.target;
-        statements.extend(
-            batch.archived.iter().flat_map(|it| {
-                prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)
-            }),
-        );
+        for archived in &batch.archived {
+            let xid = archived.xid.as_str();
+            statements.extend(prepared_xa::archive(target, archived.number, xid, &archived.events));
+        }
+
         statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
         let n_before = statements.len();
 
@@ -347,9 +347,11 @@ impl ApplierTask {
 
         let affected =
             self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
-        let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
-        let tables =
-            batch.runs.iter().flat_map(|run| &run.changes).map(|it| it.mapping().source().clone());
+
+        let found = affected.get(n_before..).unwrap_or_default();
+        let n_rows = divergence::n_rows(&expected, found);
+        let changes = batch.runs.iter().flat_map(|run| &run.changes);
+        let tables = changes.map(|change| change.mapping().source().clone());
         self.spent.diverged = (n_rows > 0).then(|| Diverged {
             n_rows,
             tables: tables.collect(),
@@ -377,7 +379,8 @@ impl ApplierTask {
         progress: Progress,
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierEnd> {
-        self.try_to_commit(batch, progress, statements).await.map_err(|not| not.into_end(batch))
+        let committed = self.try_to_commit(batch, progress, statements).await;
+        committed.map_err(|failure| failure.into_end(batch))
     }
 
     /// Tries one transaction until it is committed or certainly cannot be. Returns how many rows
@@ -389,6 +392,7 @@ impl ApplierTask {
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, NotCommitted> {
         let update = self.update(batch, progress)?;
+
         let mut retry = TransactionRetries::new(batch);
         loop {
             let outcome = self.applier.execute(&update, statements).await;
@@ -407,8 +411,8 @@ impl ApplierTask {
                     return Ok(affected);
                 }
                 outcome @ ApplierOutcome::Data { statement, .. } => {
-                    let sql =
-                        statements.get(statement).map(|it| it.sql.clone()).unwrap_or_default();
+                    let refused = statements.get(statement);
+                    let sql = refused.map(|write| write.sql.clone()).unwrap_or_default();
                     return Err(NotCommitted::Refused { outcome, sql });
                 }
                 outcome => retry.after(outcome).await?,
@@ -435,6 +439,7 @@ impl ApplierTask {
         let piece = piece(command, &self.shared.source_zone);
         let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
         let update = self.update(None, command.done.clone())?;
+
         let shared = Arc::clone(&self.shared);
         let number = self.applier.number();
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
@@ -449,11 +454,8 @@ impl ApplierTask {
         shared.ddl_log.translated(command.transaction, &command.warnings);
 
         let found = shared.intents.get(&(command.transaction, command.piece));
-        let continuation = Continuation::of(
-            found,
-            &command.sql,
-            command.n_pieces.saturating_sub(command.piece + 1),
-        );
+        let n_later_pieces = command.n_pieces.saturating_sub(command.piece + 1);
+        let continuation = Continuation::of(found, &command.sql, n_later_pieces);
         if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
@@ -538,12 +540,15 @@ impl ApplierTask {
         update: &FenceUpdate,
     ) -> Result<(), ApplierEnd> {
         let shared = Arc::clone(&self.shared);
-        let later = shared
-            .intents
-            .range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
-        for (_, sent) in later.filter(|(_, it)| it.state == IntentState::Sent) {
+        let later = (piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX);
+
+        for (_, intent) in shared.intents.range(later) {
+            if intent.state != IntentState::Sent {
+                continue;
+            }
+
             let mut retry = TransactionRetries::new(None);
-            while let Err(outcome) = self.applier.give_up_ddl(sent, update).await {
+            while let Err(outcome) = self.applier.give_up_ddl(intent, update).await {
                 retry.after(outcome).await?;
             }
         }
@@ -572,6 +577,7 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
+
         self.give_up_later_pieces(&piece, &update).await?;
         self.pass_over(&piece, found, &update, &also).await?;
 
@@ -580,13 +586,10 @@ impl ApplierTask {
             shared.ddl_log.finish(skip.transaction);
         }
 
-        let transaction = skip.transaction;
-        let outcome = DdlOutcome::Committed;
-
         Ok(ApplierAnswer::DdlDone {
-            transaction,
+            transaction: skip.transaction,
             piece: skip.piece,
-            outcome,
+            outcome: DdlOutcome::Committed,
             is_name_in_use: false,
         })
     }
@@ -640,6 +643,7 @@ impl NotCommitted {
         };
 
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
+
         let mut report = report_of(outcome);
         let table = change.source().clone();
         if *number == DUPLICATE_KEY {
@@ -705,11 +709,11 @@ impl TransactionRetries {
             return Err(ApplierEnd::TakeOverAgain(report));
         }
 
-        let passes = matches!(
+        let is_transient = matches!(
             &outcome,
             ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff
         );
-        if !passes || self.n_tries >= TRIES {
+        if !is_transient || self.n_tries >= TRIES {
             return Err(ApplierEnd::Failed { batch: self.batch, report });
         }
 
@@ -783,15 +787,13 @@ pub(super) fn settings(
     let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
     variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
     variables.push(("auto_increment_offset".to_owned(), offset.to_string()));
-    variables.extend(
-        session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())),
-    );
+    if let Some(locale) = session.lc_time_names {
+        variables.push(("lc_time_names".to_owned(), locale.to_string()));
+    }
 
     if session.timestamp_secs > 0 {
-        variables.push((
-            "timestamp".to_owned(),
-            format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros),
-        ));
+        let timestamp = format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros);
+        variables.push(("timestamp".to_owned(), timestamp));
     }
 
     DdlSettings {
@@ -816,7 +818,8 @@ fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -
         ZoneUse::Nothing => Vec::new(),
         ZoneUse::Now => {
             let now = i64::from(session.timestamp_secs);
-            names.first().and_then(|name| offset_at(name, now)).map_or(names, |offset| vec![offset])
+            let offset = names.first().and_then(|name| offset_at(name, now));
+            offset.map_or(names, |offset| vec![offset])
         }
         ZoneUse::AnyTimestamp => names,
     }

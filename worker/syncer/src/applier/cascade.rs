@@ -53,6 +53,7 @@ impl Script for Cascade {
             self.walk.found(&step, &rows);
             return Some(step.write_sql());
         }
+
         if self.checking.is_none()
             && let Some(check) = self.checking.insert(self.walk.take_step()?).check_sql()
         {

@@ -58,6 +58,7 @@ impl DivergenceLog {
         if self.reported_at.is_some_and(|at| now.duration_since(at) < PERIOD) {
             return None;
         }
+
         self.reported_at = Some(now);
         Some(std::mem::take(&mut self.n_unreported))
     }

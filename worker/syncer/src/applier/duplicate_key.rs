@@ -41,6 +41,6 @@ pub(super) fn of_row(mapping: &Mapping, general: &str, shared: &Shared) -> Strin
         None => general,
     };
 
-    mapping.with_collation_hint(advice)
-        + if ownership.config.mode.has_load() { "" } else { EARLY_START }
+    let start_hint = if ownership.config.mode.has_load() { "" } else { EARLY_START };
+    mapping.with_collation_hint(advice) + start_hint
 }

@@ -19,21 +19,19 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
 
     loop {
         let Err(refused) = task.write(batch, written.clone()).await else { return Ok(()) };
+
         let (at, mut blockers) =
             blockers(&task.shared, batch, &written, &refused).await.unwrap_or_default();
-        blockers.retain(|it| !tried.contains(&it.id));
+        blockers.retain(|blocker| !tried.contains(&blocker.id));
 
         let (open, requested): (Vec<_>, Vec<_>) =
-            blockers.into_iter().partition(|it| it.removal.is_empty());
+            blockers.into_iter().partition(|blocker| blocker.removal.is_empty());
         if requested.is_empty() {
-            return Err(with_command(
-                refused.into_end_of(batch, &task.shared),
-                &open,
-                &task.shared,
-            ));
+            let end = refused.into_end_of(batch, &task.shared);
+            return Err(with_command(end, &open, &task.shared));
         }
 
-        tried.extend(requested.iter().map(|it| it.id));
+        tried.extend(requested.iter().map(|blocker| blocker.id));
 
         // With `n_rows: 0`, a statement runs without foreign key checks, so the row's children
         // stay.
@@ -43,7 +41,8 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
             affected: Affected::ANY,
             walk: None,
         };
-        written.splice(at..at, requested.into_iter().flat_map(|it| it.removal).map(dml));
+        let removals = requested.into_iter().flat_map(|blocker| blocker.removal);
+        written.splice(at..at, removals.map(dml));
     }
 }
 
@@ -61,15 +60,16 @@ async fn blockers(
         return None;
     };
 
-    let at = written.iter().position(|it| it.sql == *sql)?;
+    let at = written.iter().position(|statement| statement.sql == *sql)?;
     let change = batch.change_of(sql)?;
     let subtask = validation::subtask(&*shared.ownership.upgrade()?, Replication::Running);
+
     Some((at, Blocker::find(subtask, change).await))
 }
 
 /// Puts the command that repairs `blockers` at the start of the workaround.
 fn with_command(mut end: ApplierEnd, blockers: &[Blocker], shared: &Shared) -> ApplierEnd {
-    let ids: BTreeSet<String> = blockers.iter().map(|it| it.id.to_string()).collect();
+    let ids: BTreeSet<String> = blockers.iter().map(|blocker| blocker.id.to_string()).collect();
     if let ApplierEnd::Refused { report, .. } = &mut end
         && !ids.is_empty()
     {

@@ -21,7 +21,7 @@ pub(super) async fn decide(
     source: &Connector,
     idle: &mut Option<Conn>,
 ) -> Result<(), Report> {
-    let mut answers = None::<Vec<u8>>;
+    let mut answers: Option<Vec<u8>> = None;
     for sql in undecided::queries(batch.changes()) {
         let was_open = idle.is_some();
         let mut answer = ask(&sql, source, idle).await;
@@ -38,12 +38,10 @@ pub(super) async fn decide(
         answers.get_or_insert_default().extend(answer);
     }
 
-    answers.map_or(Some(()), |answers| batch.decide(answers)).ok_or_else(|| {
-        Report::new(
-            BUG,
-            Retry::Backoff,
-            "the source cannot compare a row's key with the copied ranges",
-        )
+    let Some(answers) = answers else { return Ok(()) };
+    batch.decide(answers).ok_or_else(|| {
+        let message = "the source cannot compare a row's key with the copied ranges";
+        Report::new(BUG, Retry::Backoff, message)
     })
 }
 
@@ -52,6 +50,7 @@ async fn ask(sql: &[u8], source: &Connector, idle: &mut Option<Conn>) -> Result<
         Some(conn) => conn,
         None => Box::pin(source.connect()).await?,
     };
+
     let row = tokio::time::timeout(TIMEOUT, conn.query_first::<Row, _>(sql)).await;
     let row = row.unwrap_or_else(|elapsed| Err(std::io::Error::from(elapsed).into()));
     let row = row.map_err(Error::query("compare keys with the copied ranges"))?;

@@ -128,23 +128,20 @@ impl Applier {
             }
         }
 
-        let half =
-            usize::try_from(takeover.facts.max_allowed_packet / 2).unwrap_or(Self::PACKET_BYTES);
+        let facts = &takeover.facts;
+        let half = usize::try_from(facts.max_allowed_packet / 2).unwrap_or(Self::PACKET_BYTES);
+        let limit = if facts.is_tidb { Self::TIDB_PACKET_BYTES } else { Self::PACKET_BYTES };
 
         Self {
             target,
             stream,
             applier,
-            server: takeover.facts.run(),
+            server: facts.run(),
             connected: None,
             n_opened: 0,
             stale: Vec::new(),
             ahead: 0,
-            max_packet_bytes: half.min(if takeover.facts.is_tidb {
-                Self::TIDB_PACKET_BYTES
-            } else {
-                Self::PACKET_BYTES
-            }),
+            max_packet_bytes: half.min(limit),
             answer_timeout: Self::ANSWER_TIMEOUT,
             waiting: super::DdlWaiting::default(),
             spent: Vec::new(),
@@ -186,22 +183,16 @@ impl Applier {
 
         let which = Which::One(self.stream, self.applier);
         let read = match &mut self.connected {
-            Some(connected) => {
-                row::read(
-                    &mut connected.conn,
-                    &self.target,
-                    which,
-                    Lock::Without,
-                    RowColumns::Ignored,
-                )
-                .await
+            Some(ApplierConnection { conn, .. }) => {
+                row::read(conn, &self.target, which, Lock::Without, RowColumns::Ignored).await
             }
             None => Err(row::ReadError::Server(closed())),
         };
 
-        if read
-            .is_ok_and(|found| found.rows.first().is_some_and(|row| row.row_version >= row_version))
-        {
+        let has_commit = read.is_ok_and(|found| {
+            found.rows.first().is_some_and(|row| row.row_version >= row_version)
+        });
+        if has_commit {
             return Ok(());
         }
 
@@ -262,9 +253,11 @@ impl Applier {
         statements: &[SqlWrite],
     ) -> Result<(), ApplierOutcome> {
         self.open().await?;
+
         let attempt = self.attempt_at(update.row_version + self.ahead, checksum(statements));
         let guard =
             row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
+
         self.send_in_modes(&attempt, &guard, statements).await?;
         self.roll_back().await;
 
@@ -272,9 +265,13 @@ impl Applier {
     }
 
     fn attempt_at(&self, row_version: u64, batch_crc: u32) -> Attempt {
-        let cluster_id = self.target.cluster_id.clone();
-        let epoch = self.target.epoch;
-        Attempt { applier: self.applier, cluster_id, epoch, row_version, batch_crc }
+        Attempt {
+            applier: self.applier,
+            cluster_id: self.target.cluster_id.clone(),
+            epoch: self.target.epoch,
+            row_version,
+            batch_crc,
+        }
     }
 
     /// How long the parts of the last transaction took, in their order. A second call returns
@@ -396,6 +393,7 @@ impl Applier {
                 if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
                     return outcome;
                 }
+
                 self.target.known();
                 fail_point::pass("acked");
                 ApplierOutcome::Committed { affected, batch_crc, resolved: false }
@@ -436,10 +434,8 @@ impl Applier {
     ) -> Result<Vec<u64>, ApplierOutcome> {
         let settings =
             || sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
-        let takes_hints = self
-            .connected
-            .as_ref()
-            .is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
+        let facts = self.connected.as_ref().map(|connected| &connected.facts);
+        let takes_hints = facts.is_none_or(|facts| !facts.is_tidb && facts.is_at_least(8, 0));
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
@@ -482,11 +478,11 @@ impl Applier {
         guard: &str,
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
-        let lead: [&[u8]; 2] = [b"BEGIN", guard.as_bytes()];
         if let Some(outcome) = self.too_large(statements) {
             return Err(outcome);
         }
 
+        let lead: [&[u8]; 2] = [b"BEGIN", guard.as_bytes()];
         let mut affected = Vec::with_capacity(statements.len() + 2);
         for request in requests(&lead, statements, self.max_packet_bytes) {
             let since = Instant::now();
@@ -523,15 +519,13 @@ impl Applier {
     /// read.
     fn too_large(&self, statements: &[SqlWrite]) -> Option<ApplierOutcome> {
         let limit = self.connected.as_ref()?.facts.max_allowed_packet;
-        let (at, n_bytes) = statements
-            .iter()
-            .map(|statement| statement.sql.len())
-            .enumerate()
-            .max_by_key(|(_, n)| *n)?;
+        let sizes = statements.iter().map(|statement| statement.sql.len());
+        let (at, n_bytes) = sizes.enumerate().max_by_key(|(_, size)| *size)?;
         let error = Error::TooLarge { n_bytes, limit };
 
-        // one byte is the command
-        (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data {
+        // The command takes one byte of the packet.
+        let is_too_large = n_bytes as u64 + 1 > limit;
+        is_too_large.then_some(ApplierOutcome::Data {
             number: error::TOO_LARGE,
             statement: at,
             error,
@@ -611,25 +605,23 @@ impl Applier {
         attempt: &Attempt,
         affected: u64,
     ) -> ApplierOutcome {
+        let which = Which::One(self.stream, self.applier);
         let read = match &mut self.connected {
-            Some(connected) => {
-                row::owners(
-                    &mut connected.conn,
-                    &self.target,
-                    Which::One(self.stream, self.applier),
-                )
-                .await
-            }
+            Some(connected) => row::owners(&mut connected.conn, &self.target, which).await,
             None => Err(row::ReadError::Server(closed())),
         };
-
         self.roll_back().await;
+
         match read {
-            Ok(rows) => ApplierOutcome::of_fence(classify_update(attempt, affected, rows.first()))
-                .unwrap_or_else(|| ApplierOutcome::RowVersionMismatch {
-                    expected: attempt.row_version,
-                    found: attempt.row_version,
-                }),
+            Ok(rows) => {
+                let verdict = classify_update(attempt, affected, rows.first());
+                ApplierOutcome::of_fence(verdict).unwrap_or_else(|| {
+                    ApplierOutcome::RowVersionMismatch {
+                        expected: attempt.row_version,
+                        found: attempt.row_version,
+                    }
+                })
+            }
             Err(error) => {
                 self.abandon();
                 ApplierOutcome::NotCommitted { error: error.into() }
@@ -654,10 +646,8 @@ impl Applier {
         let kind = number.map(error_number::kind);
         match (number, kind, statement) {
             (Some(number), Some(error_number::FailureKind::Statement), Some(at)) => {
-                let sql = statements
-                    .get(at)
-                    .map(|statement| statement.sql.as_slice())
-                    .unwrap_or_default();
+                let refused = statements.get(at);
+                let sql = refused.map(|write| write.sql.as_slice()).unwrap_or_default();
                 ApplierOutcome::Data { number, statement: at, error: Error::write(sql)(source) }
             }
             // The meta table itself is gone.
@@ -691,8 +681,8 @@ fn requests<'a>(
             None => plain.push(&statement.sql),
         }
     }
-
     runs.push((plain, None));
+
     Box::new(runs.into_iter().flat_map(move |(plain, script)| {
         packet::pack(plain, max_bytes).map(|(packet, _)| RoundTrip::Packet(packet)).chain(script)
     }))
@@ -704,6 +694,7 @@ fn refusal_at_commit(error: &Error) -> Option<ApplierOutcome> {
     let Error::Query { doing, source: mysql_async::Error::Server(said) } = error else {
         return None;
     };
+
     error_number::refuses_rows_at_commit(said.code).then(|| ApplierOutcome::Data {
         number: said.code,
         statement: 0,

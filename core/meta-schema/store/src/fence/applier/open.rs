@@ -52,6 +52,7 @@ impl Applier {
         let not_committed = |error| ApplierOutcome::NotCommitted { error };
         let mut conn = self.target.connector().connect().await.map_err(not_committed)?;
         let facts = facts(&mut conn).await.map_err(not_committed)?;
+
         let now = facts.run();
         if now.uuid != self.server.uuid {
             // The other server may still have sessions of ours: takeover waits until they have
@@ -109,11 +110,8 @@ impl Applier {
             return Ok(());
         };
 
-        let compared = tokio::time::timeout(
-            self.answer_timeout,
-            compare(&mut connected.conn, &self.target, &expected),
-        );
-
+        let comparison = compare(&mut connected.conn, &self.target, &expected);
+        let compared = tokio::time::timeout(self.answer_timeout, comparison);
         let error = Error::Timeout { seconds: self.answer_timeout.as_secs() };
         let compared = compared.await.unwrap_or(Err(ApplierOutcome::NotCommitted { error }));
         if compared.is_err() {
@@ -144,23 +142,21 @@ impl Applier {
             };
             conn.query_drop("BEGIN").await.map_err(not_committed)?;
 
-            let rows =
-                match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
-                    .await
+            let which = row::Which::One(self.stream, self.applier);
+            let rows = match row::owners(conn, &self.target, which).await {
+                Ok(rows) => rows,
+                Err(row::ReadError::Server(error))
+                    if n_tries < Self::REGISTER_TRIES
+                        && error_number::number(&error)
+                            .is_some_and(error_number::is_lock_timeout) =>
                 {
-                    Ok(rows) => rows,
-                    Err(row::ReadError::Server(error))
-                        if n_tries < Self::REGISTER_TRIES
-                            && error_number::number(&error)
-                                .is_some_and(error_number::is_lock_timeout) =>
-                    {
-                        // The transaction of an earlier connection is still being rolled back.
-                        conn.query_drop("ROLLBACK").await.map_err(not_committed)?;
-                        tokio::time::sleep(Duration::from_millis(50)).await;
-                        continue;
-                    }
-                    Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
-                };
+                    // The transaction of an earlier connection is still being rolled back.
+                    conn.query_drop("ROLLBACK").await.map_err(not_committed)?;
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    continue;
+                }
+                Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
+            };
 
             if let Some(row) = rows.first()
                 && row.epoch == attempt.epoch
@@ -174,6 +170,7 @@ impl Applier {
 
                 conn.query_drop(packet).await.map_err(not_committed)?;
                 fail_point::pass("register");
+
                 conn.query_drop("COMMIT").await.map_err(not_committed)?;
                 self.stale.clear();
                 fail_point::pass("registered");
@@ -197,17 +194,15 @@ async fn compare(
     target: &FenceTarget,
     known: &Acknowledged,
 ) -> Result<(), ApplierOutcome> {
-    let rows =
-        match row::read(conn, target, row::Which::All, row::Lock::Without, RowColumns::Ignored)
-            .await
-        {
-            Ok(found) => found.rows,
-            // The meta tables are gone.
-            Err(row::ReadError::Server(error)) if dm_mysql::catalog::schema::is_absent(&error) => {
-                return Err(ApplierOutcome::RowMissing);
-            }
-            Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
-        };
+    let read = row::read(conn, target, row::Which::All, row::Lock::Without, RowColumns::Ignored);
+    let rows = match read.await {
+        Ok(found) => found.rows,
+        // The meta tables are gone.
+        Err(row::ReadError::Server(error)) if dm_mysql::catalog::schema::is_absent(&error) => {
+            return Err(ApplierOutcome::RowMissing);
+        }
+        Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
+    };
 
     match known.lost(&rows) {
         None => Ok(()),

@@ -43,8 +43,9 @@ impl Applier {
         lost: Error,
     ) -> ApplierOutcome {
         self.abandon();
+
         let mut lost_probes = 0;
-        let mut last = lost;
+        let mut last_error = lost;
         let mut pauses = Pauses::new(Duration::from_millis(80), Duration::from_secs(1));
 
         // A probe's response may be lost too. Count such probes, because each may have incremented
@@ -54,7 +55,7 @@ impl Applier {
                 tokio::time::sleep(pauses.after_failure()).await;
             }
 
-            last = match self.open().await {
+            last_error = match self.open().await {
                 Err(ApplierOutcome::NotCommitted { error }) => error,
                 Err(outcome) => return outcome,
                 Ok(()) => match self.probe(attempt, owner_row_version, lost_probes).await {
@@ -72,7 +73,7 @@ impl Applier {
             };
         }
 
-        ApplierOutcome::Unresolved { error: last }
+        ApplierOutcome::Unresolved { error: last_error }
     }
 
     async fn probe(
@@ -81,23 +82,20 @@ impl Applier {
         owner_row_version: u64,
         lost_probes: u64,
     ) -> ProbeResult {
+        let query_error = |source| Error::Query { doing: "resolve a lost commit", source };
+        let failed = |source| ProbeResult::Failed(query_error(source));
+
         let row = self.row();
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
-            return ProbeResult::Failed(Error::Query {
-                doing: "resolve a lost commit",
-                source: closed(),
-            });
+            return failed(closed());
         };
 
-        let failed =
-            |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
         if let Err(source) = conn.query_drop("BEGIN").await {
             return failed(source);
         }
 
-        let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
-            .await
-        {
+        let which = row::Which::One(self.stream, self.applier);
+        let rows = match row::owners(conn, &self.target, which).await {
             Ok(rows) => rows,
             Err(error) => return ProbeResult::Failed(error.into()),
         };
@@ -116,19 +114,17 @@ impl Applier {
             }
         };
 
-        if let Err(source) =
-            conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await
-        {
+        let probe = row::probe_sql(&self.target, row, row_version, committed);
+        if let Err(source) = conn.query_drop(probe).await {
             return failed(source);
         }
-
         if conn.affected_rows() != 1 {
             return failed(closed());
         }
 
         let mark = self.target.acknowledged().mark();
         if let Err(source) = fail_point::sent("probe", conn.query_drop("COMMIT")).await {
-            return ProbeResult::Lost(Error::Query { doing: "resolve a lost commit", source });
+            return ProbeResult::Lost(query_error(source));
         }
 
         tracing::info!(applier = self.applier, committed, "a lost COMMIT is resolved");

@@ -17,14 +17,18 @@ pub(super) fn settings<'a>(
     let mut current = Some(WRITING_SQL_MODE);
     statements.chain([&b"COMMIT"[..]]).map(move |sql| {
         let mode = hinted(sql).unwrap_or(WRITING_SQL_MODE);
-        (current.replace(mode) != Some(mode)).then(|| format!("SET SESSION sql_mode = '{mode}'"))
+        let has_changed = current.replace(mode) != Some(mode);
+        has_changed.then(|| format!("SET SESSION sql_mode = '{mode}'"))
     })
 }
 
 /// A hint stands right behind the first word.
 fn hinted(sql: &[u8]) -> Option<&str> {
-    let rest = sql.get(sql.iter().position(|byte| *byte == b' ')?..)?.strip_prefix(HINT)?;
-    std::str::from_utf8(rest.split(|byte| *byte == b'\'').next()?).ok()
+    let first_space = sql.iter().position(|byte| *byte == b' ')?;
+    let rest = sql.get(first_space..)?.strip_prefix(HINT)?;
+    let mode = rest.split(|byte| *byte == b'\'').next()?;
+
+    std::str::from_utf8(mode).ok()
 }
 
 #[cfg(test)]
