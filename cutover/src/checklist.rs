@@ -116,11 +116,14 @@ pub async fn review(
         ))
     };
 
-    let ((fingerprint, objects, accounts), (schema, repairs, settings), statistics) = tokio::try_join!(
+    let (of_objects, of_tables, statistics) = tokio::try_join!(
         Box::pin(of_objects),
         Box::pin(of_tables),
         Box::pin(statistics::review(migration, inventory))
     )?;
+    let (fingerprint, objects, accounts) = of_objects;
+    let (schema, repairs, settings) = of_tables;
+
     let scripts: [(&str, Vec<Section>); 4] = [
         ("schema", repairs),
         ("objects", objects.script()),

@@ -18,7 +18,10 @@ use dm_mysql::{Connector, Purpose};
 use dm_tests::{Server, ServerKind, ServerOptions, pair::end_of_log};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-const TEXTS: &str = r"''|' '|'a'|'A'|'a '|'a\t'|'a\0'|'a b'|'á'|'ä'|'ae'|'B'|'ch'|'d'|'ß'|'ss'|'z'|'_'|'\\'|''''|'9'|'10'|'я'|'中'|'😀'";
+const TEXTS: &str = concat!(
+    r"''|' '|'a'|'A'|'a '|'a\t'|'a\0'|'a b'|'á'|'ä'|'ae'|'B'|'ch'|'d'|",
+    r"'ß'|'ss'|'z'|'_'|'\\'|''''|'9'|'10'|'я'|'中'|'😀'"
+);
 const BYTES: &str = "''|x'00'|x'0000'|' '|'a'|'a '|'A'|x'6100'|'9'|'10'|x'7f'|x'80'|x'ff'|x'ffff'";
 const NUMBERS: &str = "-9223372036854775808|-10|-9|-0.5|0|0.01|1|9|10|255|9223372036854775807|\
                        18446744073709551614|18446744073709551615";

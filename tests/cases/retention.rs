@@ -54,8 +54,8 @@ impl Shop {
 
     async fn wait_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
         wait::until_every(Duration::from_millis(500), what, LIMIT, || async {
-            let status =
-                self.cluster.dmctl().ok(&["query-status", "shop"]).await?["sources"][0]["subTaskStatus"][0].take();
+            let mut response = self.cluster.dmctl().ok(&["query-status", "shop"]).await?;
+            let status = response["sources"][0]["subTaskStatus"][0].take();
             ensure!(holds(&status), "{status:#}");
             Ok(Some(status["binlogRetention"].clone()))
         })

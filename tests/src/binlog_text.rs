@@ -2,7 +2,9 @@
 //! what identifies rows.
 //!
 //! ```ignore
-//! let verdict = binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled).await?;
+//! let verdict =
+//!     binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled)
+//!         .await?;
 //! ensure!(verdict.is_proven(), "{verdict}");
 //! ```
 //!

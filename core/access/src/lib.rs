@@ -3,7 +3,8 @@
 //! ```
 //! use dm_access::{Change, Digest, Identity, Policy, Role, Rules};
 //!
-//! let first = Change::Grant { name: "ada".into(), role: Role::Admin, token: Some(Digest::of("secret")) };
+//! let first =
+//!     Change::Grant { name: "ada".into(), role: Role::Admin, token: Some(Digest::of("secret")) };
 //! let rules = Rules::default().changed(&[first], Digest::of("random"))?;
 //! let policy = Policy { rules: &rules, admin_token: None, cluster_token: None, has_tls: false };
 //! assert!(policy.allows(&policy.identify("secret").unwrap(), Role::Operator));

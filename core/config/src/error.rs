@@ -34,10 +34,10 @@ impl fmt::Display for Warning {
 macro_rules! errors {
     (
         $(
-            $number:literal $class:ident $level:ident $variant:ident
-            {
+            $number:literal $class:ident $level:ident $variant:ident {
                 $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)?
-            } $message:literal, $workaround:literal;
+            }
+            $message:literal, $workaround:literal;
         )*
     ) => {
         /// Why a configuration is refused. Every variant has one code, except wrapped errors of
@@ -56,16 +56,13 @@ macro_rules! errors {
         impl Coded for Error {
             fn code(&self) -> Code {
                 match self {
-                    $(
-                        Self::$variant { .. } =>
-                        Code::new(
-                            $number,
-                            Class::$class,
-                            Scope::Internal,
-                            Level::$level,
-                            $workaround
-                        ),
-                    )*
+                    $(Self::$variant { .. } => Code::new(
+                        $number,
+                        Class::$class,
+                        Scope::Internal,
+                        Level::$level,
+                        $workaround,
+                    ),)*
                     Self::Rules(error) => error.code(),
                     Self::IgnoreColumns(error) => error.code(),
                 }

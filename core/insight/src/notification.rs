@@ -6,7 +6,10 @@ use serde_json::Value;
 use crate::timeline::{Event, EventKind, Timeline};
 
 /// Chats show `text`, and ignore the other fields.
-pub const DEFAULT_TEMPLATE: &str = r#"{"text": "{{text}}", "id": "{{id}}", "event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#;
+pub const DEFAULT_TEMPLATE: &str = concat!(
+    r#"{"text": "{{text}}", "id": "{{id}}", "#,
+    r#""event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#
+);
 
 const PLACEHOLDERS: [&str; 6] = ["text", "id", "event", "task", "time", "action"];
 

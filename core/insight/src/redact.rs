@@ -7,7 +7,10 @@
 //!
 //! ```
 //! let ddl = "ALTER TABLE t ADD CHECK (salary < 90000 OR name = 'Ada')";
-//! assert_eq!(dm_insight::redact::message(ddl), "ALTER TABLE t ADD CHECK (salary < ? OR name = <redacted>");
+//! assert_eq!(
+//!     dm_insight::redact::message(ddl),
+//!     "ALTER TABLE t ADD CHECK (salary < ? OR name = <redacted>"
+//! );
 //! ```
 
 mod document;

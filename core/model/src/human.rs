@@ -7,7 +7,12 @@
 //! ```
 //! use dm_model::human;
 //!
-//! let text = format!("{} ({}) in {}", human::plural(1_200, "row"), human::bytes(3 << 19), human::seconds(150));
+//! let text = format!(
+//!     "{} ({}) in {}",
+//!     human::plural(1_200, "row"),
+//!     human::bytes(3 << 19),
+//!     human::seconds(150)
+//! );
 //! assert_eq!(text, "1,200 rows (1.5 MiB) in 2 min 30 s");
 //! ```
 

@@ -5,7 +5,9 @@
 //! timeout.
 //!
 //! ```
-//! let address = dm_config::storage::Address::parse("s3://dumps/shop?access-key=id&secret-access-key=secret")?;
+//! let address = dm_config::storage::Address::parse(
+//!     "s3://dumps/shop?access-key=id&secret-access-key=secret",
+//! )?;
 //! let storage = dm_storage::Storage::open(&address)?;
 //! assert_eq!(storage.describe("metadata"), "s3://dumps/shop/metadata");
 //! # Ok::<(), Box<dyn std::error::Error>>(())

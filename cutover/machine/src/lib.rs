@@ -9,11 +9,20 @@
 //! use dm_cutover_machine::{Cause, Cutover, Event, Next, Options, Step, View};
 //! use dm_model::{Revision, TaskName, UnixMillis};
 //!
-//! let cutover = Cutover::begin(TaskName::parse("shop").unwrap(), Revision(7), 1, Options::default(), UnixMillis(0));
+//! let cutover = Cutover::begin(
+//!     TaskName::parse("shop").unwrap(),
+//!     Revision(7),
+//!     1,
+//!     Options::default(),
+//!     UnixMillis(0),
+//! );
 //! let view = View { term: 1, now: UnixMillis(5), downtime_ms: 0, is_client_gone: false };
 //! assert_eq!(cutover.next(view), Next::Run(Step::Check));
 //! // The next leader knows nothing of what its predecessor has seen, so it undoes the cutover.
-//! assert_eq!(cutover.next(View { term: 2, ..view }), Next::Propose(Event::Undo(Cause::LeaderChanged)));
+//! assert_eq!(
+//!     cutover.next(View { term: 2, ..view }),
+//!     Next::Propose(Event::Undo(Cause::LeaderChanged))
+//! );
 //! ```
 
 mod cause;

@@ -10,7 +10,8 @@
 //! # tokio::runtime::Runtime::new().unwrap().block_on(async {
 //! let switch = (TrafficCommand::Switch, "test $DM_TARGET_PORT = 4000".to_owned());
 //! let commands = Commands { commands: [switch].into(), timeout: DEFAULT_TIMEOUT };
-//! let endpoints = Endpoints { task: "shop".into(), source: "db1:3306".into(), target: "tidb:4000".into() };
+//! let endpoints =
+//!     Endpoints { task: "shop".into(), source: "db1:3306".into(), target: "tidb:4000".into() };
 //! assert!(commands.run(TrafficCommand::Switch, &endpoints).await.is_ok());
 //! # });
 //! ```

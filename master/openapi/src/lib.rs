@@ -6,7 +6,8 @@
 //! JSON objects and configuration files:
 //!
 //! ```
-//! let file = "{name: t, task-mode: all, target-database: {host: h}, mysql-instances: [{source-id: s1}]}";
+//! let file = "{name: t, task-mode: all, target-database: {host: h}, \
+//!             mysql-instances: [{source-id: s1}]}";
 //! let (task, _warnings) = dm_config::TaskConfig::parse(file)?;
 //! assert_eq!(dm_openapi::object::task::from_config(&task)["target_config"]["port"], 4000);
 //! # Ok::<(), dm_config::Error>(())

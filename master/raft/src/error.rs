@@ -119,7 +119,10 @@ pub enum Error {
         "entries up to {purged} were replaced by a snapshot, but {}: the state was lost; \
          remove this master from the cluster (dmctl offline-member --master), \
          clear its data directory and start it with --join",
-        .snapshot.map_or_else(|| "there is no snapshot".to_owned(), |last| format!("the newest snapshot ends at {last}"))
+        .snapshot.map_or_else(
+            || "there is no snapshot".to_owned(),
+            |last| format!("the newest snapshot ends at {last}"),
+        )
     )]
     LostSnapshot { purged: u64, snapshot: Option<u64> },
     #[error("the {what} in the store is damaged")]

@@ -35,8 +35,8 @@ type BackupStream = stream::BoxStream<'static, Result<pb::BackupChunk, Status>>;
 macro_rules! commands {
     (
         $(
-            $rpc:ident $role:ident $kind:ident $method:ident($request:ident) -> $response:ident
-                = $handler:path;
+            $rpc:ident $role:ident $kind:ident
+            $method:ident($request:ident) -> $response:ident = $handler:path;
         )*
         @others { $($other:ident $other_role:ident;)* }
         @by_hand { $($by_hand:tt)* }
@@ -53,7 +53,7 @@ macro_rules! commands {
             $(
                 async fn $method(
                     &self,
-                    request: Request<pb::$request>
+                    request: Request<pb::$request>,
                 ) -> Result<Response<pb::$response>, Status> {
                     $kind!(self, request, Rpc::$rpc, $rpc, $method, $handler)
                 }
@@ -65,7 +65,7 @@ macro_rules! commands {
 }
 
 commands! {
-    // rpc         role     kind   method, messages                                                     handler
+    // Rpc         Role     kind  method(Request) -> Response = handler;
     StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse
         = start_task::start;
     UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse
@@ -327,7 +327,11 @@ commands! {
 
             // a follower has caught up by now, perhaps with newer rules
             caller.require(context, Rpc::Backup)?;
-            Audit::begin(context, &caller, "backup", request.get_ref()).await?.finish(context, Outcome::Done).await;
+            Audit::begin(context, &caller, "backup", request.get_ref())
+                .await?
+                .finish(context, Outcome::Done)
+                .await;
+
             Ok(Response::new(stream::iter(chunks).map(Ok).boxed()))
         }
     }

@@ -201,9 +201,11 @@ pub fn error(error: &pb::ProcessError) -> Markup {
             @if error.err_code != 0 { " " (manual::error_code(error.err_code)) }
         }
         dl.facts {
-            @for (label, text) in
-                [("Cause", parts.cause), ("Statement", parts.statement), ("Position", parts.position)]
-            {
+            @for (label, text) in [
+                ("Cause", parts.cause),
+                ("Statement", parts.statement),
+                ("Position", parts.position),
+            ] {
                 @if !text.is_empty() { dt { (label) } dd.mono { (text) } }
             }
             @if !error.workaround.is_empty() {

@@ -8,7 +8,8 @@
 //! use dm_proxy_gate::{Action, Directive, Gate, Order, Side};
 //!
 //! let mut gate = Gate::default();
-//! let directive = Directive { incarnation: 1, revision: 7, side: Side::Target, order: Order::Forward };
+//! let directive =
+//!     Directive { incarnation: 1, revision: 7, side: Side::Target, order: Order::Forward };
 //! assert_eq!(gate.on_directive(directive), [Action::Forward(Side::Target)]);
 //! // A deposed leader still believes in the source.
 //! assert_eq!(gate.on_directive(Directive { revision: 5, side: Side::Source, ..directive }), []);

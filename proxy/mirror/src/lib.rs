@@ -16,7 +16,11 @@
 //!
 //! ```no_run
 //! # use dm_proxy_mirror::{Mirror, Tap};
-//! # async fn run(tap: Tap, sessions: dm_proxy_sessions::Handle, order: dm_proto::proxy::MirrorOrder) {
+//! # async fn run(
+//! #     tap: Tap,
+//! #     sessions: dm_proxy_sessions::Handle,
+//! #     order: dm_proto::proxy::MirrorOrder,
+//! # ) {
 //! // Each session of `sessions` has a `tap.recorder()`.
 //! let mirror = Mirror::new(tap, sessions);
 //! let measurements = mirror.obey(order).await;

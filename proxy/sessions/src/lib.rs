@@ -75,7 +75,11 @@
 //!
 //! ```no_run
 //! # use dm_proxy_gate::{Hold, Side};
-//! # async fn cut_over(handle: dm_proxy_sessions::Handle, hold: Hold, programs: dm_proxy_protocol::Programs) {
+//! # async fn cut_over(
+//! #     handle: dm_proxy_sessions::Handle,
+//! #     hold: Hold,
+//! #     programs: dm_proxy_protocol::Programs,
+//! # ) {
 //! handle.prepare(hold.policy);
 //! let census = handle.survey(hold.policy, programs).await;
 //! match handle.hold(hold).await {

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `install` | creates the old schema, and content |
 //! | `upgrade` | runs the application's schema upgrade, and adds content |
-//! | `use` | performs repeatable actions, each after `SET @action = 'name'`, and prints [`Outcomes`] as JSON |
+//! | `use` | performs repeatable actions, and prints [`Outcomes`] as JSON |
 //! | `try` | does the same, and rolls each action back |
 //! | `page` | serves one request in a session of its own; only WordPress has this step |
+//!
+//! The driver runs `SET @action = 'name'` before each action.
 
 use std::{collections::BTreeMap, path::Path};
 

@@ -3,7 +3,10 @@
 
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 
-const TEXTS: &str = r"''; 'a'; 'A'; 'a '; ' a'; 'ä'; 'ab'; 'Abc'; 'a_c'; 'a%'; 'é1'; '2'; '1.5x'; '-3e0'; 'a\n'; 'it''s'";
+const TEXTS: &str = concat!(
+    r"''; 'a'; 'A'; 'a '; ' a'; 'ä'; 'ab'; 'Abc'; 'a_c'; 'a%'; 'é1'; ",
+    r"'2'; '1.5x'; '-3e0'; 'a\n'; 'it''s'"
+);
 const DATES: &str = "'2024-02-29'; '2024-01-31 23:59:59'; '2023-12-31 16:00:00.5'; '2024-03-01'; \
                      '2024-02-29 07:30:00'";
 const INTEGERS: &str = "0; 1; 2; 3; -1; -2; 7; 12";

@@ -146,10 +146,8 @@ async fn list_filters_apply_to_all_subtasks_of_a_shard_merge() -> Result<()> {
     task["source_config"]["source_conf"] = json!([{"source_name": "s1"}, {"source_name": "s2"}]);
     task["shard_mode"] = json!("pessimistic");
     api.expect(201, "POST tasks", &json!({"task": task})).await?;
-    assert_eq!(
-        api.get("tasks?stage=Stopped&with_status=true").await?["data"][0]["status_list"][1]["source_name"],
-        "s2"
-    );
+    let stopped_tasks = api.get("tasks?stage=Stopped&with_status=true").await?;
+    assert_eq!(stopped_tasks["data"][0]["status_list"][1]["source_name"], "s2");
 
     api.expect(200, "POST tasks/shop/start", &json!({"source_name_list": ["s1"]})).await?;
     for (path, total) in [

@@ -3,7 +3,7 @@
 //!
 //! | Task | State |
 //! |---|---|
-//! | `shop` | replicates, with a shard that waits at a DDL, a prepared XA transaction and a difference |
+//! | `shop` | replicates; has a shard waiting at a DDL, a prepared XA transaction, a difference |
 //! | `copy` | paused in its full copy, with an ignored column and a deferred index |
 //! | `dump` | finished |
 //! | `load` | paused in the load of that dump |

@@ -18,7 +18,12 @@
 //!
 //! let mut graph = Graph::default();
 //! for (number, key) in [(1, 0xA), (2, 0xA), (3, 0xB)] {
-//!     graph.add(SequenceNumber(number), TransactionLoad::Rows { n_rows: 1, n_bytes: 10 }, vec![key], vec![]);
+//!     graph.add(
+//!         SequenceNumber(number),
+//!         TransactionLoad::Rows { n_rows: 1, n_bytes: 10 },
+//!         vec![key],
+//!         vec![],
+//!     );
 //! }
 //! let one_row = Limit { n_rows: 1, n_bytes: 1024 };
 //! assert_eq!(graph.batch(one_row), [SequenceNumber(1)]);

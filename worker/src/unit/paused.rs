@@ -30,7 +30,8 @@ pub async fn follow_source(
     if view.stage == Stage::Paused
         && view.replication().is_some()
         // This compiles the rules, and a paused subtask has no threads of its own.
-        && let Ok(Ok(resolved)) = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
+        && let Ok(Ok(resolved)) =
+            spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
     {
         let source = Connector::new(&resolved.config.from, Purpose::Check);
         while let Ok(Ok(end)) = timeout(LIMIT, ask(&source)).await {

@@ -9,9 +9,11 @@
 //! ```
 //! use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView, filters::FilteredChanges};
 //!
-//! let (_, _, table) = dm_ddl::table::parse_create("CREATE TABLE log (line TEXT)", Default::default()).unwrap();
+//! let (_, _, table) =
+//!     dm_ddl::table::parse_create("CREATE TABLE log (line TEXT)", Default::default()).unwrap();
 //! let name = dm_model::TableName::new("shop", "log");
-//! let order = CopyOrder::new([(&name, &table)], ForeignKeys::Replayed, |_| FilteredChanges::default());
+//! let order =
+//!     CopyOrder::new([(&name, &table)], ForeignKeys::Replayed, |_| FilteredChanges::default());
 //! assert_eq!(order.one_view(&name), Some(OneView::NoKey));
 //! ```
 

@@ -17,7 +17,9 @@
 //!
 //! let is_case_sensitive = true;
 //! let mut tracker = Tracker::new(is_case_sensitive);
-//! for sql in ["CREATE TABLE orders (id INT PRIMARY KEY)", "ALTER TABLE orders ADD total INT FIRST"] {
+//! for sql in
+//!     ["CREATE TABLE orders (id INT PRIMARY KEY)", "ALTER TABLE orders ADD total INT FIRST"]
+//! {
 //!     for piece in pieces(sql, &ParseContext::default(), "shop")? {
 //!         tracker.apply(&piece);
 //!     }

@@ -175,7 +175,10 @@ fn what_is_not_understood_is_refused_with_its_place() {
 
 #[test]
 fn no_part_of_an_expression_panics() {
-    let text = r"NOT `n` <=> -.5e1 && s NOT LIKE N'ä\_''' ESCAPE '!' OR d + INTERVAL 1 DAY BETWEEN d AND d /* ü */ OR n IN (b'1', 0x1)";
+    let text = concat!(
+        r"NOT `n` <=> -.5e1 && s NOT LIKE N'ä\_''' ESCAPE '!' ",
+        r"OR d + INTERVAL 1 DAY BETWEEN d AND d /* ü */ OR n IN (b'1', 0x1)"
+    );
     let text = &format!(
         "{text} OR CAST(j->>'$.a' AS DECIMAL(5, 2)) MEMBER OF (j) OR EXTRACT(DAY FROM DATE \
          '2024-1-2') = 2"

@@ -10,7 +10,8 @@
 //! use dm_projection::{IgnoredColumns, Rule};
 //!
 //! let (schema_pattern, table_pattern) = ("shop".to_owned(), "users*".to_owned());
-//! let rule = Rule { schema_pattern, table_pattern, columns: vec!["ssn".to_owned()], ..Rule::default() };
+//! let rule =
+//!     Rule { schema_pattern, table_pattern, columns: vec!["ssn".to_owned()], ..Rule::default() };
 //! let ignored = IgnoredColumns::compile(&[rule], Default::default(), &mut Default::default())?;
 //!
 //! let sql = "CREATE TABLE users (id INT PRIMARY KEY, ssn CHAR(9), KEY (ssn))";

@@ -12,10 +12,17 @@
 //! use dm_translate::shard_column::ShardKeys;
 //!
 //! let (schema_pattern, target_schema) = ("shop_*".to_owned(), "shop".to_owned());
-//! let rule = Rule { schema_pattern, target_schema, shard_column: Some("shard".to_owned()), ..Rule::default() };
-//! let (router, table) = (Router::compile(&[rule], Default::default())?, TableName::new("shop_1", "orders"));
+//! let rule = Rule {
+//!     schema_pattern,
+//!     target_schema,
+//!     shard_column: Some("shard".to_owned()),
+//!     ..Rule::default()
+//! };
+//! let router = Router::compile(&[rule], Default::default())?;
+//! let table = TableName::new("shop_1", "orders");
 //!
-//! let sql = ShardKeys::of_source(&router, &table).create_sql("CREATE TABLE orders (id INT, PRIMARY KEY (id))")?;
+//! let sql = ShardKeys::of_source(&router, &table)
+//!     .create_sql("CREATE TABLE orders (id INT, PRIMARY KEY (id))")?;
 //! assert!(sql.contains("PRIMARY KEY (id, `shard`)"));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -50,7 +50,10 @@ fn hostile_values_are_quoted() {
     let keys = ["1) OR (1,\\',1", "NULL,x,1"].map(|text| row(&plan, text).key().to_vec());
     assert_eq!(
         plan.target.lookup_query(&keys).unwrap(),
-        r"SELECT `a`, `b`, `c` FROM `s`.`t` WHERE (`a` IS NULL OR `a` IN ('1) OR (1')) AND `b` IN ('\\''','x')"
+        concat!(
+            r"SELECT `a`, `b`, `c` FROM `s`.`t` ",
+            r"WHERE (`a` IS NULL OR `a` IN ('1) OR (1')) AND `b` IN ('\\''','x')"
+        )
     );
 }
 

@@ -61,8 +61,8 @@ pub(super) fn of_instance(instance: &Instance, filters: &mut Map<String, Value>)
         instance.filters.iter().enumerate().filter(|(_, filter)| filter.action == "Ignore")
     {
         let name = format!("{source}-filter-rule-{index}");
-        rules.entry((&filter.schema_pattern, &filter.table_pattern)).or_default()["binlog_filter_rule"] =
-            json!([name]);
+        let rule = rules.entry((&filter.schema_pattern, &filter.table_pattern)).or_default();
+        rule["binlog_filter_rule"] = json!([name]);
         filters
             .insert(name, json!({"ignore_event": filter.events, "ignore_sql": filter.sql_pattern}));
     }

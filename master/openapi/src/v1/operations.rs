@@ -50,8 +50,7 @@ macro_rules! operations {
         $(
             #[doc = $summary:literal]
             $method:ident $path:literal $([$($query:ident)*])? $($body:ident)?
-                => $status:literal $output:expr,
-            $id:ident $module:ident::$handler:ident;
+                => $status:literal $output:expr, $id:ident $module:ident::$handler:ident;
         )*
     ) => {
         /// The first match wins, so `tasks/templates` precedes `tasks/{task-name}`.

@@ -209,7 +209,9 @@ fn buttons(frame: &Frame, task: &Task) -> Markup {
         } @else if task.subtasks.iter().any(Subtask::is_paused) {
             (button(&verbs::RESUME))
         }
-        @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) {
+        @if task.subtasks.iter().any(|subtask| {
+            !subtask.is_paused() && subtask.status.stage() != pb::Stage::Finished
+        }) {
             (button(&verbs::PAUSE))
         }
         @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) {

@@ -9,12 +9,19 @@
 //! ```
 //! use dm_dumpfile::{Contents, Options, Rows, Scope, scan};
 //!
-//! let sql = "USE shop; CREATE TABLE t (id INT, size ENUM('S','L')); INSERT INTO t VALUES (7,'L');".as_bytes();
+//! let sql =
+//!     "USE shop; CREATE TABLE t (id INT, size ENUM('S','L')); INSERT INTO t VALUES (7,'L');"
+//!         .as_bytes();
 //! let mut contents = Contents::default();
 //! scan("shop.sql", sql, Scope::default(), &Options::default(), &mut contents)?;
 //!
 //! let (table, segment) = &contents.segments[0];
-//! let mut rows = Rows::new(segment, &sql[segment.offset as usize..], &contents.tables[table].table_def, &[0, 1])?;
+//! let mut rows = Rows::new(
+//!     segment,
+//!     &sql[segment.offset as usize..],
+//!     &contents.tables[table].table_def,
+//!     &[0, 1],
+//! )?;
 //! assert_eq!(rows.next_row()?, Some(vec![Some(&b"7"[..]), Some(&b"2"[..])]));
 //! # Ok::<(), dm_dumpfile::Error>(())
 //! ```

@@ -73,7 +73,8 @@ impl Statement {
         }
 
         let harmless = pattern!(concat!(
-            r"^(?:$|(?:drop|lock|unlock|start|stop|flush|analyze|change|select|prepare|execute|deallocate) ",
+            r"^(?:$|(?:drop|lock|unlock|start|stop|flush|analyze|change|select",
+            r"|prepare|execute|deallocate) ",
             r"|(?:begin|commit)$|alter database |alter table NAME (?:dis|en)able keys$)"
         ));
         if harmless.is_match(bare) {

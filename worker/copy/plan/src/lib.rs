@@ -15,10 +15,14 @@
 //! use dm_copy_plan::{bound::Bound, coverage::Coverage, from_bounds, ledger::{Ledger, planned}};
 //! use dm_model::TableName;
 //!
-//! let (table, chunks) = (TableName::new("shop", "orders"), from_bounds(vec![Bound::of_integer(100)]));
+//! let table = TableName::new("shop", "orders");
+//! let chunks = from_bounds(vec![Bound::of_integer(100)]);
 //! let mut rows = planned(&table, &chunks);
 //! rows[0].state = dm_fence::ChunkState::Done;
-//! assert_eq!(Ledger::new(rows).coverage().unwrap()[&table], Coverage::Ranges(chunks[..1].to_vec()));
+//! assert_eq!(
+//!     Ledger::new(rows).coverage().unwrap()[&table],
+//!     Coverage::Ranges(chunks[..1].to_vec())
+//! );
 //! ```
 
 pub mod bound;

@@ -19,10 +19,13 @@
 //!     let (_, _, table) = parse_create(sql, SqlMode(0)).unwrap();
 //!     StoredTableDef::new(name.clone(), SequenceNumber(from), Some(table.into()))
 //! };
-//! let stored = vec![version(1, "CREATE TABLE t (a INT)"), version(20, "CREATE TABLE t (a INT, b INT)")];
+//! let stored =
+//!     vec![version(1, "CREATE TABLE t (a INT)"), version(20, "CREATE TABLE t (a INT, b INT)")];
 //!
 //! let tracker = TableDefs::new(stored, SequenceNumber(10), true);
-//! assert!(matches!(tracker.knowledge(&name), Knowledge::Known(table) if table.columns.len() == 1));
+//! assert!(
+//!     matches!(tracker.knowledge(&name), Knowledge::Known(table) if table.columns.len() == 1)
+//! );
 //! ```
 
 pub mod changed_tables;

@@ -2,11 +2,11 @@
 //!
 //! | Stage | Question | Result |
 //! |---|---|---|
-//! | [`parse`] | What does the statement say, and which objects does it name? | [`DdlEvent`], [`DdlObjects`] |
+//! | [`parse`] | What does it say, and which objects does it name? | [`DdlEvent`], [`DdlObjects`] |
 //! | [`assign`] | Does this stream apply its tables? | [`Assignment`] |
-//! | [`lookup`] | What did source and target look like at this position? | table definitions in [`Schemas`] |
+//! | [`lookup`] | How were source and target tables defined at this position? | [`Schemas`] |
 //! | [`plan`] | What runs in the target, and which tables are suspended for it? | [`PlannedDdl`] |
-//! | [`execute`] | How do the source table definitions change, and what does the DDL wait for? | [`Work`] |
+//! | [`execute`] | How does it change the source tables, and what does it wait for? | [`Work`] |
 //!
 //! Only [`DdlPipeline`] calls the stages. If one has to wait, the event starts over later. The DDL
 //! of a schema is assigned after planning, because its stream depends on the target tables that the

@@ -111,7 +111,8 @@ impl Feed {
             return Ok(Plan::Memory(bytes));
         }
 
-        if let (Some(store), Some((subdir, file))) = (&state.store, state.catalog.find(&self.server, &at.file))
+        if let (Some(store), Some((subdir, file))) =
+            (&state.store, state.catalog.find(&self.server, &at.file))
             // A closed file ends with a rotate event, so a reader at its end has found a
             // truncation.
             && (at.offset < file.end || subdir.end.position.file != at.file)

@@ -66,7 +66,12 @@ pub(super) struct LockWork {
 #[derive(Debug)]
 pub(super) enum LockEvent {
     Answered(Option<LockAnswer>),
-    Executed { execution: Box<Execution>, row: Box<ProgressRow>, outcome: Result<(), WriteRefusal> },
+    /// The execution of the DDL has ended.
+    Executed {
+        execution: Box<Execution>,
+        row: Box<ProgressRow>,
+        outcome: Result<(), WriteRefusal>,
+    },
     Panicked,
 }
 

@@ -46,8 +46,8 @@ impl ValidationStore {
         );
 
         for row in self.rows::<Row>(&sql).await? {
-            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) =
-                row;
+            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, ..) = row;
+            let (.., cutover, is_cut_over) = row;
             let settings = decode_settings((
                 mode,
                 budget,

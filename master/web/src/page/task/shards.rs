@@ -76,9 +76,9 @@ fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
                 }
             }
             div.pad.stack data-missing {
-                @for it in
-                    lock.missing.iter().filter(|it| !it.statements.is_empty() && rows.iter().any(|row| row.1.source == it.source))
-                {
+                @for it in lock.missing.iter().filter(|it| {
+                    !it.statements.is_empty() && rows.iter().any(|row| row.1.source == it.source)
+                }) {
                     h3 {
                         "To continue, run this on " (it.source) " at " (it.server)
                         ", unless it has already run there"

@@ -233,9 +233,10 @@ impl Row<'_> {
                 @if let Some(known) = self.known {
                     @if known.open > 0 {
                         small {
-                            a
-                                href=(crate::url::Url::task(task.name, "differences").with("q", &format::table(self.name)))
-                            {
+                            a href=(
+                                crate::url::Url::task(task.name, "differences")
+                                    .with("q", &format::table(self.name))
+                            ) {
                                 (plural(known.open, "row"))
                             }
                         }

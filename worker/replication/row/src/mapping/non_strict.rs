@@ -153,15 +153,19 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
             DataType::Char { n_chars: from } | DataType::VarChar { n_chars: from },
             DataType::Char { n_chars: to } | DataType::VarChar { n_chars: to },
         ) => from <= to,
-        (DataType::Decimal { precision: from, scale: from_scale }, DataType::Decimal { precision: to, scale }) => {
+        (
+            DataType::Decimal { precision: from, scale: from_scale },
+            DataType::Decimal { precision: to, scale },
+        ) => {
             from_scale <= scale && from.saturating_sub(*from_scale) <= to.saturating_sub(*scale)
         }
         (DataType::Bit { n_bits: from }, DataType::Bit { n_bits: to })
         | (DataType::Time { fsp: from }, DataType::Time { fsp: to })
         | (DataType::Timestamp { fsp: from }, DataType::Timestamp { fsp: to })
-        | (DataType::Timestamp { fsp: from } | DataType::DateTime { fsp: from }, DataType::DateTime { fsp: to }) => {
-            from <= to
-        }
+        | (
+            DataType::Timestamp { fsp: from } | DataType::DateTime { fsp: from },
+            DataType::DateTime { fsp: to },
+        ) => from <= to,
         (DataType::Enum { members: from }, DataType::Enum { members: to }) => {
             from.iter().all(|member| to.contains(member)) || same_members(from, to)
         }

@@ -92,7 +92,9 @@ impl Committer {
         // Definitions under the number of an uncommitted DDL are its result, not its input, and are
         // not waited for.
         self.graph.has_ready_solo()
-            && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+            && self.unsaved.iter().chain(sent).any(|definition| {
+                !self.ddls.contains_key(&definition.from_sequence_number)
+            })
             // Last, because it visits the whole backlog.
             && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
     }

@@ -152,7 +152,10 @@ mod tests {
         for (sql, mode) in [
             (r"ALTER TABLE t ADD a INT COMMENT 'user\'s [id]'", ""),
             (
-                r"CREATE TABLE t (a INT COMMENT 'it\'s #1', b CHAR DEFAULT '\'', c CHAR DEFAULT '\\')",
+                concat!(
+                    r"CREATE TABLE t (a INT COMMENT 'it\'s #1', ",
+                    r"b CHAR DEFAULT '\'', c CHAR DEFAULT '\\')"
+                ),
                 "",
             ),
             (r#"ALTER TABLE t COMMENT "{\"a\": 1}", ADD a INT AS (j ->> _utf8mb4'$.\"a\"')"#, ""),

@@ -25,7 +25,9 @@ fn at(offset: u64) -> BinlogPosition {
 
 fn event(event_type: EventType, server_id: u32, log_pos: u32, body: &[u8]) -> Vec<u8> {
     let event_size = (Header::BYTES + body.len()) as u32;
-    [&Header { timestamp: 1, event_type, server_id, event_size, log_pos, flags: 0 }.to_bytes()[..], body].concat()
+    let header = Header { timestamp: 1, event_type, server_id, event_size, log_pos, flags: 0 };
+
+    [&header.to_bytes()[..], body].concat()
 }
 
 fn xid(offset: u64) -> Vec<u8> {
