@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 
@@ -104,6 +105,44 @@ fn opens_source(code: &str) -> bool {
         || OPENS_SOURCE.iter().any(|text| code.contains(*text))
 }
 
+/// rustfmt has the same limit, but does not enforce it in comments, literals and macros.
+const MAX_COLUMNS: usize = 100;
+
+/// The indexes of the lines that are too long. Lines with a part of a raw string are exempt,
+/// because a raw string, such as a snapshot, cannot be wrapped without changing its value.
+fn long_lines(text: &str) -> Vec<usize> {
+    let mut found = Vec::new();
+    let mut start = 0;
+
+    for (idx, line) in text.split_inclusive('\n').enumerate() {
+        let end = start + line.len();
+        if line.trim_end().chars().count() > MAX_COLUMNS
+            && !raw_strings(text).any(|raw| raw.start < end && start < raw.end)
+        {
+            found.push(idx);
+        }
+        start = end;
+    }
+
+    found
+}
+
+/// The byte ranges of all that looks like a raw string.
+fn raw_strings(text: &str) -> impl Iterator<Item = Range<usize>> {
+    text.match_indices('"').filter_map(move |(quote, _)| {
+        let prefix = text[..quote].trim_end_matches('#');
+        let before = prefix.strip_suffix("br").or_else(|| prefix.strip_suffix('r'))?;
+        if !before.ends_with([' ', '\n', '(', '[', '&']) {
+            return None;
+        }
+
+        let closing = format!("\"{}", &text[prefix.len()..quote]);
+        let n_bytes = text[quote + 1..].find(&closing)?;
+
+        Some(quote..quote + 1 + n_bytes + closing.len())
+    })
+}
+
 /// Every breach of a file rule, as a sentence.
 pub fn violations(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
@@ -125,6 +164,10 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
             found.push(format!(
                 "{path}: a file opens with `//!`: what it owns, what it never does, how it fails"
             ));
+        }
+
+        for idx in long_lines(&source.text) {
+            found.push(format!("{path}:{}: wrap the line at {MAX_COLUMNS} columns", idx + 1));
         }
 
         // this crate has to spell what it forbids
@@ -157,6 +200,16 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_raw_strings_may_exceed_the_line_limit() {
+        let full = "ä".repeat(MAX_COLUMNS);
+
+        assert_eq!(long_lines(&format!("{full}\n{full}a\n")), [1]);
+        assert_eq!(long_lines(&format!("f(\"user\", \"{full}\")")), [0]);
+        assert_eq!(long_lines(&format!("f(r\"{full}\")\n// {full}")), [1]);
+        assert_eq!(long_lines(&format!("f(r#\"\"\n{full}a\n\"#)\n// {full}")), [3]);
+    }
 
     #[test]
     fn only_the_feed_opens_a_source() {
