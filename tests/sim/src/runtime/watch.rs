@@ -176,6 +176,10 @@ impl<T: OptionalSend + OptionalSync> watch::WatchSender<SimWatch, T> for WatchSe
         modified
     }
 
+    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
+        self.look()
+    }
+
     fn subscribe(&self) -> WatchReceiver<T> {
         self.listen()
     }
@@ -184,6 +188,10 @@ impl<T: OptionalSend + OptionalSync> watch::WatchSender<SimWatch, T> for WatchSe
 impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<SimWatch, T> for WatchReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         if self.wait().await { Ok(()) } else { Err(RecvError(())) }
+    }
+
+    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
+        self.look()
     }
 
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
