@@ -579,7 +579,7 @@ fn random_logs_reach_every_command_with_success() {
         run(&seeds, |_, _, entry, applied| match applied.reply.rejection() {
             None => *accepted.entry(entry.command.name()).or_insert(0) += 1,
             Some(rejection) => {
-                drop(refused.insert(format!("{rejection:?}").split(' ').next().unwrap().to_owned()))
+                refused.insert(format!("{rejection:?}").split(' ').next().unwrap().to_owned());
             }
         });
     }

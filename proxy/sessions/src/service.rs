@@ -70,7 +70,7 @@ impl Service {
                     Some(result) = tasks.join_next() => log_panic(result),
                     (Ok(permit), accepted) = accept => match accepted {
                         Ok((socket, address)) => {
-                            drop(tasks.spawn(serve(shared.clone(), socket, address, permit)))
+                            tasks.spawn(serve(shared.clone(), socket, address, permit));
                         }
                         Err(error) => {
                             warn!(%error, "cannot accept a connection");

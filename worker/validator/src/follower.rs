@@ -404,7 +404,7 @@ impl Followed {
         for (key, outcome) in outcomes {
             match outcome {
                 Outcome::Equal | Outcome::Newer | Outcome::Different => {
-                    drop(self.pending.remove(&key))
+                    self.pending.remove(&key);
                 }
                 Outcome::EqualUntilCommit | Outcome::Undecided => {}
             }

@@ -79,7 +79,7 @@ impl Attribution {
                 }
                 Some(Item::Rows(_)) if self.is_own => {}
                 Some(Item::Rows(event)) => {
-                    drop(self.current.insert(Ddl::Tables(vec![fold(&event.table)])))
+                    self.current.insert(Ddl::Tables(vec![fold(&event.table)]));
                 }
                 Some(Item::Ddl(ddl)) => drop(self.current.insert(ddl)),
                 None => {

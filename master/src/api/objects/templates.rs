@@ -36,7 +36,7 @@ pub(crate) async fn operate(
             store(leading, op, name, &given(&find(&state, name)?)?).await?
         }
         ObjectOp::DeleteObject => {
-            drop(leading.propose(Command::DeleteMeta(DeleteMeta { key: key(name) })).await?)
+            leading.propose(Command::DeleteMeta(DeleteMeta { key: key(name) })).await?;
         }
         ObjectOp::ImportObjects => {
             let op =

@@ -148,7 +148,7 @@ impl Coordinator {
                 (Verdict::Skip { .. }, _)
                 | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
                 (Verdict::NeedsCopy { reason }, _) => {
-                    drop(changes.require_copy.insert(table, reason))
+                    changes.require_copy.insert(table, reason);
                 }
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }

@@ -137,7 +137,7 @@ impl Server {
         let require = |is_so: bool| is_so.then_some(());
         match statement.clone() {
             Statement::CreateSchema(schema) => {
-                drop(next.schemas.entry(schema).or_insert("utf8mb4"))
+                next.schemas.entry(schema).or_insert("utf8mb4");
             }
             Statement::AlterSchema(schema, charset) => *next.schemas.get_mut(&schema)? = charset,
             Statement::DropSchema(schema) => {
@@ -174,7 +174,7 @@ impl Server {
                 require(next.tables.get_mut(&table)?.foreign_keys.insert(name, parent).is_none())?;
             }
             Statement::DropForeignKey(table, name) => {
-                drop(next.tables.get_mut(&table)?.foreign_keys.remove(name)?)
+                next.tables.get_mut(&table)?.foreign_keys.remove(name)?;
             }
             Statement::DropCheck(table) => {
                 require(std::mem::take(&mut next.tables.get_mut(&table)?.has_check))?
