@@ -14,6 +14,8 @@ DM_GIT_COMMIT := $(shell test -e .git && git describe --always --dirty --abbrev=
 endif
 export DM_GIT_COMMIT
 BIN := $(CARGO_TARGET_DIR)/debug
+# With dm-faulty, the libraries have the same features as in the tests, which then reuse them.
+BUILD = cargo build --locked -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-faulty
 # Runs the tests of tests/cases whose names contain the next word.
 CASES = cargo test --locked --workspace --test cases
 # Optimised programs with the RocksDB of the cache. That brings its own LZ4, so --config replaces the build script that would compile another.
@@ -39,10 +41,10 @@ setup:
 setup-clients:
 	@.ci/setup clients
 
-## Develop: Build the programs and the demo without optimisation
+## Develop: Build the programs and the demo for development
 build:
 	@.ci/setup demo
-	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-demo
+	$(BUILD) -p dm-demo
 
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
 # Then a cutover moves a second application through dm-proxy.
@@ -59,7 +61,7 @@ SEED ?= 1
 TIME ?= 3600
 ## Test: Inject faults into a cluster (PROFILE=smoke, ci or soak)
 jepsen: setup
-	cargo build --locked --profile test -p dm-master -p dm-worker -p dm-proxy -p dmctl -p dm-drill
+	$(BUILD) -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
 # Unit and property tests, and a cross-section with real servers and processes. docs/development/contributing.md describes the suites.
@@ -119,7 +121,8 @@ fix:
 SEEDS ?= 2000
 ## Test: Simulate the control plane with SEEDS seeds
 sim: setup
-	cargo run --locked --profile test -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
+	cargo build --locked --workspace --bin dm-sim
+	@$(BIN)/dm-sim --seeds $(SEEDS) $(SIM_ARGS)
 
 # The crash matrix, whole: an owner killed or frozen at every named point, in 1,100 cells; `make test-all` runs an eighth. SEED draws
 # other moments; CELLS='commit kill' runs only cells whose text has that. docs/development/proofs.md.
@@ -250,9 +253,8 @@ bench-console: setup
 SCREENSHOTS := overview-light-1280 task-light-1280 error-light-1280 shards-light-1280 wizard-review-light-1280 \
 	mirror-light-1280 cutover-checklist-light-1280 cutover-done-light-1280
 ## Develop: Retake the manual's screenshots of the console
-screenshots: setup
+screenshots: setup build
 	mkdir -p $(CACHE)/screenshots
-	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dm-proxy --bin dmctl --test cases
 	DM_SCREENSHOTS=$(CACHE)/screenshots $(CASES) browser:: -- --test-threads 1
 	cp $(SCREENSHOTS:%=$(CACHE)/screenshots/%.png) docs/images/
 

@@ -34,7 +34,6 @@ jobs:
       image: rust:1-bookworm
       options: --init --privileged --shm-size 4g
     env:
-      CARGO_INCREMENTAL: 0
       TIDB_SERVER: /opt/tidb/tidb-server
     steps:
       - uses: actions/checkout@v5

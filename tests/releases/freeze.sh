@@ -12,7 +12,7 @@ fi
 
 recording=$(mktemp -d)
 trap 'rm -rf "$recording"' EXIT
-cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test cases --example stored-names
+cargo build --locked --workspace --bin dm-master --bin dm-worker --bin dmctl --test cases --example stored-names
 DM_RECORD_TO=$recording cargo test --locked --workspace --test cases upgrade::record::
 "${CARGO_TARGET_DIR:?run this through make}/debug/examples/stored-names" >"$recording/names.txt"
 mkdir "$folder"

@@ -27,6 +27,6 @@ fi
 
 echo "upgrading from:"
 "$programs/dm-master" -V
-cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test cases
+cargo build --locked --workspace --bin dm-master --bin dm-worker --bin dmctl --test cases
 DM_UPGRADE_FROM=$programs RUST_LIB_BACKTRACE=0 cargo test --locked --workspace --test cases upgrade::rolling:: -- \
   --nocapture --test-threads 1 ${TIDB_SERVER:+--include-ignored}
