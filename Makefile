@@ -6,6 +6,8 @@ export DM_CACHE := $(CACHE)
 # .ci/tools puts MariaDB and the tools of the tests there.
 export PATH := $(CACHE)/bin:$(PATH):/usr/sbin
 export CARGO_TARGET_DIR ?= $(CACHE)/target
+# The clients would send your own server's password to those of the tests, even with --no-defaults.
+unexport MYSQL_PWD
 # .ci/rocksdb puts the finished library there. Without this variable cargo compiles RocksDB itself, which takes half an hour of CPU time.
 export ROCKSDB_LIB_DIR ?= $(CACHE)/rocksdb/lib
 # For --version. Only the programs' main.rs read it, so a new commit recompiles no library. Without git it is "unknown".
