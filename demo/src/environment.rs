@@ -314,7 +314,7 @@ impl Environment {
 
         text.push_str(&format!("\nOpen the web console:\n{}\n", self.console_urls()?));
 
-        let client = dm_tests::tool::find("mariadb")?;
+        let client = format!("{} --no-defaults", dm_tests::tool::find("mariadb")?);
         text.push_str("\nChange a row in a source, and find it in the target:\n");
 
         for (name, server) in self.servers() {

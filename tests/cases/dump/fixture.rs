@@ -104,7 +104,9 @@ impl Fixture {
             Server::start(version, ServerOptions { server_id: 2, ..ServerOptions::default() })
                 .await?;
         target.execute_as_root(&["SET GLOBAL time_zone = '+05:00'"]).await?;
+
         let mut command = Command::new("myloader");
+        command.arg("--defaults-file=/dev/null");
 
         // Its threads can deadlock on an empty table of MariaDB, and it does not retry.
         command.arg("--threads=1");

@@ -76,7 +76,7 @@ pub(crate) async fn run_pt_osc(
         "--no-check-alter",
     ]);
     command.args(["--chunk-size=50", "--alter", alter]).args(options).kill_on_drop(true);
-    command.arg(format!("h=127.0.0.1,P={},u=root,D=app,t={table}", source.port()));
+    command.arg(format!("F=/dev/null,h=127.0.0.1,P={},u=root,D=app,t={table}", source.port()));
 
     let output = tokio::time::timeout(LIMIT, command.output())
         .await?

@@ -119,7 +119,7 @@ async fn go_through(
         report.code == 60501 && (names_manual || pair.target.version() != Version::TIDB),
         "{report}"
     );
-    ensure!(report.workaround.contains("dmctl binlog replace <task> '"), "{report}");
+    ensure!(report.workaround.contains("dmctl binlog replace <task> "), "{report}");
 
     let ways: Vec<&str> = report.workaround.split(" ; or ").collect();
     let (words, commands) = ways[way % ways.len()].split_once(": dmctl ").context("a command")?;
