@@ -37,6 +37,9 @@ use crate::{
 
 /// Jobs in one batch.
 const MAX_JOBS: usize = 1024;
+/// How long the commit index, which nobody awaits, waits to share the sync of the next job. With a
+/// sync of its own, each entry of a sequence would wait for two.
+const LINGER: Duration = Duration::from_millis(20);
 /// Durations from which percentiles are computed.
 const MAX_SAMPLES: usize = 1024;
 
@@ -146,12 +149,7 @@ impl LogWriter {
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
             dm_runtime::threads::priority::raise();
 
-            while let Ok(first) = queue.recv() {
-                let mut batch = vec![first];
-                while batch.len() < MAX_JOBS {
-                    let Ok(job) = queue.try_recv() else { break };
-                    batch.push(job);
-                }
+            while let Some(batch) = next_batch(&queue) {
                 state.write(batch);
             }
 
@@ -199,6 +197,17 @@ impl Drop for LogWriter {
             tracing::error!("the log writer panicked");
         }
     }
+}
+
+/// Waits for the jobs of the next batch. `None` when the store is closed and all are written.
+fn next_batch(queue: &mpsc::Receiver<WriteJob>) -> Option<Vec<WriteJob>> {
+    let mut batch = vec![queue.recv().ok()?];
+    if matches!(batch[0], WriteJob::PutMeta { done: None, .. }) {
+        batch.extend(queue.recv_timeout(LINGER));
+    }
+
+    batch.extend(queue.try_iter().take(MAX_JOBS - batch.len()));
+    Some(batch)
 }
 
 pub(crate) fn stopped() -> io::Error {
