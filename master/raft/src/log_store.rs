@@ -33,7 +33,9 @@ use dm_proto::raftlog as pb;
 use futures::{Stream, TryStreamExt, stream};
 use openraft::{
     RaftLogReader,
+    alias::InstantOf,
     storage::{IOFlushed, LogState, RaftLogStorage},
+    type_config::TypeConfigExt,
 };
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
@@ -46,6 +48,7 @@ use crate::{
     entry_codec,
     error::{Corrupt, Error},
     keys,
+    patience::Patience,
     types::{LogEntry, LogId, TypeConfig, Vote},
     wire,
 };
@@ -80,6 +83,7 @@ struct Shared {
     open: RwLock<Option<OpenStore>>,
     cache: Arc<RwLock<Cache>>,
     facts: Mutex<LogSummary>,
+    patience: Mutex<Patience<InstantOf<TypeConfig>>>,
 }
 
 struct OpenStore {
@@ -150,6 +154,7 @@ impl LogStore {
             open: RwLock::new(Some(OpenStore { database, writer })),
             cache,
             facts: Mutex::new(facts),
+            patience: Mutex::default(),
         };
 
         Ok(Self { shared: Arc::new(shared) })
@@ -234,6 +239,11 @@ impl LogStore {
     pub fn stats(&self) -> WriteStats {
         let open = self.shared.open.read();
         open.as_ref().map(|open| open.writer.stats()).unwrap_or_default()
+    }
+
+    /// See [`Patience::allows_pre_vote`].
+    pub(crate) fn allows_pre_vote(&self) -> bool {
+        self.shared.patience.lock().allows_pre_vote(TypeConfig::now())
     }
 
     async fn put_meta(&self, key: Vec<u8>, value: Bytes) -> io::Result<()> {
@@ -450,17 +460,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let started = TypeConfig::now();
         let (done, waiter) = tokio::sync::oneshot::channel();
         self.send(WriteJob::SaveVote { vote: *vote, done })?;
         waiter.await.map_err(|_| writer::stopped())??;
 
         self.shared.facts.lock().vote = Some(*vote);
+        self.shared.patience.lock().on_vote_saved(vote, started, TypeConfig::now());
+
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let value = committed.map(|id| wire::log_id_to(&id).encode_to_vec()).unwrap_or_default();
         self.shared.facts.lock().committed = committed;
+        self.shared.patience.lock().on_commit(committed);
 
         self.send(WriteJob::PutMeta {
             key: keys::COMMITTED.to_vec(),

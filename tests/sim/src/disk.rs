@@ -90,6 +90,11 @@ impl Disk {
         Duration::from_micros(runtime::draw(|rng| rng.u64(from..=to)))
     }
 
+    /// How long a sync takes at most.
+    pub fn max_latency(&self) -> Duration {
+        Duration::from_micros(self.0.lock().latency.1)
+    }
+
     pub fn write(&self, batch: Vec<Write>) {
         self.0.lock().unsafe_batches.push(batch);
     }

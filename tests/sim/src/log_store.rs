@@ -16,6 +16,7 @@ use std::{
 
 use dm_raft::{
     parts,
+    patience::Patience,
     types::{LogEntry, LogId, Vote},
 };
 use openraft::{
@@ -29,7 +30,7 @@ use crate::{
     disk::{Disk, Image, Write},
     history::{self, Event},
     mutants::{self, Mutant},
-    runtime,
+    runtime::{self, SimInstant},
     types::SimConfig,
 };
 
@@ -46,6 +47,7 @@ struct Shared {
     node: u64,
     disk: Disk,
     facts: Mutex<Facts>,
+    patience: Mutex<Patience<SimInstant>>,
     jobs: Mutex<VecDeque<Job>>,
     news: Notify,
 }
@@ -98,6 +100,7 @@ impl LogStore {
             node,
             disk,
             facts: Mutex::new(facts),
+            patience: Mutex::default(),
             jobs: Mutex::default(),
             news: Notify::new(),
         };
@@ -109,6 +112,12 @@ impl LogStore {
 
     pub fn purged(&self) -> Option<LogId> {
         self.shared.facts.lock().purged
+    }
+
+    /// See [`Patience::allows_pre_vote`].
+    pub fn allows_pre_vote(&self) -> bool {
+        mutants::is(Mutant::NoPatience)
+            || self.shared.patience.lock().allows_pre_vote(runtime::now())
     }
 
     fn send(&self, write: Vec<Write>, done: Done) {
@@ -229,14 +238,18 @@ impl RaftLogStorage<SimConfig> for LogStore {
             return Ok(());
         }
 
+        let started = runtime::now();
         self.wait(Write::Vote(*vote)).await?;
+
         self.shared.facts.lock().vote = Some(*vote);
+        self.shared.patience.lock().on_vote_saved(vote, started, runtime::now());
 
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.shared.facts.lock().committed = committed;
+        self.shared.patience.lock().on_commit(committed);
         self.send(vec![Write::Committed(committed)], Done::Nobody);
         Ok(())
     }

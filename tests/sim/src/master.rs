@@ -18,7 +18,7 @@ pub use self::{
     propose::{Outcome, ProposalRefusal},
     start::{FOUNDERS, start},
 };
-use crate::{leader::Leading, runtime::WatchReceiver, types::Raft};
+use crate::{leader::Leading, log_store::LogStore, runtime::WatchReceiver, types::Raft};
 
 /// The longest time after which followers elect another; production's `Profile::Lan`.
 pub const ELECTION_MAX: std::time::Duration = std::time::Duration::from_millis(300);
@@ -29,6 +29,7 @@ pub const WAIT_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
 pub struct Service {
     pub node: u64,
     pub raft: Raft,
+    pub log: LogStore,
     pub applied: Arc<AppliedState>,
     /// The applied index.
     pub revision: WatchReceiver<u64>,

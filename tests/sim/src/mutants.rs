@@ -27,9 +27,13 @@ pub enum Mutant {
     Impatient,
     /// A snapshot is made of the state as it is a moment after its name was given.
     SnapshotOfLater,
+    /// Elections do not wait for slow disks. Only a fault that lasts shows this, so it is not in
+    /// [`Mutant::ALL`].
+    NoPatience,
 }
 
 impl Mutant {
+    /// The mutants that random faults must catch.
     pub const ALL: &[Self] = &[
         Self::AckBeforeSync,
         Self::VoteNotSynced,
@@ -57,6 +61,7 @@ impl Mutant {
             | Self::ReportsMemory
             | Self::Impatient
             | Self::SnapshotOfLater
+            | Self::NoPatience
             | Self::AnyLeadership => 60,
         }
     }

@@ -4,7 +4,11 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_raft::types::{MasterNode, Vote};
+use dm_raft::{
+    node::Profile,
+    patience::SYNCED_REPLY_TIMEOUT,
+    types::{MasterNode, Vote},
+};
 use openraft::{
     OptionalSend, RPCTypes, RaftNetworkFactory,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
@@ -16,29 +20,33 @@ use openraft::{
 };
 
 use crate::{
+    log_store::LogStore,
     master::Service,
     network::{self, Addr, CallError},
     runtime::timeout,
     types::{SimConfig, Snapshot},
+    world,
 };
 
 type Failure = RPCError<SimConfig>;
 
 pub struct Factory {
     pub node: u64,
+    pub log: LogStore,
 }
 
 impl RaftNetworkFactory<SimConfig> for Factory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &MasterNode) -> Peer {
-        Peer { node: self.node, target }
+        Peer { node: self.node, target, log: self.log.clone() }
     }
 }
 
 pub struct Peer {
     node: u64,
     target: u64,
+    log: LogStore,
 }
 
 impl Peer {
@@ -76,29 +84,46 @@ impl RaftNetworkV2<SimConfig> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<SimConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<SimConfig>, Failure> {
+        // Production waits for SYNCED_REPLY_TIMEOUT while TCP repeats lost packets. Here only a
+        // new call does that, so it follows as soon as the peer's disk cannot explain the silence.
+        let mut limit = Profile::Lan.election_max();
+        if !request.entries.is_empty()
+            && let Some(disk) = world::master_disk(self.target)
+        {
+            limit = SYNCED_REPLY_TIMEOUT.min(limit + disk.max_latency() * 3);
+        }
+
         let act =
             |service: Arc<Service>| async move { service.raft.append_entries(request).await.ok() };
-        self.call(RPCTypes::AppendEntries, option.hard_ttl(), act).await
+        self.call(RPCTypes::AppendEntries, limit, act).await
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<SimConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<SimConfig>, Failure> {
         let act = |service: Arc<Service>| async move { service.raft.vote(request).await.ok() };
-        self.call(RPCTypes::Vote, option.hard_ttl(), act).await
+        self.call(RPCTypes::Vote, SYNCED_REPLY_TIMEOUT, act).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<SimConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<SimConfig>, Failure> {
-        let act = |service: Arc<Service>| async move { service.raft.pre_vote(request).await.ok() };
-        self.call(RPCTypes::PreVote, option.hard_ttl(), act).await
+        let act = |service: Arc<Service>| async move {
+            let mut reply = service.raft.pre_vote(request).await.ok()?;
+            reply.vote_granted &= service.log.allows_pre_vote();
+            Some(reply)
+        };
+
+        let mut reply = self.call(RPCTypes::PreVote, SYNCED_REPLY_TIMEOUT, act).await?;
+        reply.vote_granted &= self.log.allows_pre_vote();
+
+        Ok(reply)
     }
 
     async fn full_snapshot(

@@ -5,3 +5,4 @@ mod elections;
 mod meta;
 mod mutants;
 mod seeds;
+mod slow_elections;

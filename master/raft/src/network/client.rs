@@ -7,7 +7,8 @@
 //!
 //! openraft never cancels a request, and polls a stream to its end even after it has stopped
 //! replicating. So every call has a time limit here, and the connection's keep-alive ends an idle
-//! stream to a peer that is gone.
+//! stream to a peer that is gone. The limits that openraft suggests for votes and heartbeats are
+//! shorter than a slow disk or a distant peer needs, and it accepts later replies.
 #![allow(clippy::result_large_err, reason = "the error types of these answers are openraft's")]
 
 use std::{
@@ -39,25 +40,30 @@ use tonic::{Code, Status};
 use super::{PeerClient, Peers, Traffic};
 use crate::{
     entry_codec,
+    patience::SYNCED_REPLY_TIMEOUT,
     types::{LogId, MasterNode, Snapshot, TypeConfig, Vote},
     wire,
 };
 
-/// Time to start a stream of entries. Only replication to this peer waits.
-const STREAM_START: Duration = Duration::from_secs(1);
-/// How long a peer may take to answer the oldest entry that it was sent.
-const STREAM_IDLE: Duration = Duration::from_secs(2);
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Creates connections for Raft.
 pub(crate) struct Factory {
     pub(crate) peers: Arc<Peers>,
+    /// The leader's lease. The reply to a heartbeat is awaited as long as it can still renew it.
+    pub(crate) lease: Duration,
 }
 
 impl Factory {
     fn peer(&self, target: u64, node: &MasterNode, traffic: Traffic) -> Peer {
-        Peer { peers: Arc::clone(&self.peers), target, addr: node.raft_addr.clone(), traffic }
+        Peer {
+            peers: Arc::clone(&self.peers),
+            target,
+            addr: node.raft_addr.clone(),
+            traffic,
+            lease: self.lease,
+        }
     }
 }
 
@@ -83,6 +89,7 @@ pub(crate) struct Peer {
     target: u64,
     addr: String,
     traffic: Traffic,
+    lease: Duration,
 }
 
 impl Peer {
@@ -115,13 +122,12 @@ impl Peer {
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        limit: Duration,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let sent = request.last_log_id();
         let mut message = append_to(request);
         message.header = Some(self.peers.header(self.target));
         let mut client = self.client(Traffic::Control).map_err(failed)?;
-        let reply = self.call(RPCTypes::AppendEntries, limit, client.append(message)).await?;
+        let reply = self.call(RPCTypes::AppendEntries, self.lease, client.append(message)).await?;
         append_result(reply, sent)
     }
 
@@ -152,7 +158,7 @@ impl Peer {
         }));
 
         let replies = self
-            .call(RPCTypes::AppendEntries, STREAM_START, client.append_stream(requests))
+            .call(RPCTypes::AppendEntries, SYNCED_REPLY_TIMEOUT, client.append_stream(requests))
             .await?;
         let late = (self.peers.identity().node_id, self.target);
         let output = stream::unfold(Some(replies), move |replies| {
@@ -161,7 +167,7 @@ impl Peer {
                 let mut replies = replies?;
                 loop {
                     let before = waiting.load(Ordering::Relaxed);
-                    match tokio::time::timeout(STREAM_IDLE, replies.message()).await {
+                    match tokio::time::timeout(SYNCED_REPLY_TIMEOUT, replies.message()).await {
                         Ok(Ok(Some(reply))) => {
                             waiting.fetch_sub(1, Ordering::Relaxed);
                             let result = append_result(reply, None);
@@ -175,7 +181,8 @@ impl Peer {
                         Err(_) => {
                             let (id, target) = late;
                             let action = RPCTypes::AppendEntries;
-                            let error = Timeout { action, id, target, timeout: STREAM_IDLE };
+                            let error =
+                                Timeout { action, id, target, timeout: SYNCED_REPLY_TIMEOUT };
                             return Some((Err(RPCError::Timeout(error)), None));
                         }
                     }
@@ -191,7 +198,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<
@@ -214,7 +221,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 return Ok(nothing);
             };
 
-            let result = self.heartbeat(request, option.hard_ttl()).await?;
+            let result = self.heartbeat(request).await?;
             let output: BoxStream<'s, _> = Box::pin(stream::once(async { Ok(result) }));
 
             Ok(output)
@@ -226,23 +233,26 @@ impl NetVote<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Traffic::Control).map_err(failed)?;
         let message = vote_to(&request, self.peers.header(self.target));
-        vote_result(self.call(RPCTypes::Vote, option.hard_ttl(), client.vote(message)).await?)
+        vote_result(self.call(RPCTypes::Vote, SYNCED_REPLY_TIMEOUT, client.vote(message)).await?)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Traffic::Control).map_err(failed)?;
         let message = vote_to(&request, self.peers.header(self.target));
-        vote_result(
-            self.call(RPCTypes::PreVote, option.hard_ttl(), client.pre_vote(message)).await?,
-        )
+        let call = self.call(RPCTypes::PreVote, SYNCED_REPLY_TIMEOUT, client.pre_vote(message));
+
+        let mut reply = vote_result(call.await?)?;
+        reply.vote_granted &= self.peers.log().allows_pre_vote();
+
+        Ok(reply)
     }
 }
 

@@ -313,7 +313,11 @@ impl RaftPeer for PeerService {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
         let request = self.vote_request(request.into_inner()).await?;
-        let reply = self.raft.pre_vote(request).await.map_err(unavailable)?;
+        let mut reply = self.raft.pre_vote(request).await.map_err(unavailable)?;
+
+        // Checked last, because the request may have waited while Raft was storing a vote.
+        reply.vote_granted &= self.peers.log().allows_pre_vote();
+
         Ok(self.peers.reply(vote_reply(reply)))
     }
 

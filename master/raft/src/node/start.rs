@@ -98,7 +98,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let hashes = machine.hashes();
 
     let config = options::config(options.profile, options.snapshots, &identity.cluster_id)?;
-    let factory = Factory { peers: Arc::clone(&peers) };
+    let factory = Factory { peers: Arc::clone(&peers), lease: options.profile.election_max() };
     let raft = Raft::new(identity.node_id, Arc::new(config), factory, log, machine)
         .await
         .map_err(|fatal| applied.too_old().unwrap_or_else(|| Error::Fatal(fatal.to_string())))?;

@@ -4,6 +4,7 @@ mod disaster_recovery;
 mod durability;
 mod lost_disk;
 mod reachability;
+mod slow_disks;
 mod versions;
 mod voters;
 
@@ -142,12 +143,16 @@ fn put(key: &str, value: &str) -> Entry {
     entry(Command::PutMeta(PutMeta { key: key.into(), value: value.as_bytes().to_vec() }))
 }
 
-/// Proposes until a leader has accepted it, for tests in which the leader changes.
 async fn put_somewhere(cluster: &Cluster, key: &str, value: &str) -> Committed {
+    propose_somewhere(cluster, || put(key, value)).await
+}
+
+/// Proposes until a leader has accepted it, for tests in which the leader changes.
+async fn propose_somewhere(cluster: &Cluster, entry: impl Fn() -> Entry) -> Committed {
     timeout(LIMIT, async {
         loop {
             let leader = cluster.leader().await;
-            match leader.propose(put(key, value)).await {
+            match leader.propose(entry()).await {
                 Ok(committed) => return committed,
                 Err(error) => assert!(!matches!(error, ProposeError::Fatal(_)), "{error}"),
             }

@@ -44,7 +44,8 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         Ok(config) => config,
         Err(error) => return error.to_string(),
     };
-    let raft = match Raft::new(node, Arc::new(config), Factory { node }, log, machine).await {
+    let factory = Factory { node, log: log.clone() };
+    let raft = match Raft::new(node, Arc::new(config), factory, log.clone(), machine).await {
         Ok(raft) => raft,
         Err(fatal) => return fatal.to_string(),
     };
@@ -52,6 +53,7 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
     let service = Arc::new(Service {
         node,
         raft,
+        log,
         applied,
         revision,
         token: Mutex::default(),
