@@ -54,16 +54,16 @@ impl Conditions {
 fn failures(conditions: Conditions, limit: Duration) -> Vec<String> {
     let script = || async move {
         conditions.impose();
-        let leader = stable_leader("the founding", limit * 2).await;
+        let leader = stable_leader(conditions, "the founding", limit * 2).await;
 
         world::stop_master(leader.node, Power::Stays);
-        stable_leader("the kill", limit).await;
+        stable_leader(conditions, "the kill", limit).await;
 
         for node in world::masters() {
             world::stop_master(node, Power::Fails);
             world::start_master(node);
         }
-        stable_leader("the power failure", limit * 2).await;
+        stable_leader(conditions, "the power failure", limit * 2).await;
     };
 
     (0..N_SEEDS)
@@ -75,15 +75,25 @@ fn failures(conditions: Conditions, limit: Duration) -> Vec<String> {
 }
 
 /// The leader that commits a command within `limit`, and then all commands of five seconds.
-async fn stable_leader(after: &str, limit: Duration) -> LeaderToken {
-    let Ok(leader) = timeout(limit, commit_anywhere()).await else {
+async fn stable_leader(conditions: Conditions, after: &str, limit: Duration) -> LeaderToken {
+    let Ok(mut leader) = timeout(limit, commit_anywhere()).await else {
         panic!("no commit within {limit:?} after {after}");
     };
+
+    // A slow candidate may still be storing its vote when faster masters have elected a leader.
+    // That vote can outrank the leader's, and then forces one more election (ADR 128).
+    let mut may_change = conditions.sync_ms.len() > 1;
 
     let until = runtime::world_time() + SECOND * 5;
     while runtime::world_time() < until {
         sleep(SECOND / 2).await;
-        assert_eq!(commit_anywhere().await, leader, "the leader after {after} has not stayed");
+
+        let current = commit_anywhere().await;
+        if current != leader {
+            assert!(may_change, "after {after}, {current:?} has replaced {leader:?}");
+            may_change = false;
+            leader = current;
+        }
     }
 
     leader
