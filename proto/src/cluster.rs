@@ -35,7 +35,28 @@ words! {
     }
 }
 
+words! {
+    /// Whether a master or a worker can do its work, as far as the leader has evidence.
+    Health {
+        Healthy = "healthy",
+        Unhealthy = "unhealthy",
+        NotChecked = "not checked",
+    }
+}
+
+impl pb::MasterInfo {
+    /// Whether the master can do its work. A leader of an earlier release does not check it.
+    pub fn health(&self) -> Health {
+        Health::parse(&self.health).unwrap_or(Health::NotChecked)
+    }
+}
+
 impl pb::WorkerInfo {
+    /// Whether the worker can do its work. A leader of an earlier release does not check it.
+    pub fn health(&self) -> Health {
+        Health::parse(&self.health).unwrap_or(Health::NotChecked)
+    }
+
     /// Whether the worker has a session with the leader.
     pub fn is_online(&self) -> bool {
         self.stage != WorkerStage::Offline.as_str()
@@ -61,6 +82,22 @@ impl pb::ListMemberResponse {
     pub fn masters(&self) -> impl Iterator<Item = &pb::MasterInfo> {
         self.members.iter().flat_map(|group| match &group.member {
             Some(Member::Master(list)) => list.masters.as_slice(),
+            _ => &[],
+        })
+    }
+
+    /// How many more masters may fail; `None` if no leader has answered.
+    pub fn failure_tolerance(&self) -> Option<u32> {
+        self.members.iter().find_map(|group| match &group.member {
+            Some(Member::Master(list)) => list.failure_tolerance,
+            _ => None,
+        })
+    }
+
+    /// The sources that no other worker could take over.
+    pub fn sources_without_standby(&self) -> impl Iterator<Item = &String> {
+        self.members.iter().flat_map(|group| match &group.member {
+            Some(Member::Worker(list)) => list.sources_without_standby.as_slice(),
             _ => &[],
         })
     }

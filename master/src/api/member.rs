@@ -115,6 +115,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
                 peer_ur_ls: url(&member.master.raft_addr),
                 client_ur_ls: url(&client),
                 name: member.master.name,
+                ..Default::default()
             }
         })
         .collect();
@@ -128,7 +129,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
         .map(|alarm| format!("{}: {}", alarm.name, alarm.text))
         .collect();
 
-    pb::ListMasterMember { msg: alarms.join("; "), masters }
+    pb::ListMasterMember { msg: alarms.join("; "), masters, ..Default::default() }
 }
 
 fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
@@ -153,11 +154,12 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
                 stage: stage.as_str().to_owned(),
                 source: sources.join(","),
                 draining: worker.drained || worker.session.is_some_and(is_leaving),
+                ..Default::default()
             }
         })
         .collect();
 
-    pb::ListWorkerMember { msg: String::new(), workers }
+    pb::ListWorkerMember { workers, ..Default::default() }
 }
 
 fn proxies(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListProxyMember {
