@@ -2,6 +2,7 @@
 
 pub mod dmctl;
 mod fake_worker;
+pub mod faults;
 mod membership;
 mod repair;
 pub mod replica_set;
@@ -22,6 +23,7 @@ use crate::{
 };
 pub use dmctl::Dmctl;
 pub use fake_worker::FakeWorker;
+use faults::Faults;
 
 /// What a cluster is made of.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ pub struct Options {
     /// Workers run in groups of their own from this one on, so that a packet filter can tell them
     /// apart. Only root can.
     pub first_worker_gid: Option<u32>,
+    /// Whether [`Cluster::faults`] can break the disks and routes of the processes.
+    pub has_faults: bool,
     /// The absolute path of a folder with dm-master and dm-worker; empty for those of this build.
     pub programs: PathBuf,
     /// The same for dmctl.
@@ -66,6 +70,7 @@ impl Default for Options {
             worker_env: Vec::new(),
             tls_args: Vec::new(),
             first_worker_gid: None,
+            has_faults: false,
             programs: PathBuf::new(),
             dmctl_programs: PathBuf::new(),
         }
@@ -118,6 +123,7 @@ pub struct Cluster {
     workers: BTreeMap<String, u16>,
     processes: BTreeMap<String, Process>,
     dmctl_flags: Vec<String>,
+    faults: Option<Faults>,
 }
 
 impl Cluster {
@@ -160,9 +166,17 @@ impl Cluster {
             .cloned()
             .collect();
 
+        let faults = options.has_faults.then(|| Faults::new(&folder.join("faults"))).transpose()?;
         let processes = BTreeMap::new();
-        let mut cluster =
-            Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
+        let mut cluster = Self {
+            folder: folder.to_owned(),
+            options,
+            masters,
+            workers,
+            processes,
+            dmctl_flags,
+            faults,
+        };
         for name in cluster.master_names() {
             cluster.start_master(&name)?;
         }
@@ -236,7 +250,7 @@ impl Cluster {
             name,
             &self.program("dm-master"),
             &args,
-            &self.options.master_env,
+            &self.env(name, &self.options.master_env)?,
         )?;
         self.processes.insert(name.to_owned(), process);
 
@@ -270,7 +284,7 @@ impl Cluster {
             None => Vec::new(),
         };
 
-        let env = &self.options.worker_env;
+        let env = &self.env(name, &self.options.worker_env)?;
         let process = Process::start_under(
             &self.folder,
             name,
@@ -314,6 +328,22 @@ impl Cluster {
     /// Replaces [`Options::programs`] for the processes that are started from now on.
     pub fn set_programs(&mut self, folder: PathBuf) {
         self.options.programs = folder;
+    }
+
+    /// Breaks disks and routes of single processes.
+    ///
+    /// # Errors
+    /// The cluster was started without [`Options::has_faults`].
+    pub fn faults(&self) -> Result<Faults> {
+        self.faults.clone().context("start the cluster with `has_faults`")
+    }
+
+    fn env(&self, name: &str, of_role: &[(String, String)]) -> Result<Vec<(String, String)>> {
+        let mut env = of_role.to_vec();
+        if let Some(faults) = &self.faults {
+            env.extend(faults.env(name)?);
+        }
+        Ok(env)
     }
 
     fn program(&self, name: &str) -> String {

@@ -8,6 +8,7 @@
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
 //! | a worker that only holds a session | [`cluster::FakeWorker`] |
+//! | one process with a bad disk, or without a route to a server | [`cluster::faults`] |
 //! | a task in a cluster, and what its validator finds | [`validated_task`] |
 //! | source and task files | [`config_text`] |
 //! | clients that write in the background | [`writer`] |

@@ -34,8 +34,13 @@ impl Cluster {
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
 
-        let process =
-            Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
+        let process = Process::start(
+            &self.folder,
+            name,
+            "dm-master",
+            &args,
+            &self.env(name, &self.options.master_env)?,
+        )?;
         self.masters.insert(name.to_owned(), place);
         self.processes.insert(name.to_owned(), process);
 
