@@ -17,6 +17,7 @@
 pub mod cluster;
 pub mod convert;
 pub mod cutover;
+mod drill;
 pub mod error_text;
 pub mod insight;
 pub mod json;

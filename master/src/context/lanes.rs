@@ -20,10 +20,11 @@ use tokio_util::task::AbortOnDropHandle;
 /// The methods of `pb.Master` with which an operator inspects and relieves an overloaded cluster,
 /// and those on which the outage of a cutover depends. dmctl calls `AreYouThere`, which does not
 /// exist, to choose a master.
-const URGENT_METHODS: [&str; 9] = [
+const URGENT_METHODS: [&str; 10] = [
     "AreYouThere",
     "ListMember",
     "TransferLeader",
+    "GetInventory",
     "OperateLeader",
     "OfflineMember",
     "OperateTask",

@@ -100,6 +100,8 @@ commands! {
         = binlog_schema::operate;
     TransferLeader Admin    write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse
         = leader::transfer;
+    GetInventory   Viewer   query get_inventory(GetInventoryRequest) -> GetInventoryResponse
+        = leader::inventory::get;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse
         = placement::drain;
     TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse

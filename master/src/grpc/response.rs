@@ -137,6 +137,7 @@ plain_responses! {
     GetCfgRequest => GetCfgResponse,
     GetDiagnosticsRequest => GetDiagnosticsResponse,
     ExplainRequest => ExplainResponse,
+    GetInventoryRequest => GetInventoryResponse,
     GetShardGridRequest => GetShardGridResponse,
     GetTimelineRequest => GetTimelineResponse,
     ListCopyProgressRequest => ListCopyProgressResponse,

@@ -9,6 +9,7 @@
 
 pub mod apply;
 pub mod command;
+pub mod drill;
 pub mod entry_metadata;
 pub mod record;
 pub mod rejection;

@@ -187,7 +187,7 @@ impl Masters {
         let mut others = self.running.iter().filter(|(name, _)| *name != leader);
         let (to, _) = others.next().unwrap();
         let (_, via) = others.next().unwrap();
-        let request = pb::TransferLeaderRequest { name: to.clone() };
+        let request = pb::TransferLeaderRequest { name: to.clone(), ..Default::default() };
         self.client(&via.addr).await.transfer_leader(request).await.unwrap().into_inner()
     }
 

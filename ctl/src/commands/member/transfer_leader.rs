@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(crate) async fn run(globals: &Globals, name: String) -> Result<CommandOutput> {
-    let request = TransferLeaderRequest { name };
+    let request = TransferLeaderRequest { name, ..Default::default() };
     let response =
         ask(globals, request, async |master, request| master.transfer_leader(request).await)
             .await?;

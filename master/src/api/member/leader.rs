@@ -2,6 +2,8 @@
 //! no-op write, so that the response can report how long the cluster accepted no writes. An
 //! *evicted* master is one that an operator has barred from leading.
 
+pub(crate) mod inventory;
+
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{MasterName, error::Coded};
@@ -89,6 +91,7 @@ pub(crate) async fn transfer(
         old_leader: context.name.to_string(),
         new_leader,
         write_gap_ms: gap.as_secs_f64() * 1000.0,
+        ..TransferLeaderResponse::default()
     };
 
     let reason = if !wrote {

@@ -85,10 +85,16 @@ outcomes! {
     CutoverResponse;
     StatementCheckResponse;
     MirrorResponse;
-    TransferLeaderResponse;
     DrainWorkerResponse;
     TransferSourceResponse;
     OfflineMemberResponse;
+}
+
+impl From<pb::TransferLeaderResponse> for Outcome {
+    fn from(response: pb::TransferLeaderResponse) -> Self {
+        let report = response.report();
+        Self::new(response.result, response.msg).with_details(report)
+    }
 }
 
 impl From<pb::RepairValidationResponse> for Outcome {

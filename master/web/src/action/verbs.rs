@@ -418,7 +418,10 @@ pub static LEAD: Verb = Verb {
     done: "Leadership transferred.",
     tab: "",
     request: |it| {
-        Request::TransferLeader(pb::TransferLeaderRequest { name: it.get("master").into() })
+        Request::TransferLeader(pb::TransferLeaderRequest {
+            name: it.get("master").into(),
+            ..Default::default()
+        })
     },
 };
 

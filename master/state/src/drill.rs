@@ -1,0 +1,255 @@
+//! The verdict of a failover drill: compares the old leader's *inventory* of workers, subtasks and
+//! shard-DDL locks with the new leader's.
+//!
+//! Only what worked before the transfer can fail the drill. The replicated state alone proves
+//! nothing about a worker or a subtask, so an inventory contains what its leader has heard itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{Epoch, Revision};
+use serde::{Deserialize, Serialize};
+
+/// What one leader knows, by name. Masters of adjacent versions exchange it as JSON.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Inventory {
+    pub workers: BTreeMap<String, Attachment>,
+    pub subtasks: BTreeMap<String, SubtaskEntry>,
+    /// The pending statements of each lock.
+    pub locks: BTreeMap<String, Vec<String>>,
+    /// The locks in which running subtasks wait, according to their workers.
+    pub awaited_locks: BTreeSet<String>,
+}
+
+/// A worker's relation to the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Attachment {
+    Attached,
+    /// It has a session, but this leader does not hear it.
+    Unheard,
+    /// It has no session, or is shutting down.
+    Offline,
+}
+
+/// A subtask in an [`Inventory`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct SubtaskEntry {
+    pub activity: Activity,
+    /// `None` without an owner.
+    pub epoch: Option<Epoch>,
+    /// Changes with every command that pauses, resumes, stops or updates the subtask.
+    pub desired_revision: Revision,
+}
+
+/// What a subtask is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Activity {
+    /// Its owner has recently reported to this leader that it runs without an error.
+    Running,
+    /// It was last known to run, but this leader has no recent report.
+    Unreported,
+    /// An error has paused it.
+    Failed,
+    Finished,
+    /// It is starting, paused, stopped, being moved, or without a worker.
+    Inactive,
+}
+
+/// What has become of a worker, a subtask or a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Attached,
+    OfflineBefore,
+    NotAttached,
+    KeptRunning,
+    Finished,
+    ChangedByCommand,
+    NotRunningBefore,
+    NotReported,
+    Interrupted,
+    Kept,
+    Resolved,
+    Lost,
+}
+
+impl Outcome {
+    /// The words in the report. Scripts read them, so they must not change.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Attached => "attached",
+            Self::OfflineBefore => "offline before",
+            Self::NotAttached => "not attached",
+            Self::KeptRunning => "kept running",
+            Self::Finished => "finished",
+            Self::ChangedByCommand => "changed by a command",
+            Self::NotRunningBefore => "not running before",
+            Self::NotReported => "not reported",
+            Self::Interrupted => "interrupted",
+            Self::Kept => "kept",
+            Self::Resolved => "resolved",
+            Self::Lost => "lost",
+        }
+    }
+
+    /// Whether the drill fails if it ends with this outcome.
+    pub fn is_failure(self) -> bool {
+        self.may_improve() || self == Self::Interrupted
+    }
+
+    /// A resolved lock looks lost until the next heartbeat of the workers that waited in it.
+    fn may_improve(self) -> bool {
+        matches!(self, Self::NotAttached | Self::NotReported | Self::Lost)
+    }
+}
+
+/// The outcome of everything in the old leader's inventory, by name.
+#[derive(Debug, Clone, Default)]
+pub struct Outcomes {
+    pub workers: BTreeMap<String, Outcome>,
+    pub subtasks: BTreeMap<String, Outcome>,
+    pub locks: BTreeMap<String, Outcome>,
+}
+
+impl Outcomes {
+    /// Takes in the new leader's latest inventory. An interrupted subtask stays so, even if a later
+    /// inventory shows that its worker has resumed it.
+    pub fn update(&mut self, before: &Inventory, after: &Inventory) {
+        for (name, attachment) in &before.workers {
+            let outcome = match (attachment, after.workers.get(name)) {
+                (_, Some(Attachment::Attached)) => Outcome::Attached,
+                (Attachment::Offline, _) => Outcome::OfflineBefore,
+                (Attachment::Attached | Attachment::Unheard, _) => Outcome::NotAttached,
+            };
+            self.workers.insert(name.clone(), outcome);
+        }
+
+        for (name, subtask) in &before.subtasks {
+            if self.subtasks.get(name) != Some(&Outcome::Interrupted) {
+                self.subtasks.insert(name.clone(), of_subtask(subtask, after.subtasks.get(name)));
+            }
+        }
+
+        for (id, statements) in &before.locks {
+            let outcome = match after.locks.get(id) {
+                Some(pending) if statements.last().is_none_or(|last| pending.contains(last)) => {
+                    Outcome::Kept
+                }
+                None if after.awaited_locks.contains(id) => Outcome::Lost,
+                // A lock is named after its table, so the table's next DDL has the same id.
+                Some(_) | None => Outcome::Resolved,
+            };
+            self.locks.insert(id.clone(), outcome);
+        }
+    }
+
+    /// Whether no failure remains that waiting could remove.
+    pub fn is_settled(&self) -> bool {
+        self.failures().all(|(_, outcome)| !outcome.may_improve())
+    }
+
+    /// The names and outcomes that fail the drill.
+    pub fn failures(&self) -> impl Iterator<Item = (&String, &Outcome)> {
+        let all = self.workers.iter().chain(&self.subtasks).chain(&self.locks);
+        all.filter(|(_, outcome)| outcome.is_failure())
+    }
+}
+
+fn of_subtask(before: &SubtaskEntry, after: Option<&SubtaskEntry>) -> Outcome {
+    if !matches!(before.activity, Activity::Running | Activity::Unreported) {
+        return Outcome::NotRunningBefore;
+    }
+
+    let Some(after) = after else { return Outcome::ChangedByCommand };
+    let has_same_owner = after.epoch == before.epoch;
+
+    match after.activity {
+        Activity::Finished => Outcome::Finished,
+        _ if after.desired_revision != before.desired_revision => Outcome::ChangedByCommand,
+        _ if !has_same_owner => Outcome::Interrupted,
+        Activity::Running => Outcome::KeptRunning,
+        Activity::Unreported | Activity::Inactive => Outcome::NotReported,
+        Activity::Failed => Outcome::Interrupted,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Activity::*, *};
+
+    fn subtask(activity: Activity, epoch: u64, revision: u64) -> Inventory {
+        let entry = SubtaskEntry {
+            activity,
+            epoch: Some(Epoch(epoch)),
+            desired_revision: Revision(revision),
+        };
+        Inventory { subtasks: [("t".into(), entry)].into(), ..Inventory::default() }
+    }
+
+    fn lock(statements: &[&str]) -> Inventory {
+        let statements = statements.iter().map(ToString::to_string).collect();
+        Inventory { locks: [("t".into(), statements)].into(), ..Inventory::default() }
+    }
+
+    fn worker(attachment: Attachment) -> Inventory {
+        Inventory { workers: [("t".into(), attachment)].into(), ..Inventory::default() }
+    }
+
+    /// The only outcome after a series of inventories, and what the drill does about it.
+    fn verdict(before: &Inventory, later: &[Inventory]) -> String {
+        let mut outcomes = Outcomes::default();
+        later.iter().for_each(|after| outcomes.update(before, after));
+
+        let verdict = match (outcomes.is_settled(), outcomes.failures().count()) {
+            (false, _) => "wait",
+            (true, 0) => "pass",
+            (true, _) => "fail",
+        };
+        let lists = [&outcomes.workers, &outcomes.subtasks, &outcomes.locks];
+        let outcome = lists.into_iter().find_map(|list| list.get("t")).unwrap();
+
+        format!("{verdict}: {}", outcome.as_str())
+    }
+
+    #[test]
+    fn a_subtask_kept_running_only_if_its_owner_says_so_under_the_same_epoch() {
+        for (later, expected) in [
+            (vec![subtask(Unreported, 1, 1)], "wait: not reported"),
+            (vec![subtask(Unreported, 1, 1), subtask(Running, 1, 1)], "pass: kept running"),
+            (vec![subtask(Running, 2, 1)], "fail: interrupted"),
+            (vec![subtask(Failed, 1, 1), subtask(Running, 1, 1)], "fail: interrupted"),
+            (vec![subtask(Finished, 1, 1)], "pass: finished"),
+            (vec![subtask(Inactive, 1, 2)], "pass: changed by a command"),
+            (vec![Inventory::default()], "pass: changed by a command"),
+        ] {
+            assert_eq!(verdict(&subtask(Running, 1, 1), &later), expected);
+            assert_eq!(verdict(&subtask(Unreported, 1, 1), &later), expected);
+            assert_eq!(verdict(&subtask(Failed, 1, 1), &later), "pass: not running before");
+        }
+    }
+
+    #[test]
+    fn a_missing_lock_is_lost_only_while_a_worker_waits_in_it() {
+        let awaited = || Inventory { awaited_locks: ["t".into()].into(), ..Inventory::default() };
+        for (later, expected) in [
+            (vec![lock(&["a", "b"])], "pass: kept"),
+            (vec![lock(&["b"])], "pass: resolved"),
+            (vec![awaited()], "wait: lost"),
+            (vec![awaited(), Inventory::default()], "pass: resolved"),
+        ] {
+            assert_eq!(verdict(&lock(&["a"]), &later), expected);
+        }
+    }
+
+    #[test]
+    fn every_worker_with_a_session_must_attach() {
+        use Attachment::*;
+
+        for (before, after, expected) in [
+            (Attached, Attached, "pass: attached"),
+            (Attached, Offline, "wait: not attached"),
+            (Unheard, Unheard, "wait: not attached"),
+            (Offline, Offline, "pass: offline before"),
+        ] {
+            assert_eq!(verdict(&worker(before), &[worker(after)]), expected);
+        }
+    }
+}
