@@ -25,7 +25,7 @@ use dm_config::{
 use dm_model::{MasterName, error::Chain};
 use dm_raft::{
     Node,
-    node::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SlowDisk},
+    node::{InitialCluster, Listen, NodeOptions, NodeStart, Profile},
 };
 use dm_runtime::{
     Shutdown, Tasks,
@@ -253,7 +253,12 @@ impl RunningMaster {
             leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
         );
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
-        duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
+        {
+            // A log file on a hanging disk blocks every thread that logs. As long as this master
+            // sends heartbeats, it must also be able to hand over.
+            let _entered = raft_threads.handle().enter();
+            duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
+        }
 
         if options.access.operator_pod.is_some() {
             duties.spawn(
@@ -358,7 +363,7 @@ async fn hand_leadership_over(context: &Context) {
     let Some(to) = node.best_successor(&evict::evicted_nodes(&context.cluster)) else { return };
 
     info!(to, "handing leadership over before the end");
-    match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
+    match timeout(HAND_OVER_LIMIT, node.transfer_leader(to)).await {
         Ok(Ok(transfer)) => {
             info!(
                 leader = transfer.leader,

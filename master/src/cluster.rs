@@ -13,7 +13,7 @@ use dm_raft::{
     node::{LeaderHint, LeaderToken, Leadership, RaftMember},
 };
 use dm_runtime::{clock, probes::Readiness};
-use dm_state::{ClientId, ClientSeq, Command, Entry, Reply, State};
+use dm_state::{ClientId, ClientSeq, Command, Entry, Reply, State, master_health::Health};
 use tokio::sync::{broadcast, watch};
 
 use crate::error::Error;
@@ -72,6 +72,9 @@ impl Cluster {
     /// the next one.
     pub(crate) fn readiness(&self) -> Readiness {
         self.leader().ok_or("no leader")?;
+        if matches!(self.node.health_of(self.node.node_id()), Health::Hanging { .. }) {
+            return Err("the disk hangs");
+        }
 
         let is_voter = self
             .node

@@ -9,7 +9,7 @@ use std::{
 use dm_model::{ClusterId, UnixMillis};
 use dm_raft::{
     Node,
-    node::{InitialCluster, Leadership, Listen, NodeOptions, NodeStart, SlowDisk},
+    node::{InitialCluster, Leadership, Listen, NodeOptions, NodeStart},
 };
 use dm_state::{
     Command, Entry,
@@ -103,7 +103,7 @@ async fn main() -> anyhow::Result<()> {
         let node = leader(&nodes).await;
         let Some(to) = node.best_successor(&BTreeSet::new()) else { continue };
         let started = Instant::now();
-        if let Err(error) = node.transfer_leader(to, SlowDisk::Accept).await {
+        if let Err(error) = node.transfer_leader(to).await {
             println!("no transfer: {error}");
             continue;
         }

@@ -138,11 +138,11 @@ pub enum Error {
     #[error("this store belongs to {what} {found}, not to {expected}")]
     OtherStore { what: &'static str, found: String, expected: String },
     #[error(
-        "{peer} belongs to the cluster {cluster} and knows master {node} with another store \
+        "{peer} belongs to the cluster {cluster} and knows master {name} with another store \
          than that of this master: its data was lost; remove the member (dmctl offline-member \
          --master), clear its data directory and start it with --join"
     )]
-    StoreWasLost { peer: String, cluster: String, node: u64 },
+    StoreWasLost { peer: String, cluster: String, name: String },
     #[error(
         "this master has an empty store, but {peer} belongs to the cluster {cluster}; \
          start it with --join to add it"

@@ -30,6 +30,7 @@ use std::{
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
+use dm_state::master_health::{Health, WriteTimes};
 use futures::{Stream, TryStreamExt, stream};
 use openraft::{
     RaftLogReader,
@@ -239,6 +240,24 @@ impl LogStore {
     pub fn stats(&self) -> WriteStats {
         let open = self.shared.open.read();
         open.as_ref().map(|open| open.writer.stats()).unwrap_or_default()
+    }
+
+    /// The class of the synced writes. Does not wait for the disk.
+    pub(crate) fn health(&self) -> Health {
+        self.write_times().health(writer::now())
+    }
+
+    /// Makes a small synced write, unless there was a recent one.
+    pub(crate) async fn probe_if_idle(&self) -> io::Result<()> {
+        if !self.write_times().needs_probe(writer::now()) {
+            return Ok(());
+        }
+        self.put_meta(keys::PROBE.to_vec(), Bytes::new()).await
+    }
+
+    fn write_times(&self) -> WriteTimes {
+        let open = self.shared.open.read();
+        open.as_ref().map(|open| open.writer.times()).unwrap_or_default()
     }
 
     /// See [`Patience::allows_pre_vote`].

@@ -23,7 +23,7 @@ use dm_runtime::{
     token::{Bearer, TokenChannel},
 };
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::watch};
 use tonic::{
     Status,
     metadata::MetadataMap,
@@ -33,7 +33,7 @@ use tonic::{
 use crate::{
     error::Error,
     log_store::{LogStore, StoreIdentity},
-    types::MasterNode,
+    types::{MasterNode, Vote},
     wire,
 };
 
@@ -76,6 +76,9 @@ pub(crate) struct Peers {
     callers: Mutex<BTreeSet<String>>,
     /// When a leader was last heard, in microseconds since `started`, plus one; 0 means never.
     leader_heard: AtomicU64,
+    /// The highest vote in a leader's heartbeat. Raft's metrics show a vote only when it is stored,
+    /// which never happens on a disk that hangs.
+    leader_vote: watch::Sender<Option<Vote>>,
     started: Instant,
 }
 
@@ -96,6 +99,7 @@ impl Peers {
             directory: Mutex::default(),
             callers: Mutex::default(),
             leader_heard: AtomicU64::new(0),
+            leader_vote: watch::Sender::new(None),
             started: Instant::now(),
         }
     }
@@ -142,6 +146,32 @@ impl Peers {
     pub(crate) fn heard_leader(&self) {
         let micros = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX - 1);
         self.leader_heard.store(micros + 1, Ordering::Relaxed);
+    }
+
+    /// Notes a heartbeat before Raft handles it.
+    fn heard_heartbeat(&self, vote: Vote) {
+        self.heard_leader();
+        self.leader_vote.send_if_modified(|highest| {
+            let is_higher = Some(vote) > *highest;
+            if is_higher {
+                *highest = Some(vote);
+            }
+
+            is_higher
+        });
+    }
+
+    /// The master that has sent heartbeats under a later vote than `stored`.
+    pub(crate) fn leader_after(&self, stored: Vote) -> Option<u64> {
+        let highest = *self.leader_vote.borrow();
+        highest.filter(|vote| *vote > stored).map(|vote| vote.leader_id.node_id)
+    }
+
+    /// Waits for [`Peers::leader_after`]. The caller limits the wait.
+    pub(crate) async fn wait_for_leader_after(&self, stored: Vote) -> Option<u64> {
+        let mut votes = self.leader_vote.subscribe();
+        let highest = *votes.wait_for(|vote| *vote > Some(stored)).await.ok()?;
+        highest.map(|vote| vote.leader_id.node_id)
     }
 
     /// How long ago a leader was heard.
@@ -199,8 +229,8 @@ impl Peers {
 
         if header.to != self.identity.node_id {
             return Err(refuse(format!(
-                "message for node {}, but this is node {}",
-                header.to, self.identity.node_id
+                "message for member id {}, but this is dm-master {} with id {}",
+                header.to, self.me.name, self.identity.node_id
             )));
         }
 
@@ -225,8 +255,9 @@ impl Peers {
         if known == store {
             Ok(())
         } else {
+            let name = self.known(node).map_or_else(|| format!("with id {node}"), |peer| peer.name);
             Err(format!(
-                "node {node} shows the store {store}, but it was known with the store {known}"
+                "dm-master {name} shows the store {store}, but was known with the store {known}"
             ))
         }
     }

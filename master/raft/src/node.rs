@@ -7,6 +7,7 @@
 
 mod backup;
 mod candidacy;
+mod disk_watch;
 mod health;
 mod identity;
 mod leadership;
@@ -42,7 +43,7 @@ pub use self::{
     options::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SnapshotLimits},
     propose::{Committed, ProposeError},
     statistics::NodeStats,
-    transfer::{SlowDisk, Transfer, TransferError},
+    transfer::{Transfer, TransferError},
 };
 pub use crate::disk::DiskLimits;
 use crate::{

@@ -9,7 +9,7 @@ use dm_proto::{
     cluster::ProxyState,
     pb::{self, master_client::MasterClient, members::Member},
 };
-use dm_raft::node::{Leadership, SlowDisk};
+use dm_raft::node::Leadership;
 use dm_state::{
     ClientSeq, Command, State,
     command::{DetachProxies, RetireMaster, RetireWorker},
@@ -369,7 +369,7 @@ async fn hand_over_and_offline(
         .best_successor(&evict::evicted_nodes(&leading.cluster))
         .ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
-    node.transfer_leader(to, SlowDisk::Accept).await?;
+    node.transfer_leader(to).await?;
 
     let mut leadership = context.cluster.leadership();
     let next = leadership.wait_for(

@@ -11,6 +11,7 @@ pub mod apply;
 pub mod command;
 pub mod drill;
 pub mod entry_metadata;
+pub mod master_health;
 pub mod record;
 pub mod rejection;
 pub mod reply;

@@ -4,6 +4,7 @@
 //! and one master is down for a long time.
 
 mod disk;
+mod handover;
 mod lag;
 mod votes;
 

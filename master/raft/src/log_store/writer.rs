@@ -12,12 +12,13 @@
 
 use std::{
     io,
-    sync::{Arc, mpsc},
+    sync::{Arc, LazyLock, mpsc},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use dm_state::master_health::WriteTimes;
 use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
@@ -89,6 +90,7 @@ struct WriteSamples {
     n_entries: u64,
     recent: Vec<Duration>,
     next: usize,
+    times: WriteTimes,
 }
 
 impl WriteSamples {
@@ -150,7 +152,9 @@ impl LogWriter {
             dm_runtime::threads::priority::raise();
 
             while let Some(batch) = next_batch(&queue) {
+                state.samples.lock().times.on_start(now());
                 state.write(batch);
+                state.samples.lock().times.on_finish(now());
             }
 
             if let Err(error) = state.acked.sync() {
@@ -165,6 +169,11 @@ impl LogWriter {
     pub(crate) fn send(&self, job: WriteJob) -> io::Result<()> {
         let jobs = self.jobs.as_ref().ok_or_else(stopped)?;
         jobs.send(job).map_err(|_| stopped())
+    }
+
+    /// To be evaluated at [`now`].
+    pub(crate) fn times(&self) -> WriteTimes {
+        self.samples.lock().times
     }
 
     pub(crate) fn stats(&self) -> WriteStats {
@@ -208,6 +217,12 @@ fn next_batch(queue: &mpsc::Receiver<WriteJob>) -> Option<Vec<WriteJob>> {
 
     batch.extend(queue.try_iter().take(MAX_JOBS - batch.len()));
     Some(batch)
+}
+
+/// The clock of [`LogWriter::times`].
+pub(crate) fn now() -> Duration {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    ORIGIN.elapsed()
 }
 
 pub(crate) fn stopped() -> io::Error {

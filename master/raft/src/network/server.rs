@@ -5,13 +5,17 @@
 //! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient
 //! and sender's store.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use dm_model::{MasterName, UnixMillis};
 use dm_proto::{raft as pb, raft::raft_peer_server::RaftPeer};
 use dm_state::{
-    Command, Entry, Reply, command::RegisterMaster, record::MasterAddresses, state::DIGEST_FORMAT,
+    Command, Entry, Reply, command::RegisterMaster, master_health::Health, record::MasterAddresses,
+    state::DIGEST_FORMAT,
 };
 use futures::{Stream, StreamExt};
 use openraft::{
@@ -23,6 +27,7 @@ use openraft::{
         TransferLeaderRequest, VoteRequest,
     },
 };
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -50,6 +55,8 @@ pub(crate) struct PeerService {
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) hashes: Arc<Hashes>,
     pub(crate) disk: Arc<Disk>,
+    /// When this master last handed the leadership over by itself.
+    pub(crate) handed_over: Arc<Mutex<Option<Instant>>>,
     /// Ends streams of entries, which would otherwise keep connections to a stopped node open.
     pub(crate) stop: CancellationToken,
 }
@@ -58,8 +65,11 @@ impl PeerService {
     /// Where the leader is, as far as this node knows; `None` when it is this node, or unknown.
     fn leader_elsewhere(&self) -> Option<MasterNode> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let leader =
-            metrics.current_leader.filter(|leader| *leader != self.peers.identity().node_id)?;
+        let leader = self
+            .peers
+            .leader_after(metrics.vote)
+            .or(metrics.current_leader)
+            .filter(|leader| *leader != self.peers.identity().node_id)?;
         metrics.membership_config.get_node(&leader).cloned()
     }
 
@@ -245,10 +255,19 @@ impl RaftPeer for PeerService {
         request: Request<pb::PingRequest>,
     ) -> Result<Response<pb::PingReply>, Status> {
         self.peers.admit(&request.into_inner().header).await?;
-        let stats = self.peers.log().stats();
+
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let writes = match self.peers.log().health() {
+            Health::Healthy => Some(pb::ping_reply::Writes::Fast(true)),
+            Health::Slow { write } => Some(pb::ping_reply::Writes::SlowMs(millis(write))),
+            Health::Hanging { write } => Some(pb::ping_reply::Writes::HangingMs(millis(write))),
+            Health::NotChecked | Health::Full { .. } | Health::Unreachable => None,
+        };
+        let handed_over = *self.handed_over.lock();
 
         Ok(self.peers.reply(pb::PingReply {
-            write_p99_micros: u64::try_from(stats.p99.as_micros()).unwrap_or(u64::MAX),
+            writes,
+            since_handover_ms: handed_over.map_or(0, |at| millis(at.elapsed())),
             last_log_index: self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default(),
             free_disk_bytes: self.disk.free(),
             disk_low: self.disk.is_low(),
@@ -291,11 +310,12 @@ impl RaftPeer for PeerService {
         self.peers.admit(&request.header).await?;
 
         let request = Self::append_request(request).map_err(malformed)?;
-        let result = self.raft.append_entries(request).await.map_err(unavailable)?;
-        if !matches!(result, Err(AppendError::HigherVote(_))) {
-            self.peers.heard_leader();
+        let stored = self.raft.metrics().borrow_watched().vote;
+        if request.vote >= stored {
+            self.peers.heard_heartbeat(request.vote);
         }
 
+        let result = self.raft.append_entries(request).await.map_err(unavailable)?;
         Ok(self.peers.reply(append_reply(result)))
     }
 
@@ -426,7 +446,7 @@ impl RaftPeer for PeerService {
         let known = self.peers.log().peer_store(node_id);
         if known.is_some_and(|known| known != member.store_uuid) {
             return Err(Status::failed_precondition(format!(
-                "node {node_id} is known with another store; remove the member {} first",
+                "dm-master {} is known with another store; remove that member first",
                 member.name
             )));
         }
@@ -470,7 +490,7 @@ impl RaftPeer for PeerService {
 
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let Some(member) = membership.get_node(&node).cloned() else {
-            return Err(Status::failed_precondition(format!("node {node} is not a member")));
+            return Err(Status::failed_precondition("the sender is not a member"));
         };
 
         if !membership.voter_ids().any(|id| id == node) {

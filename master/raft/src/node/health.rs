@@ -1,5 +1,5 @@
-//! Health checks between masters. Once a second each master pings all others for their free disk
-//! space, and for the hashes of their state machines at certain log indexes.
+//! Health checks between masters. Once a second each master pings all others for the state of
+//! their disks, and for the hashes of their state machines at certain log indexes.
 //!
 //! If its state differs from that of the others at the same index, it exits, because its answers
 //! would be wrong. It also exits if the others know its node id with another store UUID, which
@@ -9,24 +9,23 @@
 //! Masters whose versions compute hashes in different ways are not compared, so an upgrade stops no
 //! master.
 //!
-//! A peer that does not answer is no alarm here: Raft determines who is alive.
+//! A peer that does not answer is no alarm, but [`Node::health`] shows it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use dm_proto::raft as pb;
-use dm_state::state::DIGEST_FORMAT;
-use openraft::async_runtime::watch::WatchReceiver as _;
+use dm_proto::raft::{self as pb, ping_reply::Writes};
+use dm_state::{master_health::Health, state::DIGEST_FORMAT};
+use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, identity};
 use crate::{
-    disk::Disk,
     error::Error,
     network::{Peers, Traffic},
     state_machine::{
@@ -39,6 +38,8 @@ use crate::{
 const LOOK: Duration = Duration::from_secs(1);
 /// Time a peer has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
+/// After so many unanswered pings in a row, a peer is unreachable.
+const MAX_MISSED: u32 = 3;
 
 /// What a peer has last reported about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,18 +47,33 @@ struct PeerHealth {
     free_disk_bytes: u64,
     disk_low: bool,
     hashes: StateHashes,
-    /// The peer did not answer the last request, so the other fields may be stale.
-    is_silent: bool,
+    writes: Health,
+    /// When the peer last handed the leadership over by itself.
+    handed_over: Option<Instant>,
+    /// Unanswered pings since the other fields were reported.
+    n_missed: u32,
 }
 
 impl From<pb::PingReply> for PeerHealth {
     fn from(reply: pb::PingReply) -> Self {
         let hashes = reply.hashes.into_iter().filter(|_| reply.hash_format == DIGEST_FORMAT);
+        let writes = match reply.writes {
+            Some(Writes::Fast(_)) => Health::Healthy,
+            Some(Writes::SlowMs(ms)) => Health::Slow { write: Duration::from_millis(ms) },
+            Some(Writes::HangingMs(ms)) => Health::Hanging { write: Duration::from_millis(ms) },
+            None => Health::NotChecked,
+        };
+        let since_handover = Duration::from_millis(reply.since_handover_ms);
+
         Self {
             free_disk_bytes: reply.free_disk_bytes,
             disk_low: reply.disk_low,
             hashes: hashes.map(|hash| (hash.index, hash.hash)).collect(),
-            is_silent: false,
+            writes,
+            handed_over: Instant::now()
+                .checked_sub(since_handover)
+                .filter(|_| !since_handover.is_zero()),
+            n_missed: 0,
         }
     }
 }
@@ -168,23 +184,17 @@ pub(super) struct Watched {
     pub(super) raft: Raft,
     pub(super) peers: Arc<Peers>,
     pub(super) hashes: Arc<Hashes>,
-    pub(super) disk: Arc<Disk>,
     pub(super) health: Arc<GroupHealth>,
     /// Why this node must end.
     pub(super) broken: watch::Sender<Option<Arc<Error>>>,
 }
 
-/// Checks this master's disk and asks the others, until `stop`.
+/// Asks the others, until `stop`.
 pub(super) async fn watch_health(watched: Watched, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
-        }
-
-        let disk = Arc::clone(&watched.disk);
-        if tokio::task::spawn_blocking(move || disk.look()).await.is_err() {
-            return;
         }
 
         ask_others(&watched).await;
@@ -217,8 +227,16 @@ async fn ask_others(watched: &Watched) {
     let answers = futures::future::join_all(asked).await;
     let mut reported = health.reported.lock();
     reported.retain(|node, _| members.iter().any(|(member, _)| member == node));
-    reported.values_mut().for_each(|reported| reported.is_silent = true);
-    reported.extend(answers.into_iter().flatten());
+    for (node, _) in &members {
+        let peer = reported.entry(*node).or_default();
+        peer.n_missed = peer.n_missed.saturating_add(1);
+    }
+
+    for (node, answer) in answers.into_iter().flatten() {
+        // A peer that has restarted has forgotten its handover.
+        let peer = reported.entry(node).or_default();
+        *peer = PeerHealth { handed_over: answer.handed_over.or(peer.handed_over), ..answer };
+    }
 }
 
 fn compare(watched: &Watched) -> Result<(), Error> {
@@ -268,27 +286,16 @@ fn compare(watched: &Watched) -> Result<(), Error> {
 impl Node {
     /// What is wrong with this master and, as far as they have reported, with the others.
     pub fn alarms(&self) -> Vec<Alarm> {
-        let members = self.members();
-        let name = |node: u64| {
-            let member = members.iter().find(|member| member.node == node);
-            member.map_or_else(|| format!("node {node}"), |member| member.master.name.clone())
-        };
-
-        let full = |free: u64| format!("disk is nearly full: {free} bytes are free");
-        let mut alarms = Vec::new();
-        if self.shared.disk.is_low() {
-            alarms.push(Alarm { name: name(self.node_id()), text: full(self.shared.disk.free()) });
-        }
-
-        for (node, reported) in
-            self.shared.health.reported.lock().iter().filter(|(_, reported)| reported.disk_low)
-        {
-            alarms.push(Alarm { name: name(*node), text: full(reported.free_disk_bytes) });
-        }
+        let mut alarms: Vec<Alarm> = self
+            .health()
+            .into_iter()
+            .filter(|(_, health)| health.is_unhealthy() && *health != Health::Unreachable)
+            .map(|(node, health)| Alarm { name: self.name_of(node), text: health.to_string() })
+            .collect();
 
         for node in self.shared.health.agreement().differing {
             alarms.push(Alarm {
-                name: name(node),
+                name: self.name_of(node),
                 text: "state differs from that of the other masters".to_owned(),
             });
         }
@@ -301,22 +308,56 @@ impl Node {
         self.shared.health.agreement()
     }
 
-    /// Whether another master should lead because the disk here is nearly full. As long as this one
-    /// leads, commands that add to the state are refused. True only while a voter with enough space
-    /// answers that is not in `left_out`.
-    pub fn should_make_way(&self, left_out: &BTreeSet<u64>) -> bool {
-        let reported = self.shared.health.reported.lock();
-        let has_room = |node: &u64| {
-            reported.get(node).is_some_and(|reported| !reported.disk_low && !reported.is_silent)
-        };
-        let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
-        self.shared.disk.is_low()
-            && membership.voter_ids().any(|voter| !left_out.contains(&voter) && has_room(&voter))
+    /// The health of every member, including this one, by node id.
+    pub fn health(&self) -> BTreeMap<u64, Health> {
+        self.members().iter().map(|member| (member.node, self.health_of(member.node))).collect()
     }
 
-    /// The other members that have last reported a nearly full disk.
-    pub fn full_members(&self) -> BTreeSet<u64> {
-        self.shared.health.low_disks()
+    /// The health of a member. That of another master is about a second old.
+    pub fn health_of(&self, node: u64) -> Health {
+        if node == self.node_id() {
+            let disk = &self.shared.disk;
+            let writes = self.shared.peers.log().health();
+            return if disk.is_low() { writes.with_full_disk(disk.free()) } else { writes };
+        }
+
+        let peer = self.shared.health.reported.lock().get(&node).cloned().unwrap_or_default();
+        match peer.n_missed {
+            0 if peer.disk_low => peer.writes.with_full_disk(peer.free_disk_bytes),
+            0 => peer.writes,
+            // A master that has just restarted answers heartbeats before the next ping.
+            MAX_MISSED.. if self.silence_of(node) > LOOK => Health::Unreachable,
+            _ => Health::NotChecked,
+        }
+    }
+
+    /// The time since `node` answered a heartbeat of this leader; the maximum if it never has.
+    pub(super) fn silence_of(&self, node: u64) -> Duration {
+        let heartbeats = self.shared.raft.metrics().borrow_watched().heartbeat.clone();
+        let heard = heartbeats.and_then(|heard| heard.get(&node).copied().flatten());
+        heard.map_or(Duration::MAX, |at| at.into_inner().elapsed())
+    }
+
+    /// Whether another voter is healthy and not in `left_out`, and a majority could elect it.
+    pub fn has_healthy_peer(&self, left_out: &BTreeSet<u64>) -> bool {
+        let voters: Vec<u64> =
+            self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
+        let n_working = voters.iter().filter(|voter| self.health_of(**voter).can_commit()).count();
+        let is_eligible = |voter: &u64| {
+            *voter != self.node_id()
+                && !left_out.contains(voter)
+                && self.health_of(*voter).is_healthy()
+        };
+
+        n_working > voters.len() / 2 && voters.iter().any(is_eligible)
+    }
+
+    /// The time since the last [`Node::hand_over`] of any master.
+    pub fn since_handover(&self) -> Option<Duration> {
+        let own = *self.shared.service.handed_over.lock();
+        let reported = self.shared.health.reported.lock();
+        let last = reported.values().filter_map(|peer| peer.handed_over).chain(own).max();
+        last.map(|at| at.elapsed())
     }
 
     /// The free bytes of the disk that prevents commands from being written. That is this master's

@@ -103,7 +103,7 @@ async fn ask(
             return Err(Error::StoreWasLost {
                 peer,
                 cluster: reply.cluster_id,
-                node: identity.node_id,
+                name: peers.me().name.clone(),
             });
         }
     }

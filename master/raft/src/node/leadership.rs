@@ -3,6 +3,7 @@
 //!
 //! A node counts as leader only after it has applied everything that was committed before, and no
 //! longer when it has lost the majority. A follower knows a leader only while it hears from one.
+//! That does not depend on its disk, so a master whose disk hangs still forwards requests.
 
 use std::{sync::Arc, time::Duration};
 
@@ -163,7 +164,9 @@ pub(super) async fn watch_leadership(
     loop {
         let now = metrics.borrow_and_update().clone();
         let me = peers.identity().node_id;
-        let leads = now.state == ServerState::Leader
+        let successor = peers.leader_after(now.vote);
+        let leads = successor.is_none()
+            && now.state == ServerState::Leader
             && now.vote.committed
             && now.vote.leader_id.node_id == me;
 
@@ -184,8 +187,9 @@ pub(super) async fn watch_leadership(
             }
         } else {
             let heard = peers.leader_silence().is_some_and(|ago| ago < silence);
-            now.current_leader
-                .filter(|leader| *leader != me && heard && now.vote.committed)
+            successor
+                .or(now.current_leader.filter(|_| now.vote.committed))
+                .filter(|leader| *leader != me && heard)
                 .and_then(|leader| hint(&raft, &peers, leader))
                 .map_or(Some(Leadership::NoLeader { since: Instant::now() }), |leader| {
                     Some(Leadership::Follower { leader })

@@ -47,6 +47,11 @@ impl Node {
             .collect()
     }
 
+    /// The name of a member, for messages.
+    pub fn name_of(&self, node: u64) -> String {
+        self.hint(node).map_or_else(|| format!("with id {node}"), |member| member.name)
+    }
+
     /// Removes a member; only on the leader. A leader that removes itself steps down afterwards.
     ///
     /// The id is never used again, and the member's store cannot be used any more.

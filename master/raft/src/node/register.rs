@@ -65,11 +65,13 @@ pub(super) async fn notify(service: &PeerService) -> Result<(), Status> {
     let peers = &service.peers;
     let me = peers.identity().node_id;
     let metrics = service.raft.metrics().borrow_watched().clone();
-    if metrics.state == ServerState::Leader {
+    let successor = peers.leader_after(metrics.vote);
+    if metrics.state == ServerState::Leader && successor.is_none() {
         return service.bring_up_to_date(me, peers.me()).await;
     }
 
-    let leader = metrics.current_leader.ok_or_else(|| Status::unavailable("no leader"))?;
+    let leader =
+        successor.or(metrics.current_leader).ok_or_else(|| Status::unavailable("no leader"))?;
     let node: MasterNode = metrics
         .membership_config
         .get_node(&leader)

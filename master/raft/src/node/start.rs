@@ -26,8 +26,8 @@ use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
     InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy,
-    health, identity, leadership, log_compaction, options, register, removed as removal_watch,
-    voters,
+    disk_watch, health, identity, leadership, log_compaction, options, register,
+    removed as removal_watch, voters,
 };
 use crate::{
     disk::Disk,
@@ -118,6 +118,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         applied: Arc::clone(&applied),
         hashes: Arc::clone(&hashes),
         disk: Arc::clone(&disk),
+        handed_over: Arc::default(),
         stop: stop.clone(),
     };
 
@@ -127,9 +128,8 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         raft: raft.clone(),
         peers: Arc::clone(&peers),
         hashes,
-        disk: Arc::clone(&disk),
         health: Arc::clone(&health),
-        broken,
+        broken: broken.clone(),
     };
 
     let candidacy = Candidacy::default();
@@ -151,6 +151,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             stop.clone(),
         )),
         tokio::spawn(health::watch_health(watched, stop.clone())),
+        tokio::spawn(disk_watch::run(Arc::clone(&disk), peers.log().clone(), broken, stop.clone())),
         tokio::spawn(become_voter(raft.clone(), Arc::clone(&peers), stop.clone())),
         tokio::spawn(log_compaction::keep_compact(raft.clone(), Arc::clone(&peers), stop.clone())),
         tokio::spawn(voters::end_changes(raft.clone(), stop.clone())),
@@ -394,7 +395,7 @@ async fn founding(
             return Err(Error::StoreWasLost {
                 peer: addr.clone(),
                 cluster: reply.cluster_id,
-                node: node_id,
+                name: me.name.clone(),
             });
         }
 

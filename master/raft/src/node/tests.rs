@@ -209,17 +209,14 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
 
     put_somewhere(&cluster, "k", "v").await;
     assert!(matches!(
-        leader.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
+        leader.transfer_leader(leader.node_id()).await,
         Err(TransferError::AlreadyLeader(_))
     ));
-    assert!(matches!(
-        leader.transfer_leader(77, SlowDisk::Accept).await,
-        Err(TransferError::NotAVoter(77))
-    ));
+    assert!(matches!(leader.transfer_leader(77).await, Err(TransferError::NotAVoter(_))));
 
     let follower = cluster.followers(&leader).remove(0);
     assert!(matches!(
-        follower.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
+        follower.transfer_leader(leader.node_id()).await,
         Err(TransferError::NotLeader)
     ));
 
@@ -227,7 +224,7 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
         loop {
             let leader = cluster.leader().await;
             let to = cluster.followers(&leader)[0].node_id();
-            match leader.transfer_leader(to, SlowDisk::Accept).await {
+            match leader.transfer_leader(to).await {
                 Ok(transfer) => return (leader, transfer),
                 // The machine is busy: the checks refuse, and nothing has happened.
                 Err(

@@ -5,12 +5,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 use dm_proto::raft as pb;
-use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
+use dm_state::master_health::Health;
+use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use tokio::time::Instant;
 
 use super::Node;
 use crate::{
     network::Traffic,
+    patience::SYNCED_REPLY_TIMEOUT,
     types::{TypeConfig, Vote},
 };
 
@@ -21,15 +23,8 @@ const MAX_LAG: u64 = 16;
 const N_ATTEMPTS: u32 = 2;
 /// How many leases an attempt waits for anybody to be elected.
 const N_LEASES: u32 = 4;
-
-/// What to do when the disk of the next leader is slow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SlowDisk {
-    /// No transfer: the next leader must write its vote to disk, and nobody would lead until then.
-    Refuse,
-    /// For an operator who knows it, and for a leader that stops in any case.
-    Accept,
-}
+/// The synced writes of an election, for which an attempt waits in addition if they are slow.
+const N_WRITES: u32 = 5;
 
 /// How a transfer ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,20 +39,18 @@ pub struct Transfer {
 pub enum TransferError {
     #[error("this dm-master is not the leader")]
     NotLeader,
-    #[error("node {0} is the leader already")]
-    AlreadyLeader(u64),
-    #[error("node {0} is not a voter")]
-    NotAVoter(u64),
-    #[error("node {node} has not answered for {silence:?}")]
-    Silent { node: u64, silence: Duration },
-    #[error("node {node} lags {lag} entries behind")]
-    Lagging { node: u64, lag: u64 },
-    #[error("node {node} cannot be reached: {reason}")]
-    Unreachable { node: u64, reason: String },
-    #[error("disk of node {node} is slow: a synced write takes {p99:?}, more than {limit:?}")]
-    SlowDisk { node: u64, p99: Duration, limit: Duration },
-    #[error("node {0} has not taken over, and this dm-master is the leader again")]
-    NotTakenOver(u64),
+    #[error("dm-master {0} is the leader already")]
+    AlreadyLeader(String),
+    #[error("dm-master {0} is not a voter")]
+    NotAVoter(String),
+    #[error("dm-master {name} does not answer the leader's heartbeats")]
+    Silent { name: String },
+    #[error("dm-master {name} lags {lag} entries behind")]
+    Lagging { name: String, lag: u64 },
+    #[error("dm-master {name} cannot be reached: {reason}")]
+    Unreachable { name: String, reason: String },
+    #[error("dm-master {0} has not taken over, and the previous leader leads again")]
+    NotTakenOver(String),
     #[error("nobody leads after {waited:?}; an election is under way")]
     NobodyLeads { waited: Duration },
     #[error("this dm-master has stopped: {0}")]
@@ -76,7 +69,6 @@ impl Coded for TransferError {
             | Self::NotTakenOver(_) => {
                 (60123, "Choose another master, or wait until this one has caught up.")
             }
-            Self::SlowDisk { .. } => (60124, "Choose another master, or look what loads its disk."),
             Self::NobodyLeads { .. } => {
                 (60125, "Check that a majority of the dm-masters is running and reachable.")
             }
@@ -89,13 +81,21 @@ impl Coded for TransferError {
 
 impl Node {
     /// Transfers the leadership to `to`. Refused, without any effect, when `to` would probably not
-    /// take it at once.
-    pub async fn transfer_leader(
-        &self,
-        to: u64,
-        slow_disk: SlowDisk,
-    ) -> Result<Transfer, TransferError> {
-        self.check_target(to, slow_disk).await?;
+    /// take it at once. The health of `to` is the caller's concern.
+    pub async fn transfer_leader(&self, to: u64) -> Result<Transfer, TransferError> {
+        self.check_target(to).await?;
+        self.transfer(to).await
+    }
+
+    /// As [`Node::transfer_leader`], for a transfer that no operator has asked for. Unless it is
+    /// refused, it restarts [`Node::since_handover`] on all masters.
+    pub async fn hand_over(&self, to: u64) -> Result<Transfer, TransferError> {
+        self.check_target(to).await?;
+        *self.shared.service.handed_over.lock() = Some(std::time::Instant::now());
+        self.transfer(to).await
+    }
+
+    async fn transfer(&self, to: u64) -> Result<Transfer, TransferError> {
         let started = Instant::now();
         let me = self.node_id();
         let stopped = |error: openraft::errors::Fatal<_>| TransferError::Fatal(error.to_string());
@@ -110,17 +110,17 @@ impl Node {
                     return Ok(Transfer { leader, gap: started.elapsed() });
                 }
                 Some(_) => tracing::warn!(
-                    to,
+                    to = self.name_of(to),
                     "leadership transfer failed, and this master was elected again"
                 ),
             }
         }
 
-        Err(TransferError::NotTakenOver(to))
+        Err(TransferError::NotTakenOver(self.name_of(to)))
     }
 
-    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the
-    /// longest log. `None` when there is none.
+    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and its disk
+    /// does not hang. Healthy voters come first, then the longest log. `None` when there is none.
     pub fn best_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {
         let stats = self.stats();
         let limit = self.shared.profile.election_max();
@@ -140,40 +140,45 @@ impl Node {
             .filter(|(node, _)| {
                 stats.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit)
             })
-            .max_by_key(|(_, index)| **index)
-            .map(|(node, _)| *node)
+            .map(|(node, index)| (*node, self.health_of(*node), *index))
+            .filter(|(_, health, _)| !matches!(health, Health::Hanging { .. }))
+            .max_by_key(|(_, health, index)| (health.is_healthy(), !health.is_unhealthy(), *index))
+            .map(|(node, ..)| node)
     }
 
-    async fn check_target(&self, to: u64, slow_disk: SlowDisk) -> Result<(), TransferError> {
+    /// [`Node::best_successor`], if it is healthy.
+    pub fn healthy_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {
+        self.best_successor(left_out).filter(|node| self.health_of(*node).is_healthy())
+    }
+
+    async fn check_target(&self, to: u64) -> Result<(), TransferError> {
+        let name = self.name_of(to);
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
         if metrics.state != ServerState::Leader {
             return Err(TransferError::NotLeader);
         }
 
         if to == self.node_id() {
-            return Err(TransferError::AlreadyLeader(to));
+            return Err(TransferError::AlreadyLeader(name));
         }
         if !metrics.committed_membership_config.voter_ids().any(|voter| voter == to) {
-            return Err(TransferError::NotAVoter(to));
+            return Err(TransferError::NotAVoter(name));
         }
 
         // This can only be as new as the last heartbeat.
-        let limit = self.shared.profile.heartbeat() * 3;
-        let heard =
-            metrics.heartbeat.as_ref().and_then(|heard| heard.get(&to)).and_then(|at| at.as_ref());
-        let silence = heard.map_or(Duration::MAX, |at| at.into_inner().elapsed());
-        if silence > limit {
-            return Err(TransferError::Silent { node: to, silence });
+        if self.silence_of(to) > self.shared.profile.heartbeat() * 3 {
+            return Err(TransferError::Silent { name });
         }
 
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&to)).copied().flatten();
         let lag =
             metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
         if lag > MAX_LAG {
-            return Err(TransferError::Lagging { node: to, lag });
+            return Err(TransferError::Lagging { name, lag });
         }
 
-        let unreachable = |reason: String| TransferError::Unreachable { node: to, reason };
+        let unreachable =
+            |reason: String| TransferError::Unreachable { name: name.clone(), reason };
         let addr = metrics
             .membership_config
             .get_node(&to)
@@ -186,30 +191,34 @@ impl Node {
             .map_err(|error| unreachable(error.to_string()))?;
 
         let ping = client.ping(pb::PingRequest { header: Some(self.shared.peers.header(to)) });
-        let reply = tokio::time::timeout(self.shared.profile.election_max() * 2, ping)
+        tokio::time::timeout(self.shared.profile.election_max() * 2, ping)
             .await
             .map_err(|_| unreachable("no answer".to_owned()))?
             .map_err(|status| unreachable(status.to_string()))?;
-
-        let p99 = Duration::from_micros(reply.into_inner().write_p99_micros);
-        let limit = self.shared.profile.election_max() / 6;
-        if p99 > limit && slow_disk == SlowDisk::Refuse {
-            return Err(TransferError::SlowDisk { node: to, p99, limit });
-        }
 
         Ok(())
     }
 
     /// Waits until another node leads, or this one under a later vote than `before`.
     async fn wait_for_leader_after(&self, before: Vote) -> Option<u64> {
-        let limit = self.shared.profile.election_max() * N_LEASES;
+        let slow_writes = self.health().into_values().filter_map(|health| {
+            let Health::Slow { write } = health else { return None };
+            Some(write.min(SYNCED_REPLY_TIMEOUT))
+        });
+        let limit = self.shared.profile.election_max() * N_LEASES
+            + slow_writes.max().unwrap_or_default() * N_WRITES;
+
         let is_elected = |metrics: &openraft::RaftMetrics<TypeConfig>| {
             metrics.vote.committed
                 && (metrics.vote != before || metrics.vote.leader_id.node_id != metrics.id)
         };
-        let metrics =
-            self.shared.raft.wait(Some(limit)).metrics(is_elected, "a new leader").await.ok()?;
+        let wait = self.shared.raft.wait(Some(limit));
 
-        Some(metrics.vote.leader_id.node_id)
+        tokio::select! {
+            metrics = wait.metrics(is_elected, "a new leader") => {
+                metrics.ok().map(|metrics| metrics.vote.leader_id.node_id)
+            }
+            leader = self.shared.peers.wait_for_leader_after(before) => leader,
+        }
     }
 }

@@ -8,7 +8,6 @@ use std::{sync::Arc, time::Duration};
 
 use dm_model::{MasterName, error::Coded};
 use dm_proto::pb::{LeaderOp, OperateLeaderRequest, TransferLeaderRequest, TransferLeaderResponse};
-use dm_raft::node::{SlowDisk, TransferError};
 use dm_state::{Command, Rejection, command::SetEvicted};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -48,13 +47,7 @@ pub(crate) async fn transfer(
     info!(to, "transferring leadership");
 
     let begun = Instant::now();
-    let mut note = String::new();
-    let mut transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Refuse).await;
-    if let Err(slow @ TransferError::SlowDisk { .. }) = &transferred {
-        // an operator who insists gets the transfer, and learns how reliable the measurement is
-        note = slow.to_string();
-        transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Accept).await;
-    }
+    let transferred = leading.cluster.node().transfer_leader(to).await;
 
     let (transfer, wrote) = match transferred {
         Ok(transfer) => {
@@ -87,7 +80,7 @@ pub(crate) async fn transfer(
 
     let response = TransferLeaderResponse {
         result: true,
-        msg: note,
+        msg: String::new(),
         old_leader: context.name.to_string(),
         new_leader,
         write_gap_ms: gap.as_secs_f64() * 1000.0,

@@ -243,11 +243,7 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
 
     if cluster.name_of(&leader) == "m2" {
         let to = cluster.nodes["m1"].node_id();
-        timeout(LIMIT, async {
-            while leader.transfer_leader(to, SlowDisk::Accept).await.is_err() {}
-        })
-        .await
-        .unwrap();
+        timeout(LIMIT, async { while leader.transfer_leader(to).await.is_err() {} }).await.unwrap();
         leader = cluster.leader().await;
     }
 
@@ -339,7 +335,7 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
     for name in ["m1", "m2"] {
         let node = &cluster.nodes[name];
         timeout(LIMIT, async {
-            while !node.should_make_way(&BTreeSet::new()) || node.full_members().is_empty() {
+            while !node.has_healthy_peer(&BTreeSet::new()) {
                 tokio::task::yield_now().await;
             }
         })
@@ -347,10 +343,10 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
         .unwrap();
 
         // nor to a master that must not lead
-        assert!(!node.should_make_way(&[roomy].into()));
+        assert!(!node.has_healthy_peer(&[roomy].into()));
     }
 
-    assert!(!cluster.nodes["m3"].should_make_way(&BTreeSet::new()));
+    assert!(!cluster.nodes["m3"].has_healthy_peer(&BTreeSet::new()));
 
     let handed_over = async {
         loop {
@@ -359,9 +355,9 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
                 return;
             }
 
-            if let Some(to) = leader.best_successor(&leader.full_members()) {
+            if let Some(to) = leader.healthy_successor(&BTreeSet::new()) {
                 assert_eq!(to, roomy);
-                let _ = leader.transfer_leader(to, SlowDisk::Accept).await;
+                let _ = leader.transfer_leader(to).await;
             }
         }
     };
@@ -372,7 +368,7 @@ async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
     for name in ["m1", "m2"] {
         let node = &cluster.nodes[name];
         timeout(LIMIT, async {
-            while node.should_make_way(&BTreeSet::new()) {
+            while node.has_healthy_peer(&BTreeSet::new()) {
                 tokio::task::yield_now().await;
             }
         })

@@ -53,7 +53,7 @@ impl Cluster {
 }
 
 fn is_lost(error: &Error) {
-    assert!(matches!(error, Error::StoreWasLost { node: 1, .. }), "{error}");
+    assert!(matches!(error, Error::StoreWasLost { name, .. } if name == "m1"), "{error}");
     assert_eq!(dm_model::error::Coded::code(error).number, 60101);
 }
 
