@@ -110,6 +110,10 @@ pub struct Happened {
     pub n_pending: Option<u64>,
     /// Why the cluster did not recover, or what else went wrong.
     pub trouble: Option<String>,
+    /// When the cluster was seen to work although the fault lasted, or why it did not. `None` if
+    /// the step did not require it.
+    #[serde(default)]
+    pub progress: Option<Result<u64, String>>,
     /// The elections and lost leases during a flood. `None` for other faults, which may cause them.
     #[serde(default)]
     pub disruptions: Option<Vec<String>>,
@@ -309,6 +313,7 @@ mod tests {
             takeover_ms: Vec::new(),
             n_pending: None,
             trouble: None,
+            progress: None,
             disruptions: None,
         };
 

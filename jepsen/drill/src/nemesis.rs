@@ -6,11 +6,13 @@
 mod clock;
 mod commit;
 mod database;
+mod disk;
 mod flood;
 mod leadership;
 mod membership;
 mod partition;
 mod process;
+mod route;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +23,7 @@ use super::{
     environment::Environment,
     history::Effect,
     nodes::PROXIES,
-    plan::{Fault, Role},
+    plan::{DiskFault, Fault, Role},
 };
 
 /// How long it may take to find out which process has a role.
@@ -48,6 +50,9 @@ enum Undo {
     Database(database::Down),
     Sessions(u64),
     Flood(flood::Flood),
+    Disk(disk::Broken),
+    SlowElection(disk::Broken, process::Killed),
+    Route(route::Cut),
 }
 
 /// Starts a fault.
@@ -99,6 +104,22 @@ pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) ->
             ("the target server".to_owned(), Undo::Sessions(n))
         }
         Fault::Flood => ("all masters".to_owned(), Undo::Flood(flood::begin(env)?)),
+        Fault::Disk { who, fault } => {
+            let names = resolve(env, *who).await?;
+            (names.join(", "), Undo::Disk(disk::install(env, names, *fault)?))
+        }
+        Fault::SlowElection { sync_ms } => {
+            let leader = env.leader(WHO_LIMIT).await?;
+            let mut others = env.nodes().master_names();
+            others.retain(|name| *name != leader);
+
+            let slow = disk::install(env, others, DiskFault::Slow { sync_ms: *sync_ms })?;
+            (leader.clone(), Undo::SlowElection(slow, process::kill(env, vec![leader])?))
+        }
+        Fault::Route { who, to, fault } => {
+            let names = resolve(env, *who).await?;
+            (names.join(", "), Undo::Route(route::install(env, names, *to, *fault)?))
+        }
     };
 
     Ok(Struck { whom, undo })
@@ -122,6 +143,13 @@ pub async fn heal(env: &Arc<Environment>, struck: Struck) -> Result<Effect> {
         Undo::Sessions(0) => Ok(Effect::NotSeen("the target had no session of ours".to_owned())),
         Undo::Sessions(n) => Ok(Effect::Proven(format!("the server ended {n} sessions"))),
         Undo::Flood(flood) => Ok(flood.end().await),
+        Undo::Disk(broken) => disk::heal(env, broken),
+        Undo::SlowElection(slow, killed) => {
+            let of_disks = disk::heal(env, slow)?;
+            let of_kill = process::start(env, killed)?;
+            Ok(if matches!(of_kill, Effect::Proven(_)) { of_disks } else { of_kill })
+        }
+        Undo::Route(cut) => route::heal(env, cut),
     }
 }
 

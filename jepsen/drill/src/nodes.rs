@@ -13,7 +13,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use dm_tests::{cluster::Dmctl, process::Process};
+use dm_tests::{
+    cluster::{Dmctl, faults::Faults},
+    process::Process,
+};
 use nix::sys::signal::Signal;
 
 use super::{check::votes::EMPTY_DISK, clock::Clocks, data::shop, net::Network, plan::Plan};
@@ -50,6 +53,7 @@ pub struct MasterAt {
 pub struct Nodes {
     folder: PathBuf,
     clocks: Option<Clocks>,
+    faults: Option<Faults>,
     workers: BTreeMap<String, Option<Process>>,
     proxies: BTreeMap<String, Process>,
     keepalive_ttl_s: u64,
@@ -95,6 +99,10 @@ impl Nodes {
         let mut nodes = Self {
             folder: folder.to_owned(),
             clocks,
+            faults: plan
+                .needs_preload()
+                .then(|| Faults::new(&folder.join("faults")))
+                .transpose()?,
             workers,
             proxies,
             keepalive_ttl_s,
@@ -115,6 +123,12 @@ impl Nodes {
 
     pub fn clocks(&self) -> Option<&Clocks> {
         self.clocks.as_ref()
+    }
+
+    /// # Errors
+    /// The plan has no fault of a disk or a route.
+    pub fn faults(&self) -> Result<Faults> {
+        self.faults.clone().context("the nodes were started without the library for faults")
     }
 
     pub fn folder(&self) -> &Path {
@@ -182,7 +196,15 @@ impl Nodes {
     }
 
     fn env(&self, name: &str) -> Result<Vec<(String, String)>> {
-        self.clocks.as_ref().map_or(Ok(Vec::new()), |clocks| clocks.env(name))
+        let of_faults = self.faults.as_ref().map_or(Ok(Vec::new()), |faults| faults.env(name))?;
+        let of_clocks = self.clocks.as_ref().map_or(Ok(Vec::new()), |clocks| clocks.env(name))?;
+
+        // Both set LD_PRELOAD, which is a list.
+        let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (key, value) in of_faults.into_iter().chain(of_clocks) {
+            lists.entry(key).or_default().push(value);
+        }
+        Ok(lists.into_iter().map(|(key, values)| (key, values.join(":"))).collect())
     }
 
     fn start_proxy(&mut self, name: &str) -> Result<()> {

@@ -97,6 +97,16 @@ impl Plan {
         if self.soak_ms.is_some() { 10 } else { 1 }
     }
 
+    /// Whether a fault breaks a disk or a route, for which the nodes must preload a library.
+    pub fn needs_preload(&self) -> bool {
+        let steps = self.steps.iter().map(|step| &step.fault);
+        let strikes = self.round_trips.iter().map(|strike| &strike.fault);
+
+        steps.chain(strikes).chain(&self.cutover_faults).any(|fault| {
+            matches!(fault, Fault::Disk { .. } | Fault::SlowElection { .. } | Fault::Route { .. })
+        })
+    }
+
     pub fn needs_clock(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.fault, Fault::Clock { .. }))
     }
@@ -122,6 +132,9 @@ pub struct Step {
     /// How long it lasts, in milliseconds.
     pub hold_ms: u64,
     pub fault: Fault,
+    /// Whether the fault lasts beyond `hold_ms`, until the cluster has made progress despite it.
+    #[serde(default)]
+    pub needs_progress: bool,
     /// Whether a backlog is built first, so that the fault hits a busy pipeline.
     #[serde(default)]
     pub has_backlog: bool,
@@ -234,6 +247,31 @@ pub enum Database {
     Target,
 }
 
+/// What is wrong with a master's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskFault {
+    Slow { sync_ms: u64 },
+    Hanging,
+    Failing,
+    Full,
+}
+
+impl DiskFault {
+    /// A master exits when a write to its Raft log fails.
+    pub fn stops_master(self) -> bool {
+        matches!(self, Self::Failing | Self::Full)
+    }
+}
+
+/// How the connections of a node to a database server fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RouteFault {
+    Refusal,
+    Silence,
+}
+
 /// What is lost: the COMMIT or its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -283,6 +321,20 @@ pub enum Fault {
     /// Hundreds of clients send expensive requests to all masters. No other fault is active
     /// meanwhile.
     Flood,
+    Disk {
+        who: Role,
+        fault: DiskFault,
+    },
+    /// The leader is killed, and each sync of the other masters takes this long.
+    SlowElection {
+        sync_ms: u64,
+    },
+    /// A node is cut off from one database server, and reaches everything else.
+    Route {
+        who: Role,
+        to: Database,
+        fault: RouteFault,
+    },
 }
 
 impl Fault {
@@ -291,8 +343,45 @@ impl Fault {
     pub fn restarts_nodes(&self) -> bool {
         matches!(
             self,
-            Self::Kill { .. } | Self::Clock { .. } | Self::ReplaceMaster | Self::GrowAndShrink
+            Self::Kill { .. }
+                | Self::Clock { .. }
+                | Self::ReplaceMaster
+                | Self::GrowAndShrink
+                | Self::SlowElection { .. }
+        ) || matches!(self, Self::Disk { fault, .. } if fault.stops_master())
+    }
+
+    /// Whether it cuts the worker of a source off from a database server.
+    pub fn strands_source(&self) -> bool {
+        matches!(
+            self,
+            Self::Partition { cut: Cut::OwnerFromTarget | Cut::OwnerFromSource }
+                | Self::Route { who: Role::FirstOwner | Role::SecondOwner, .. }
         )
+    }
+
+    /// Whether a healthy core remains while it lasts: a majority of masters that reach each other
+    /// and whose disks work, and a worker that reaches them and all database servers.
+    pub fn leaves_core(&self, n_masters: usize) -> bool {
+        match self {
+            Self::Partition { cut: Cut::Bridge } => n_masters == 3,
+            Self::Partition { cut } => !matches!(cut, Cut::NoMajority | Cut::WorkersFromMasters),
+            Self::Disk { fault: DiskFault::Slow { .. }, .. }
+            | Self::SlowElection { .. }
+            | Self::Clock { .. }
+            | Self::TransferStorm { .. }
+            | Self::ReplaceMaster
+            | Self::GrowAndShrink
+            | Self::Flood => true,
+            Self::Kill { who } | Self::Pause { who } | Self::Disk { who, .. } => {
+                !matches!(who, Role::AllMasters | Role::AllWorkers)
+            }
+            Self::Route { who, .. } => *who != Role::AllWorkers,
+            Self::LoseCommits { .. }
+            | Self::KillDatabase { .. }
+            | Self::PauseDatabase { .. }
+            | Self::KillSessions => false,
+        }
     }
 }
 
@@ -314,6 +403,25 @@ impl fmt::Display for Fault {
             Self::PauseDatabase { which } => write!(f, "pause {}", which.words()),
             Self::KillSessions => f.write_str("end all sessions of the target"),
             Self::Flood => f.write_str("flood the API and the console"),
+            Self::Disk { who, fault } => {
+                write!(f, "disk of {} ", who.words())?;
+                match fault {
+                    DiskFault::Slow { sync_ms } => write!(f, "syncs in {sync_ms} ms"),
+                    DiskFault::Hanging => f.write_str("hangs"),
+                    DiskFault::Failing => f.write_str("fails"),
+                    DiskFault::Full => f.write_str("is full"),
+                }
+            }
+            Self::SlowElection { sync_ms } => {
+                write!(f, "kill the leader while disks sync in {sync_ms} ms")
+            }
+            Self::Route { who, to, fault } => {
+                let fault = match fault {
+                    RouteFault::Refusal => "refusal",
+                    RouteFault::Silence => "silence",
+                };
+                write!(f, "{fault}: {} | {}", who.words(), to.words())
+            }
         }
     }
 }

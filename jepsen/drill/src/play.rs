@@ -1,9 +1,10 @@
 //! Executes a plan: the steps of each group in order, each until the cluster has recovered, and
 //! measures the interruption.
 //!
-//! A step is: wait, start the fault, hold it, end it, wait for recovery. If a fault cannot be
-//! started, it is recorded as skipped. If it cannot be ended, the run ends, because later results
-//! would mean nothing; what happened until then is kept.
+//! A step is: wait, start the fault, hold it, wait for progress if the plan requires it, end the
+//! fault, wait for recovery. If a fault cannot be started, it is recorded as skipped. If it cannot
+//! be ended, the run ends, because later results would mean nothing; what happened until then is
+//! kept.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use super::{
     environment::Environment,
     history::{Effect, Happened},
     measurements, nemesis,
-    plan::{Fault, Group, Plan, Step},
+    plan::{Fault, Group, Plan, Step, generate::group_of},
     random,
     samples::{Samples, stability::observe},
     workload::{backlog, prober::Acks, source::Ticks},
@@ -28,6 +29,12 @@ use super::{
 
 /// How long the cluster may take to recover, on a busy machine.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
+/// How long progress may take during a fault: the 45 s that are promised for a silent route, and
+/// the allowance for a busy machine.
+const PROGRESS_LIMIT: Duration = Duration::from_secs(45).saturating_add(RECOVERY_LIMIT);
+/// Progress counts only from this long before the planned end of a fault. Earlier, a victim may
+/// still work under its lease.
+const PROGRESS_WINDOW: Duration = Duration::from_secs(1);
 /// After this many acknowledged writes, the masters count as recovered.
 const N_CALM_ACKS: usize = 5;
 /// In a soak, one fault can mask another: killed workers have no sessions to end. Such a step is
@@ -41,6 +48,8 @@ pub struct Gauges {
     pub samples: Samples,
     pub acks: Acks,
     pub ticks: Vec<Ticks>,
+    /// While a step holds this, the test moves no source.
+    pub placement: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Executes all groups at the same time. Returns what happened, in order, and whether the plan was
@@ -59,7 +68,7 @@ pub async fn play(
         happened.lock().push(fault);
     };
 
-    // Each step holds this lock until the cluster has recovered, and a flood holds it exclusively.
+    // Each step holds this lock until the cluster has recovered, and some hold it exclusively.
     let active = RwLock::new(());
     let groups = Group::ALL.map(|group| play_group(gauges, plan, group, &active, &over));
     let played = futures::future::try_join_all(groups).await.map(|_| ());
@@ -91,6 +100,10 @@ async fn play_group(
             let (fault, undone) = if step.fault == Fault::Flood {
                 let _alone = active.write().await;
                 Box::pin(play_flood(gauges, number, step, &mut random)).await
+            } else if step.needs_progress && step.fault.strands_source() {
+                // Its rows may stall for longer than the recovery from another fault may take.
+                let _alone = active.write().await;
+                Box::pin(play_step(gauges, number, step, &mut random)).await
             } else {
                 let _beside_others = active.read().await;
                 play_step(gauges, number, step, &mut random).await
@@ -139,6 +152,10 @@ async fn play_step(
     step: &Step,
     random: &mut Rng,
 ) -> (Happened, Result<()>) {
+    // A `transfer-source` would rescue a source that the cluster itself never moves.
+    let needs_failover = step.needs_progress && group_of(&step.fault) == Group::Workers;
+    let placement = if needs_failover { Some(gauges.placement.lock().await) } else { None };
+
     let env = &gauges.env;
     let begin_ms = env.now_ms();
     let mut fault = Happened {
@@ -154,6 +171,7 @@ async fn play_step(
         takeover_ms: Vec::new(),
         n_pending: None,
         trouble: None,
+        progress: None,
         disruptions: None,
     };
 
@@ -176,7 +194,9 @@ async fn play_step(
     };
 
     fault.whom.clone_from(&struck.whom);
-    tokio::time::sleep(Duration::from_millis(step.hold_ms)).await;
+    fault.progress = Box::pin(hold(gauges, step)).await;
+    drop(placement);
+
     let undone = Box::pin(nemesis::heal(env, struck)).await;
     fault.heal_ms = env.now_ms();
 
@@ -198,13 +218,36 @@ async fn play_step(
     (fault, Ok(()))
 }
 
+/// Waits until the fault may end. Returns [`Happened::progress`].
+async fn hold(gauges: &Gauges, step: &Step) -> Option<Result<u64, String>> {
+    let planned = Duration::from_millis(step.hold_ms);
+    let planned_end = tokio::time::Instant::now() + planned;
+    let mut progress = None;
+
+    if step.needs_progress {
+        tokio::time::sleep(planned.saturating_sub(PROGRESS_WINDOW)).await;
+        progress = Some(match wait_for_progress(gauges, PROGRESS_LIMIT).await {
+            Ok(()) => Ok(gauges.env.now_ms()),
+            Err(error) => Err(format!("{error:#}; {}", complaints(&gauges.env).await)),
+        });
+    }
+
+    tokio::time::sleep_until(planned_end).await;
+    progress
+}
+
+/// Waits until the cluster works again after a fault.
+pub(crate) async fn recover(gauges: &Gauges) -> Result<()> {
+    wait_for_progress(gauges, RECOVERY_LIMIT).await
+}
+
 /// Waits until the masters acknowledge writes, and until each source's present tick has arrived in
 /// the target.
-pub(crate) async fn recover(gauges: &Gauges) -> Result<()> {
+async fn wait_for_progress(gauges: &Gauges, limit: Duration) -> Result<()> {
     let from_ns = gauges.env.now_ms() * 1_000_000;
     let wanted: Vec<u64> = gauges.ticks.iter().map(|ticks| ticks.last() + 1).collect();
 
-    wait::until("acknowledged writes and new rows of every source", RECOVERY_LIMIT, || async {
+    wait::until("acknowledged writes and new rows of every source", limit, || async {
         let found = gauges.samples.ticks_now();
         let n_acks = gauges.acks.n_since(from_ns);
         let flows = found.len() == wanted.len()
@@ -305,6 +348,11 @@ fn line(fault: &Happened) -> String {
 
     if let Some(n_pending) = fault.n_pending {
         text.push_str(&format!("; backlog of {n_pending} transactions"));
+    }
+    match &fault.progress {
+        Some(Ok(_)) => text.push_str("; progress during it"),
+        Some(Err(why)) => text.push_str(&format!("; NO PROGRESS DURING IT: {why}")),
+        None => {}
     }
     if let Some(trouble) = &fault.trouble {
         text.push_str(&format!("; DID NOT RECOVER: {trouble}"));

@@ -225,12 +225,18 @@ struct Faulted {
 
 /// Executes the steps while shards are altered, tables are copied and sources move.
 async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync)) -> Faulted {
-    let Gauges { env, samples, .. } = gauges;
+    let Gauges { env, samples, placement, .. } = gauges;
     let record = Record::new(env.begun(), plan.slowdown());
     let shard_clients = TASKS.map(|(_, mode)| shards::start(env, &record, mode, plan.seed));
     let copies = copies::start(env, &record, plan.seed);
-    let churn = (plan.move_every_ms > 0)
-        .then(|| source_moves::start(env, &record, Duration::from_millis(plan.move_every_ms)));
+    let churn = (plan.move_every_ms > 0).then(|| {
+        source_moves::start(
+            env,
+            &record,
+            Duration::from_millis(plan.move_every_ms),
+            Arc::clone(placement),
+        )
+    });
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
 
     let (happened, played) = play::play(gauges, plan, say).await;
@@ -245,6 +251,7 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     });
 
     findings.extend(coverage::check_backlogs(&happened));
+    findings.extend(coverage::check_progress(&happened));
     findings.push(coverage::check_recovery(&happened));
     findings.extend(stability::check(&happened));
     findings.push(samples.with(|seen| validation::check_progress(&seen.validation)));
@@ -293,7 +300,7 @@ fn load(
         clients.extend(tasks);
     }
 
-    Ok((Gauges { env: Arc::clone(env), samples, acks, ticks }, clients))
+    Ok((Gauges { env: Arc::clone(env), samples, acks, ticks, placement: Arc::default() }, clients))
 }
 
 fn unknown(checker: &str, error: &anyhow::Error) -> Finding {

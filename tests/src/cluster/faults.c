@@ -44,11 +44,11 @@ static int fail(int error) {
 }
 
 // Leaves the evidence that a call has met the disk's fault.
-static void note_hit(void) { mkdirat(folder, "disk-hit", 0755); }
+static void note_disk_hit(void) { mkdirat(folder, "disk-hit", 0755); }
 
 static int sync_file(long call, int fd) {
     Setting disk = setting("disk");
-    if (!is(disk, "") && !is(disk, "healthy") && !is(disk, "full")) note_hit();
+    if (!is(disk, "") && !is(disk, "healthy") && !is(disk, "full")) note_disk_hit();
 
     for (; is(disk, "hanging"); disk = setting("disk")) usleep(POLL_US);
     if (is(disk, "failing")) return fail(EIO);
@@ -67,7 +67,7 @@ static int lacks_space(int fd, off64_t offset, size_t size) {
     if (!is_full || fd <= STDERR_FILENO || fstat(fd, &file) || !S_ISREG(file.st_mode)) return 0;
     if (offset >= 0 && offset + (off64_t)size <= file.st_size) return 0;
 
-    note_hit();
+    note_disk_hit();
     return 1;
 }
 
@@ -84,10 +84,14 @@ int statvfs(const char *path, struct statvfs *space) {
     int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
     int result = real(path, space);
     if (result == 0 && is_full) {
-        note_hit();
+        note_disk_hit();
         space->f_bavail = space->f_bfree = 0;
     }
     return result;
+}
+
+static void note_route_hit(Setting route) {
+    if (is(route, "refused") || is(route, "silent")) mkdirat(folder, "route-hit", 0755);
 }
 
 static Setting route_to(const struct sockaddr_in *peer) {
@@ -112,6 +116,7 @@ int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
     const struct sockaddr_in *peer = address.__sockaddr_in__;
     if (peer->sin_family == AF_INET) {
         Setting route = route_to(peer);
+        note_route_hit(route);
         if (is(route, "refused")) return fail(ECONNREFUSED);
         if (is(route, "silent")) set_silent(fd, peer, 1);
     }
@@ -132,6 +137,7 @@ static void apply_route(int fd) {
     int own = dup(fd);
     if (find_peer(own, &peer)) {
         Setting route = route_to(&peer);
+        note_route_hit(route);
         set_silent(own, &peer, is(route, "silent"));
 
         // Connecting to no address resets both ends.

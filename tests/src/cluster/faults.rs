@@ -16,6 +16,8 @@ use anyhow::{Context, Result, ensure};
 const LIBRARY: &str = "faults.so";
 /// The library creates this folder when a call meets the disk's fault.
 const DISK_HIT: &str = "disk-hit";
+/// The same for a connection that meets the fault of a route.
+const ROUTE_HIT: &str = "route-hit";
 
 /// How the disk of a process behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,8 +119,16 @@ impl Faults {
             Route::Silent => "silent",
         };
 
+        if self.is_route_hit(node) {
+            fs::remove_dir(self.folder.join(node).join(ROUTE_HIT))?;
+        }
         self.set(node, &format!("port-{port}"), setting)?;
         self.set(node, "routes-version", &rand::random::<u64>().to_string())
+    }
+
+    /// Whether a connection of `node` has met a fault since [`Faults::set_route`].
+    pub fn is_route_hit(&self, node: &str) -> bool {
+        self.folder.join(node).join(ROUTE_HIT).exists()
     }
 
     fn set(&self, node: &str, name: &str, setting: &str) -> Result<()> {

@@ -100,6 +100,8 @@ struct Common {
 enum ProfileName {
     Smoke,
     Ci,
+    Disks,
+    Routes,
     Proxies,
     Soak,
 }
@@ -109,6 +111,8 @@ impl From<ProfileName> for Profile {
         match name {
             ProfileName::Smoke => Self::Smoke,
             ProfileName::Ci => Self::Ci,
+            ProfileName::Disks => Self::Disks,
+            ProfileName::Routes => Self::Routes,
             ProfileName::Proxies => Self::Proxies,
             ProfileName::Soak => Self::Soak,
         }

@@ -1,4 +1,4 @@
-//! Checks that every planned fault took effect, and that the cluster recovered from each.
+//! Checks that every planned fault took effect, and that the cluster worked during and after each.
 //!
 //! It does no I/O. If a planned fault had no effect, the run proves nothing and does not pass.
 
@@ -107,6 +107,21 @@ pub fn check_copies(n_rounds: usize, n_table_copies: usize) -> Finding {
     )
 }
 
+/// Checks that the cluster worked during the faults that left a healthy core. `None` if no step
+/// required it.
+pub fn check_progress(happened: &[Happened]) -> Option<Finding> {
+    const NAME: &str = "liveness: progress during each fault";
+
+    let n_required = happened.iter().filter(|fault| fault.progress.is_some()).count();
+    let stalls = happened.iter().filter_map(|fault| {
+        let why = fault.progress.as_ref()?.as_ref().err()?;
+        Some(format!("{} ({}): {why}", fault.what, fault.whom))
+    });
+
+    let looked_at = format!("{n_required} faults that left a healthy core");
+    (n_required > 0).then(|| Finding::new(NAME, n_required, looked_at, stalls.collect()))
+}
+
 /// Checks that the cluster recovered from each fault.
 pub fn check_recovery(happened: &[Happened]) -> Finding {
     let violations = happened
@@ -145,6 +160,7 @@ mod tests {
             takeover_ms: Vec::new(),
             n_pending: None,
             trouble: None,
+            progress: None,
             disruptions: None,
         }
     }
@@ -199,6 +215,18 @@ mod tests {
         let fault = |n| Happened { n_pending: Some(n), ..happened(Effect::Proven(String::new())) };
         assert!(check_backlogs(&[2000, 2000, 0].map(fault)).unwrap().passed());
         assert!(!check_backlogs(&[2000, 0].map(fault)).unwrap().passed());
+    }
+
+    #[test]
+    fn a_cluster_that_waits_for_the_end_of_a_fault_fails() {
+        let verdict = |progress| {
+            let recovered = Happened { progress, ..happened(Effect::Proven(String::new())) };
+            check_progress(&[recovered]).map(|finding| finding.verdict)
+        };
+
+        assert_eq!(verdict(Some(Ok(1))), Some(CheckOutcome::Pass));
+        assert_eq!(verdict(Some(Err("no rows".to_owned()))), Some(CheckOutcome::Fail));
+        assert_eq!(verdict(None), None);
     }
 
     #[test]

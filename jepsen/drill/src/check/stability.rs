@@ -87,6 +87,7 @@ mod tests {
                 takeover_ms: Vec::new(),
                 n_pending: None,
                 trouble: None,
+                progress: None,
                 disruptions: Some(disruptions(&of(before), &after)),
             };
 

@@ -43,6 +43,9 @@ const KEEPALIVE_TTL_S: u64 = 2;
 const MAX_RESTART_PHASE_MS: u64 = 1_800_000;
 /// One in this many faults of a soak's workers and databases hits a backlog.
 const BACKLOG_EVERY: u64 = 6;
+/// Each move of a stranded source doubles the wait before its next one, up to minutes. So only the
+/// first such faults of a soak need progress.
+const N_PROMPT_MOVES: usize = 4;
 
 /// The plan of run number `n` of a profile.
 pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
@@ -71,7 +74,7 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         n_workers: 2,
         keepalive_ttl_s: KEEPALIVE_TTL_S,
         tx_per_second: match profile {
-            Profile::Smoke => 20,
+            Profile::Smoke | Profile::Disks | Profile::Routes => 20,
             Profile::Ci | Profile::Proxies => 60,
             Profile::Soak => 4,
         },
@@ -81,9 +84,9 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         move_every_ms: if is_soak { 45_000 } else { 4000 },
         calm_ms: if is_short { 2000 } else { 4000 },
         steps: if is_soak {
-            soak(faults, setup.soak_ms, &mut random)
+            soak(faults, setup, &mut random)
         } else {
-            sequence(faults, is_short, &mut random)
+            sequence(&faults, is_short, setup.n_masters, &mut random)
         },
         target: setup.target,
         // Faults hit only the first source, so one profile has to read it directly.
@@ -98,22 +101,26 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
     }
 }
 
-/// Each fault once, one at a time.
-fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Rng) -> Vec<Step> {
-    let step = |fault| Step {
+/// One fault at a time. A repeated fault ends without waiting for progress, so that its victim
+/// returns in the middle of the failover.
+fn sequence(faults: &[Fault], is_short: bool, n_masters: usize, random: &mut Rng) -> Vec<Step> {
+    let step = |(idx, fault): (usize, &Fault)| Step {
         group: Group::Sequence,
         after_ms: if is_short { random.u64(300..=1000) } else { random.u64(500..=2500) },
-        hold_ms: hold_ms(&fault, is_short, random),
-        fault,
+        hold_ms: hold_ms(fault, is_short, random),
+        fault: fault.clone(),
+        needs_progress: fault.leaves_core(n_masters) && !faults[..idx].contains(fault),
         has_backlog: false,
         deadline_ms: None,
     };
-    faults.into_iter().map(step).collect()
+    faults.iter().enumerate().map(step).collect()
 }
 
 /// Enough steps to keep every group busy, even if recovery took no time. The second half, in which
-/// memory is checked, restarts no node and has no flood.
-fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
+/// memory is checked, restarts no node and has no flood. Half of the faults end without waiting for
+/// progress, as repeated ones do in [`sequence`].
+fn soak(mut faults: Vec<Fault>, setup: Setup, random: &mut Rng) -> Vec<Step> {
+    let Setup { soak_ms, n_masters, .. } = setup;
     let mut steps = Vec::new();
     let restarts_end_ms = MAX_RESTART_PHASE_MS.min(soak_ms / 2);
     for (begin_ms, deadline_ms) in [(0, restarts_end_ms), (restarts_end_ms, soak_ms)] {
@@ -133,6 +140,7 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
                         after_ms,
                         hold_ms,
                         fault: fault.clone(),
+                        needs_progress: fault.leaves_core(n_masters) && random.bool(),
                         has_backlog,
                         deadline_ms: Some(deadline_ms),
                     });
@@ -141,6 +149,10 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
         }
 
         faults.retain(|fault| !fault.restarts_nodes() && *fault != Fault::Flood);
+    }
+
+    for (idx, step) in steps.iter_mut().filter(|step| step.fault.strands_source()).enumerate() {
+        step.needs_progress = idx < N_PROMPT_MOVES;
     }
 
     steps
@@ -167,15 +179,24 @@ fn hold_ms(fault: &Fault, is_short: bool, random: &mut Rng) -> u64 {
         Fault::TransferStorm { .. } => random.u64(4000..=8000),
         Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::KillSessions => random.u64(500..=1500),
         Fault::Flood => random.u64(8000..=12_000),
+        // Long enough for a leader to notice its disk and to hand over.
+        Fault::Disk { .. } => random.u64(8000..=12_000),
+        // An idle master logs in to the servers only every 20 s.
+        Fault::Route { who: Role::Leader, .. } => random.u64(25_000..=30_000),
+        Fault::Route { .. } | Fault::SlowElection { .. } => random.u64(3000..=7000),
         // It lasts until that number of COMMITs was lost.
         Fault::LoseCommits { .. } => 0,
     }
 }
 
 /// The group that a fault belongs to.
-fn group_of(fault: &Fault) -> Group {
+pub(crate) fn group_of(fault: &Fault) -> Group {
     match fault {
-        Fault::Kill { who } | Fault::Pause { who } | Fault::Clock { who, .. } => match who {
+        Fault::Kill { who }
+        | Fault::Pause { who }
+        | Fault::Clock { who, .. }
+        | Fault::Disk { who, .. }
+        | Fault::Route { who, .. } => match who {
             Role::Leader | Role::Follower | Role::Minority | Role::AllMasters => Group::Masters,
             Role::FirstOwner | Role::SecondOwner | Role::AllWorkers | Role::FirstProxy => {
                 Group::Workers
@@ -200,6 +221,7 @@ fn group_of(fault: &Fault) -> Group {
         Fault::TransferStorm { .. }
         | Fault::ReplaceMaster
         | Fault::GrowAndShrink
+        | Fault::SlowElection { .. }
         | Fault::Flood => Group::Masters,
         Fault::LoseCommits { .. }
         | Fault::KillDatabase { .. }
@@ -262,7 +284,7 @@ mod tests {
         assert!(faults.iter().any(|fault| matches!(fault, Fault::KillDatabase { .. })));
         assert_eq!(
             faults.iter().filter(|fault| matches!(fault, Fault::Partition { .. })).count(),
-            12
+            13
         );
     }
 
@@ -304,6 +326,18 @@ mod tests {
         }
 
         assert!([first, second].iter().all(|half| half.iter().any(|step| step.has_backlog)));
+    }
+
+    #[test]
+    fn each_fault_that_leaves_a_core_needs_progress_once() {
+        let steps = generate(Profile::Ci, 1, 1, Setup::default()).steps;
+        let needs = |fault: Fault| -> Vec<bool> {
+            let same = steps.iter().filter(|step| step.fault == fault);
+            same.map(|step| step.needs_progress).collect()
+        };
+
+        assert_eq!(needs(Fault::Pause { who: Role::SecondOwner }), [true, false]);
+        assert_eq!(needs(Fault::Kill { who: Role::AllWorkers }), [false]);
     }
 
     #[test]

@@ -3,16 +3,20 @@
 //! These are only tables. The profile says which faults a run must have. The seed decides their
 //! order, their duration and the details.
 
-use super::{Cut, Database, Fault, LostPart, Moment, Role, Strike};
+use super::{Cut, Database, DiskFault, Fault, LostPart, Moment, Role, RouteFault, Strike};
 
 /// A kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// One run for CI. It has a fault of each kind except floods and changes of members, which
-    /// would take another minute.
+    /// One run for CI. It has a fault of each kind except floods, changes of members, disks and
+    /// routes, which would take several minutes more.
     Smoke,
     /// Every fault once, in a few runs.
     Ci,
+    /// The faults of disks, as in run 4 of [`Self::Ci`].
+    Disks,
+    /// One node is cut off from one database server, as in run 5 of [`Self::Ci`].
+    Routes,
     /// Round trips through two proxies, as in the last three runs of [`Self::Ci`].
     Proxies,
     /// One cluster under random faults, several at a time, until the time is over.
@@ -20,12 +24,15 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub const ALL: [Self; 4] = [Self::Smoke, Self::Ci, Self::Proxies, Self::Soak];
+    pub const ALL: [Self; 6] =
+        [Self::Smoke, Self::Ci, Self::Disks, Self::Routes, Self::Proxies, Self::Soak];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Smoke => "smoke",
             Self::Ci => "ci",
+            Self::Disks => "disks",
+            Self::Routes => "routes",
             Self::Proxies => "proxies",
             Self::Soak => "soak",
         }
@@ -38,14 +45,14 @@ impl Profile {
     /// The number of runs.
     pub fn n_runs(self) -> u64 {
         match self {
-            Self::Smoke | Self::Proxies | Self::Soak => 1,
-            Self::Ci => 7,
+            Self::Smoke | Self::Disks | Self::Routes | Self::Proxies | Self::Soak => 1,
+            Self::Ci => 9,
         }
     }
 
     /// Whether run number `n` has proxies.
     pub fn has_proxies(self, n: u64) -> bool {
-        self == Self::Proxies || (self == Self::Ci && n >= 4)
+        self == Self::Proxies || (self == Self::Ci && n >= 6)
     }
 
     /// The faults that run number `n` must have. The seed does not change them.
@@ -57,8 +64,12 @@ impl Profile {
                 1 => owners(),
                 2 => members_and_clocks(),
                 3 => databases(),
+                4 => disks(),
+                5 => routes(),
                 _ => Vec::new(),
             },
+            Self::Disks => disks(),
+            Self::Routes => routes(),
             Self::Proxies => Vec::new(),
             Self::Soak => everything(),
         }
@@ -90,6 +101,18 @@ impl Profile {
 
         if self.has_proxies(n) {
             return through_proxies(seed);
+        }
+
+        let of_sick_leader = match (self, n) {
+            (Self::Disks, _) | (Self::Ci, 4) => Some(disk(Role::Leader, DiskFault::Hanging)),
+            (Self::Routes, _) | (Self::Ci, 5) => {
+                Some(route(Role::Leader, Database::Target, RouteFault::Refusal))
+            }
+            _ => None,
+        };
+        if let Some(fault) = of_sick_leader {
+            let strike = |moment| Strike { fault: fault.clone(), moment };
+            return vec![strike(BeforeCommit), strike(AfterCommit)];
         }
 
         let kill = |who| Fault::Kill { who };
@@ -140,6 +163,14 @@ fn partition(cut: Cut) -> Fault {
     Fault::Partition { cut }
 }
 
+fn disk(who: Role, fault: DiskFault) -> Fault {
+    Fault::Disk { who, fault }
+}
+
+fn route(who: Role, to: Database, fault: RouteFault) -> Fault {
+    Fault::Route { who, to, fault }
+}
+
 fn smoke() -> Vec<Fault> {
     vec![
         partition(Cut::LeaderFromMasters),
@@ -178,7 +209,9 @@ fn owners() -> Vec<Fault> {
         partition(Cut::OwnerDeaf),
         partition(Cut::OwnerMute),
         partition(Cut::OwnerFromTarget),
+        partition(Cut::OwnerFromTarget),
         partition(Cut::OwnerFromSource),
+        Fault::Kill { who: Role::FirstOwner },
         Fault::Kill { who: Role::FirstOwner },
         Fault::Kill { who: Role::AllWorkers },
         Fault::Pause { who: Role::FirstOwner },
@@ -212,12 +245,37 @@ fn databases() -> Vec<Fault> {
     ]
 }
 
+fn disks() -> Vec<Fault> {
+    vec![
+        disk(Role::Leader, DiskFault::Slow { sync_ms: 400 }),
+        disk(Role::AllMasters, DiskFault::Slow { sync_ms: 100 }),
+        disk(Role::Leader, DiskFault::Hanging),
+        disk(Role::Follower, DiskFault::Hanging),
+        disk(Role::Leader, DiskFault::Failing),
+        disk(Role::Leader, DiskFault::Full),
+        Fault::SlowElection { sync_ms: 100 },
+        Fault::SlowElection { sync_ms: 400 },
+    ]
+}
+
+fn routes() -> Vec<Fault> {
+    vec![
+        route(Role::FirstOwner, Database::Target, RouteFault::Refusal),
+        route(Role::SecondOwner, Database::Target, RouteFault::Silence),
+        route(Role::FirstOwner, Database::FirstSource, RouteFault::Refusal),
+        route(Role::FirstOwner, Database::FirstSource, RouteFault::Silence),
+        route(Role::Leader, Database::Target, RouteFault::Silence),
+    ]
+}
+
 fn everything() -> Vec<Fault> {
     [
         elections(),
         owners(),
         members_and_clocks(),
         databases(),
+        disks(),
+        routes(),
         vec![Fault::Kill { who: Role::Minority }],
     ]
     .concat()

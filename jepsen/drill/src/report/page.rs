@@ -219,6 +219,7 @@ mod tests {
                 takeover_ms: vec![None, Some(900.0)],
                 n_pending: None,
                 trouble: None,
+                progress: None,
                 disruptions: None,
             }],
             series: Series {

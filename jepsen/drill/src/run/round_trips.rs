@@ -39,6 +39,8 @@ use crate::{
 const PACE: Duration = Duration::from_millis(200);
 /// For a fault whose effect does not depend on its duration.
 const SHORT_HOLD: Duration = Duration::from_millis(300);
+/// For another master to take over from a sick leader. Automatic handovers are a minute apart.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(60).saturating_add(RECOVERY_LIMIT);
 
 /// The source and the target, in the order of [`shop::TASKS`], which start at them.
 type Sides = [Opts; 2];
@@ -274,7 +276,14 @@ async fn cut_over(
         let _gone = reader.query_drop("ROLLBACK").await;
         let is_total = matches!(fault, Fault::Kill { who: Role::AllMasters | Role::AllWorkers });
         tokio::time::sleep(if is_total { SHORT_HOLD } else { HOLD }).await;
+
+        // A leader that is sick but alive must not make the application wait for its repair.
+        let must_outlast = matches!(fault, Fault::Disk { .. } | Fault::Route { .. });
+        let has_ended = || async { Ok((!must_outlast || command.is_finished()).then_some(())) };
+        let ended = wait::until("the end of the cutover", HANDOVER_LIMIT, has_ended).await;
+
         was_hit = matches!(nemesis::heal(env, struck).await?, Effect::Proven(_));
+        ended.with_context(|| fault.to_string())?;
     }
 
     Ok((was_hit, end_of(&command.await??, say)))

@@ -14,7 +14,8 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use super::{Record, register};
 
 const PACE: Duration = Duration::from_millis(100);
-const LIMIT: Duration = Duration::from_millis(600);
+/// On slow disks, a write waits for several syncs.
+const LIMIT: Duration = Duration::from_secs(5);
 
 /// Times of acknowledged writes, in nanoseconds since the run began, in order.
 #[derive(Debug, Clone, Default)]

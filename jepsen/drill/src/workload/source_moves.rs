@@ -1,5 +1,5 @@
-//! W4: while clients write, sources are moved from worker to worker, whatever other faults there
-//! are.
+//! W4: while clients write, sources are moved from worker to worker, unless a step of the plan
+//! requires the cluster to move them itself.
 //!
 //! It counts the moves. If one is refused, because the other worker is unavailable or nobody leads,
 //! the next one follows soon.
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_tests::wait;
-use tokio::task::JoinHandle;
+use tokio::{sync::Mutex, task::JoinHandle};
 
 use super::Record;
 use crate::{
@@ -23,8 +23,14 @@ const LIMIT: Duration = Duration::from_secs(12);
 /// Between two questions whether the moved subtasks have started.
 const START_PACE: Duration = Duration::from_secs(1);
 
-/// Moves the sources in turn until the record is stopped. Returns the number of moves.
-pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHandle<u64> {
+/// Moves the sources in turn until the record is stopped. Returns the number of moves. A move is
+/// left out while somebody else holds `placement`.
+pub fn start(
+    env: &Arc<Environment>,
+    record: &Record,
+    every: Duration,
+    placement: Arc<Mutex<()>>,
+) -> JoinHandle<u64> {
     let env = Arc::clone(env);
     let record = record.clone();
 
@@ -39,7 +45,11 @@ pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHa
                 tokio::time::sleep(LOOK).await;
             }
 
-            if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&env, k)).await {
+            let Ok(held) = placement.try_lock() else { continue };
+            let sent = tokio::time::timeout(LIMIT, send_on(&env, k)).await;
+            drop(held);
+
+            if let Ok(Ok(())) = sent {
                 n_moved += 1;
 
                 // On a busy machine a start may take longer than `every`. Then no subtask would
