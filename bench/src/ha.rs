@@ -43,6 +43,8 @@ pub enum Part {
     LeaderKill,
     /// SIGSTOP of the leader.
     LeaderStop,
+    /// SIGKILL of the leader while each sync takes 100 ms, 400 ms or 2 s.
+    SlowDisks,
     /// Lost packets and refused connections between live masters.
     Flaky,
     /// SIGKILL of the leader of etcd, with our timings and with its defaults.
@@ -73,10 +75,11 @@ pub enum Part {
 }
 
 impl Part {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
+        Self::SlowDisks,
         Self::Flaky,
         Self::Etcd,
         Self::Throughput,
@@ -93,7 +96,15 @@ impl Part {
     ];
 
     fn needs_cluster(self) -> bool {
-        !matches!(self, Self::Etcd | Self::Scale | Self::Locks | Self::Promotion | Self::Fleet)
+        !matches!(
+            self,
+            Self::SlowDisks
+                | Self::Etcd
+                | Self::Scale
+                | Self::Locks
+                | Self::Promotion
+                | Self::Fleet
+        )
     }
 }
 
@@ -152,6 +163,10 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
         table.compare_failover();
     }
 
+    if options.parts.contains(&Part::SlowDisks) {
+        Box::pin(leader::slow_disks::run(options.n_samples, folder.path(), &mut table)).await?;
+    }
+
     if options.parts.contains(&Part::Scale) {
         scale::run(folder.path(), &disk, &mut table, out).await?;
     }
@@ -205,6 +220,11 @@ async fn one(
         Part::Rolling => rolling::run(env, table, out).await,
         Part::ColdStart => cold_start::run(env, table, out).await,
         Part::Throughput => throughput::run(env, disk, table, out).await,
-        Part::Etcd | Part::Scale | Part::Locks | Part::Promotion | Part::Fleet => Ok(()),
+        Part::SlowDisks
+        | Part::Etcd
+        | Part::Scale
+        | Part::Locks
+        | Part::Promotion
+        | Part::Fleet => Ok(()),
     }
 }

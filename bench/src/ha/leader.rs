@@ -1,5 +1,7 @@
 //! Faults of the leader, and how long no write was acknowledged.
 
+pub mod slow_disks;
+
 use std::{
     io::Write,
     time::{Duration, Instant},
