@@ -78,6 +78,14 @@ pub enum Error {
     WorkerTimeout { source_id: SourceId, seconds: u64 },
     #[error("no dm-worker is available for source {source_id}: {why}")]
     WorkerUnavailable { source_id: SourceId, why: String },
+    #[error("the leader {leader} cannot reach {address}, but {master} can")]
+    LeaderCutOff {
+        leader: MasterName,
+        address: String,
+        master: String,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("request has {n_bytes} bytes, more than {max_bytes}")]
     RequestTooLarge { n_bytes: usize, max_bytes: usize },
     #[error("other operations on task {task} are in progress")]
@@ -356,6 +364,11 @@ impl Coded for Error {
             ),
             Self::SubtaskFailed { .. } => master(38045, Level::High, SEE_STATUS),
             Self::WorkerTimeout { .. } => master(38033, Level::High, SEE_STATUS),
+            Self::LeaderCutOff { .. } => master(
+                60341,
+                Level::High,
+                "Run `dmctl transfer-leader` with the name of that master, and repeat the command.",
+            ),
             Self::WorkerUnavailable { .. } => master(
                 60322,
                 Level::High,
@@ -550,6 +563,10 @@ impl Error {
             Self::SourceSetting { violation, provider, .. } => {
                 report.with_workaround(violation.fix(*provider).to_string())
             }
+            Self::LeaderCutOff { master, .. } => report.with_workaround(format!(
+                "Run `dmctl transfer-leader {}`, and repeat the command.",
+                dm_model::shell_word(master)
+            )),
             _ => report,
         }
     }

@@ -10,6 +10,7 @@ mod member_config;
 mod meta;
 mod proxy;
 mod response;
+mod route_check;
 mod session;
 
 use std::{sync::Arc, time::Duration};
@@ -19,6 +20,7 @@ use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
     pb::{
         audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer,
+        route_check_server::RouteCheckServer,
     },
     proxy::proxies_server::ProxiesServer,
     session::session_server::SessionServer,
@@ -48,6 +50,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
 
     let audit = AuditLogServer::new(service.clone());
+    let route_check = RouteCheckServer::new(service.clone());
     let proxies =
         ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let session = SessionServer::new(service)
@@ -57,6 +60,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     Routes::new(master)
         .add_service(meta)
         .add_service(audit)
+        .add_service(route_check)
         .add_service(session)
         .add_service(proxies)
         .into_axum_router()
@@ -220,13 +224,15 @@ macro_rules! on_leader {
                     let work = async move {
                         let _executing = executing;
                         if !$is_audited {
-                            return respond(blank, $handler(&context, &leading, request).await);
+                            let handler = Box::pin($handler(&context, &leading, request));
+                            return respond(blank, advised(&context, handler).await);
                         }
                         let audit = match Audit::begin(&context, &caller, method, &request).await {
                             Ok(audit) => audit,
                             Err(error) => return respond(blank, Err(error.into())),
                         };
-                        let response = respond(blank, $handler(&context, &leading, request).await);
+                        let handler = Box::pin($handler(&context, &leading, request));
+                        let response = respond(blank, advised(&context, handler).await);
                         audit.finish(&context, audit::outcome(method, response.get_ref())).await;
                         response
                     };

@@ -16,6 +16,7 @@ pub mod reconciler;
 mod recorder;
 pub mod registrar;
 pub mod reports;
+pub(crate) mod routes;
 mod version;
 pub mod webhook;
 pub mod worker_probe;
@@ -36,11 +37,11 @@ use tracing::{info, warn};
 
 use self::webhook::Webhook;
 use crate::{
-    context::Context,
+    context::{Context, lanes::Lane},
     error::Error,
     leader_state::{
         LeaderState, now, placements::Placements, progress, progress::ProgressQueue,
-        proxies::Proxies, sessions::Sessions, statuses::Statuses,
+        proxies::Proxies, routes::Routes, sessions::Sessions, statuses::Statuses,
     },
 };
 
@@ -125,6 +126,7 @@ async fn begin(
         placements: Placements::new(now()),
         progress: ProgressQueue::default(),
         proxies: Proxies::default(),
+        routes: Routes::default(),
         statements: dm_statement_check::Jobs::default(),
         mirrors: dm_statement_check::Jobs::default(),
         cancel: CancellationToken::new(),
@@ -148,6 +150,12 @@ async fn lead(
     duties.spawn("pusher", pusher::run(Arc::clone(&leading)));
     duties.spawn("progress", progress::run(Arc::clone(&leading)));
     duties.spawn("reconciler", reconciler::run(context.clone(), Arc::clone(&leading)));
+
+    {
+        // The survey parses task files, which must not delay a lease.
+        let _entered = context.lanes.runtime(Lane::Commands).enter();
+        duties.spawn("routes", routes::survey::run(context.clone(), Arc::clone(&leading)));
+    }
 
     let (outbox_tx, outbox) = watch::channel(Vec::new());
     let notified = webhook.as_ref().map(|webhook| webhook.events.clone()).unwrap_or_default();

@@ -10,14 +10,17 @@ pub mod progress;
 pub mod proxies;
 pub mod report;
 pub(crate) mod reverse_tasks;
+pub mod routes;
 pub mod sessions;
 pub mod statuses;
 pub(crate) mod subtask_status;
 pub(crate) mod task_state;
 
+use dm_cutover_machine::Cutover;
+use dm_model::TaskName;
 use dm_raft::node::LeaderToken;
 use dm_runtime::clock;
-use dm_state::{Command, State, scheduler::Millis};
+use dm_state::{Command, State, master_health::Health, scheduler::Millis};
 use futures::{StreamExt, stream};
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +48,7 @@ pub struct LeaderState {
     pub statements: dm_statement_check::Jobs,
     pub mirrors: dm_statement_check::Jobs<dm_statement_check::mirror::Mirror>,
     pub proxies: Proxies,
+    pub routes: routes::Routes,
     pub cancel: CancellationToken,
 }
 
@@ -62,6 +66,23 @@ impl LeaderState {
     ) -> Vec<Result<AppliedCommand, Error>> {
         let proposals: Vec<_> = commands.into_iter().map(|command| self.propose(command)).collect();
         stream::iter(proposals).buffered(MAX_PIPELINED).collect().await
+    }
+
+    /// The task of a cutover or rollback that a change of leader would interrupt. One that is
+    /// overdue, or stuck because of this leader, does not count.
+    pub fn progressing_cutover(&self) -> Option<TaskName> {
+        let state = self.cluster.local();
+        let record = state.cutovers().find(|record| self.advances(&record.cutover))?;
+
+        Some(record.subject().clone())
+    }
+
+    pub(crate) fn advances(&self, cutover: &Cutover) -> bool {
+        let node = self.cluster.node();
+
+        cutover.is_progressing(self.token.term, clock::wall())
+            && !self.routes.is_stuck(cutover)
+            && !matches!(node.health_of(node.node_id()), Health::Hanging { .. })
     }
 
     /// The state with everything that was committed before this call.

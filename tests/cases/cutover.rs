@@ -10,5 +10,6 @@ mod programs;
 mod proof;
 mod reverse;
 mod safeguards;
+mod sick_leader;
 mod traffic;
 mod undo;

@@ -9,6 +9,7 @@
 //! `wire::handshake` logs in instead, and `wire::proxy` hands it the authenticated connection.
 
 pub mod addresses;
+pub mod attempts;
 pub mod invoker_functions;
 pub mod liveness;
 pub mod packet_buffers;
@@ -109,14 +110,18 @@ impl Connector {
     pub async fn connect(&self) -> Result<Conn> {
         let located = self.located().await?;
         let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*located.inner;
-        match tokio::time::timeout(*connect_timeout, located.connect_and_set_up()).await {
+
+        let mut attempt = attempts::Attempt::begin(self.config());
+        let connected = tokio::time::timeout(*connect_timeout, located.connect_and_set_up()).await;
+
+        attempt.end(match connected {
             Ok(connected) => connected,
             Err(_) => Err(Error::ConnectTimeout {
                 host: host.clone(),
                 port: *port,
                 seconds: connect_timeout.as_secs(),
             }),
-        }
+        })
     }
 
     /// The statements that set a session up on such a server.

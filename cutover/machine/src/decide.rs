@@ -82,9 +82,13 @@ impl Cutover {
         // These steps take as long as the data requires. Undoing the first two changes no server.
         let is_unbounded = matches!(self.step, Some(Step::Check | Step::Repair))
             || (self.step == Some(Step::Prepare) && term == self.term);
-        let idle_ms = u64::try_from(now.0.saturating_sub(self.advanced_at.0)).unwrap_or(0);
         !self.is_settled()
             && !is_unbounded
-            && idle_ms > self.options.max_downtime_ms.saturating_add(GRACE_MS)
+            && self.idle_ms(now) > self.options.max_downtime_ms.saturating_add(GRACE_MS)
+    }
+
+    /// The time since the last progress.
+    pub(crate) fn idle_ms(&self, now: UnixMillis) -> u64 {
+        u64::try_from(now.0.saturating_sub(self.advanced_at.0)).unwrap_or(0)
     }
 }

@@ -33,6 +33,7 @@ mod event;
 mod holds;
 pub mod options;
 pub mod plan;
+mod progress;
 pub mod rollback;
 mod step;
 #[cfg(test)]
@@ -44,5 +45,6 @@ pub use self::{
     decide::{GRACE_MS, Next, View},
     event::{Discard, Event, EventRefusal, Secret},
     options::Options,
+    progress::Needed,
     step::Step,
 };

@@ -360,3 +360,22 @@ fn the_pause_includes_every_hold_but_not_the_time_between_them() {
     cutover.apply(Event::Undo(Cause::Cancelled), UnixMillis(3_500)).unwrap();
     assert_eq!(cutover.paused_ms(UnixMillis(9_000)), 1_500);
 }
+
+#[test]
+fn another_leader_is_sought_only_between_the_block_and_the_end_of_the_grace_period() {
+    let at = |ms: u64| UnixMillis(ms.try_into().unwrap());
+    let mut cutover = begin(Options::default());
+    let last_ms = cutover.options.max_downtime_ms + GRACE_MS;
+    assert!(cutover.is_progressing(1, at(last_ms)));
+
+    cutover.step = Some(Step::Revert);
+    assert_eq!(cutover.awaited_servers(1, at(last_ms)), None);
+
+    cutover.history.push((Step::Block, NOW));
+    cutover.step = Some(Step::Unblock);
+    assert!(cutover.is_progressing(1, NOW) && !cutover.is_progressing(1, at(last_ms)));
+    assert_eq!(
+        [0, last_ms, last_ms + 1].map(|ms| cutover.awaited_servers(1, at(ms))),
+        [None, Some(crate::Needed::Sources), None]
+    );
+}

@@ -117,6 +117,7 @@ fn lane_of(path: &str) -> Option<Lane> {
         "/dm.session.Session/Attach" | "/healthz" | "/readyz" | "/status" => None,
         "/dm.session.Session/AskLock"
         | "/dm.proxy.Proxies/AttachProxy"
+        | "/pb.RouteCheck/CheckRoute"
         | "/pb.AuditLog/PutRecord" => Some(Lane::Urgent),
         "/metrics" => Some(Lane::Metrics),
         _ if path.strip_prefix("/pb.Master/").is_some_and(is_urgent) => Some(Lane::Urgent),

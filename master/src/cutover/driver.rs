@@ -4,15 +4,18 @@
 //! decision is made from the record as it is then, so an entry with an unknown outcome needs no
 //! handling.
 
+mod rescue;
+
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use dm_cutover::{Result, proof};
 use dm_cutover_machine::{
-    Cause, Cutover, Event, Next, Step, View,
+    Cause, Cutover, Event, Next, Stage, Step, View,
     checklist::{Finding, Severity},
     options::{Runner, TrafficCommand},
 };
 use dm_model::error::Chain;
+use dm_mysql::connector::attempts;
 use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
 use dm_traffic::Endpoints;
@@ -71,6 +74,7 @@ pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record:
         biased;
         () = Box::pin(run_steps(&run)) => {}
         never = Box::pin(run_commands(&run)) => match never {},
+        never = Box::pin(rescue::watch(&run)) => match never {},
         never = Box::pin(keep_urgent(&run)) => match never {},
         never = Box::pin(dm_cutover::name_blockers(&run.migration)) => match never {},
     }
@@ -126,11 +130,20 @@ async fn run_steps(run: &Run<'_>) {
             }
             Next::Propose(event) => run.propose(event).await,
             Next::Run(step) => {
-                let outcome = tokio::select! {
+                let work = Box::pin(execute(run, &record, step, &mut memory));
+                let (mut outcome, unreached) = tokio::select! {
                     biased;
                     () = decision_changes => continue,
-                    outcome = Box::pin(execute(run, &record, step, &mut memory)) => outcome,
+                    recorded = attempts::record(work) => recorded,
                 };
+
+                if let Err(failure) = &mut outcome
+                    && record.cutover.stage() == Stage::Preparing
+                    && let Some(advice) = Box::pin(rescue::advice(run, &unreached)).await
+                {
+                    failure.0.insert(0, advice);
+                }
+
                 conclude(run, step, outcome).await
             }
         };

@@ -8,6 +8,8 @@ pub(super) enum DriverProblem {
     Task { action: &'static str, reason: String },
     #[error("the task or one of its sources was changed or stopped during the cutover")]
     Reconfigured,
+    #[error("the leader {leader} could not reach {address}, so it asked {master} to take over")]
+    LeaderReplaced { leader: String, address: String, master: String },
     #[error(
         "cannot end connection {holder} in {server}, which an earlier step of a cutover has opened"
     )]
@@ -79,6 +81,9 @@ impl Coded for DriverProblem {
                 (60548, "Remove the cause; `dmctl query-status` may show more about it.")
             }
             Self::Reconfigured => (61602, "Repeat the command."),
+            Self::LeaderReplaced { .. } => {
+                (60342, "Restore that master's route. If the cutover was undone, repeat it.")
+            }
             Self::Unfenced { .. } => (60972, "KILL that connection."),
             Self::TooLarge { .. } => (
                 61603,

@@ -27,7 +27,12 @@ use super::{
     requests::{self, Move, bad, failed},
     revocable, run,
 };
-use crate::{api::ApiError, context::Context, leader::fence::config_of, leader_state::LeaderState};
+use crate::{
+    api::ApiError,
+    context::Context,
+    leader::{fence::config_of, routes::Prober},
+    leader_state::LeaderState,
+};
 
 /// How a cutover is rolled back now.
 struct Plan {
@@ -157,6 +162,15 @@ impl Plan {
         ))
         .await;
         let is_target_alive = loss.is_target_alive;
+
+        // A target that only this leader cannot reach still has writes that `discard` would lose.
+        if !is_target_alive
+            && let Some(detour) =
+                Prober::new(context).detour(std::slice::from_ref(&migration.target)).await
+        {
+            return Err(detour.to_error(context, "the rollback has not begun".to_owned()).into());
+        }
+
         let has_reverse_task = config.is_some();
         context.cutovers.note_target(&cutover.task, cutover.id, is_target_alive);
 

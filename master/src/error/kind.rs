@@ -92,6 +92,7 @@ impl Error {
             | Self::MoveUnfinished { .. }
             | Self::SubtaskFailed { .. }
             | Self::WorkerTimeout { .. }
+            | Self::LeaderCutOff { .. }
             | Self::WorkerUnavailable { .. }
             | Self::Unreachable { .. }
             | Self::SourceSilent { .. }

@@ -13,6 +13,7 @@ use super::{
     audit::{self, Audit},
     check_size, encoded, is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
+    route_check::advised,
 };
 use crate::{
     api::{

@@ -79,13 +79,15 @@ fn observe(context: &Context) -> Situation {
         Leadership::NoLeader { .. } => Role::LongLeaderless,
     };
 
+    let leading = context.leading.borrow().clone();
     Situation {
         health: node.health_of(node.node_id()),
         is_evicted: is_evicted(&context.cluster.local(), &context.name),
         has_healthy_peer: node.has_healthy_peer(&evicted_nodes(&context.cluster)),
         role,
         since_handover: node.since_handover(),
-        has_progressing_cutover: false,
+        has_progressing_cutover: leading
+            .is_some_and(|leading| leading.progressing_cutover().is_some()),
     }
 }
 
@@ -96,7 +98,8 @@ async fn hand_over(context: &Context, Situation { health, is_evicted, .. }: Situ
         let Some(to) = node.best_successor(&evicted) else { return };
         node.transfer_leader(to).await
     } else {
-        let Some(to) = node.healthy_successor(&evicted) else { return };
+        let preferred = node.healthy_successor(&(&evicted | &cut_off_nodes(context)));
+        let Some(to) = preferred.or_else(|| node.healthy_successor(&evicted)) else { return };
         node.hand_over(to).await
     };
 
@@ -108,4 +111,13 @@ async fn hand_over(context: &Context, Situation { health, is_evicted, .. }: Situ
         }
         Err(error) => warn!(error = %Chain(&error), %health, "leadership was not handed over"),
     }
+}
+
+/// The members that lack a route to a database.
+fn cut_off_nodes(context: &Context) -> BTreeSet<u64> {
+    let leading = context.leading.borrow().clone();
+    let names = leading.map(|leading| leading.routes.lacking()).unwrap_or_default();
+    let members = context.cluster.node().members().into_iter();
+
+    members.filter(|member| names.contains(&member.master.name)).map(|member| member.node).collect()
 }

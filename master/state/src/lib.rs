@@ -12,6 +12,7 @@ pub mod command;
 pub mod drill;
 pub mod entry_metadata;
 pub mod master_health;
+pub mod master_routes;
 pub mod record;
 pub mod rejection;
 pub mod reply;

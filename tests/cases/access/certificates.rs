@@ -55,6 +55,7 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         (&addr, "pb.Master/ListConfigs"),
         (&addr, "pb.Master/Backup"),
         (&addr, "pb.AuditLog/PutRecord"),
+        (&addr, "pb.RouteCheck/CheckRoute"),
         (&cluster.peer_addr("master1")?, JOIN),
         (&cluster.worker_addr("worker1")?, "pb.Worker/ShowRefusedRows"),
     ] {

@@ -60,6 +60,7 @@ async fn every_port_is_closed(shop: &Shop) -> Result<()> {
         (master.as_str(), ATTACH),
         (&master, "dm.session.Session/AskLock"),
         (&master, "pb.AuditLog/PutRecord"),
+        (&master, "pb.RouteCheck/CheckRoute"),
         (&worker, "pb.Worker/ShowRefusedRows"),
         (&worker, "pb.Worker/PurgeRelay"),
         (&worker, "pb.Worker/ListCopyProgress"),

@@ -26,6 +26,10 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) async fn start(target: Version, n_masters: usize) -> Result<Self> {
+        Self::with_cluster(target, Options { n_masters, n_workers: 1, ..Options::default() }).await
+    }
+
+    pub(crate) async fn with_cluster(target: Version, options: Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (maria, mysql, target) = tokio::try_join!(
             Server::start(ServerKind::MariaDb, ServerOptions::default()),
@@ -33,11 +37,7 @@ impl Environment {
             Server::start(target, ServerOptions::default().with_server_id(2)),
         )?;
 
-        let cluster = Cluster::start(
-            folder.path(),
-            Options { n_masters, n_workers: 1, ..Options::default() },
-        )
-        .await?;
+        let cluster = Cluster::start(folder.path(), options).await?;
         let env = Self { cluster, maria, mysql, target, folder };
         let by_position =
             config_text::source("maria", &config_text::database(env.maria.port()), false);

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use crate::cutover::fixture::{Environment, SOON, application_writes, migrate_application};
 
 /// While the returned transaction is open, no trigger of `table` can be created or dropped.
-async fn reader(server: &Server, table: &str) -> Result<Conn> {
+pub(super) async fn reader(server: &Server, table: &str) -> Result<Conn> {
     let mut reader = server.root().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop(format!("SELECT * FROM {table}")).await?;
@@ -17,11 +17,11 @@ async fn reader(server: &Server, table: &str) -> Result<Conn> {
 }
 
 /// Starts a cutover, and returns dmctl when the cutover waits for the [`reader`] in `server`.
-async fn begin(env: &Environment, server: &Server) -> Result<Process> {
+pub(super) async fn begin(env: &Environment, server: &Server) -> Result<Process> {
     stall(env, "cutover", server).await
 }
 
-async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process> {
+pub(super) async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process> {
     let line = format!(
         "--master-addr={} {verb} lib --max-downtime 80s",
         env.cluster.master_addrs().join(",")
@@ -45,7 +45,7 @@ async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process
     Ok(dmctl)
 }
 
-fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
+pub(super) fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
     let found = dmctl.wait_exit(SOON)?;
     let output = dmctl.log_tail(usize::MAX);
     ensure!(found == Some(code) && output.contains(text), "{output}");
@@ -54,7 +54,7 @@ fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
 
 /// The application writes to the source even while `reader` lasts. Afterwards the task replicates
 /// again.
-async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<()> {
+pub(super) async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<()> {
     wait::until("a writable source", SOON, || async {
         Ok(application_writes(&env.maria, "lib").await?.then_some(()))
     })
@@ -76,7 +76,7 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
 }
 
 /// A trigger on both sides would double the rows of `audit`.
-async fn converges(env: &Environment) -> Result<()> {
+pub(super) async fn converges(env: &Environment) -> Result<()> {
     let rows = |db: &str| {
         format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit")
     };

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
 pub use self::{error::AddressError, role_poller::RolePoller};
+use super::attempts::Attempt;
 use crate::{Connector, Purpose, Result, facts};
 
 /// The time between two polls of the servers.
@@ -39,6 +40,7 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
         return Ok(server);
     }
 
+    let mut attempt = Attempt::begin(db);
     let mut poller = RolePoller::new(db);
     let asked_at = Instant::now();
     poller.poll().await;
@@ -47,9 +49,10 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
         poller.wait_for_slow_servers().await;
     }
 
-    let server = poller
+    let chosen = poller
         .choose(None)
-        .map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()))?;
+        .map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()));
+    let server = attempt.end(chosen)?;
     remember(db, asked_at, Some(server.address()));
 
     Ok(server)

@@ -1,0 +1,181 @@
+//! Lets the masters log in to a database, to learn which of them reach it (ADR 131).
+//!
+//! The masters try one after another, beginning with the leader, so that a wrong password is sent
+//! only once. Nothing here moves the leadership.
+
+pub(super) mod survey;
+
+use std::time::Duration;
+
+use dm_config::{db::DbConfig, secret};
+use dm_model::error::Retry;
+use dm_mysql::{Connector, Purpose, connector::attempts};
+use dm_proto::pb::{CheckRouteRequest, route_check_client::RouteCheckClient};
+use dm_state::master_routes::{Login, Logins, better_off};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::evict;
+use crate::{authorization::Caller, context::Context, error::Error, forward::marked};
+
+/// A server that is silent for so long counts as not reached. It covers a repeated SYN, and the
+/// wait for a silent one of several addresses.
+const LOGIN_LIMIT: Duration = Duration::from_secs(3);
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// The pause before a difference between the masters is confirmed.
+const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
+
+/// A master that has logged in to a server from which the leader is cut off.
+pub(crate) struct Detour {
+    pub(crate) address: String,
+    pub(crate) master: String,
+    pub(crate) node: u64,
+}
+
+impl Detour {
+    /// The error of a command, whose own message is `failure`.
+    pub(crate) fn to_error(&self, context: &Context, failure: String) -> Error {
+        Error::LeaderCutOff {
+            leader: context.name.clone(),
+            address: self.address.clone(),
+            master: self.master.clone(),
+            source: failure.into(),
+        }
+    }
+}
+
+/// Asks masters to log in. It never repeats a login that a server has denied.
+pub(crate) struct Prober<'a> {
+    context: &'a Context,
+    denied: Mutex<Vec<(String, DbConfig)>>,
+}
+
+/// A master's name and client address.
+type Peer = (String, String);
+
+impl<'a> Prober<'a> {
+    pub(crate) fn new(context: &'a Context) -> Self {
+        Self { context, denied: Mutex::default() }
+    }
+
+    /// A master that may lead, and is [better off](better_off) with `servers` than this one.
+    pub(crate) async fn detour(&self, servers: &[DbConfig]) -> Option<Detour> {
+        let node = self.context.cluster.node();
+        let leader = self.context.name.as_str();
+        let evicted = evict::evicted_nodes(&self.context.cluster);
+        let peers = self.peers(|id| !evicted.contains(&id));
+        if peers.is_empty() {
+            return None;
+        }
+
+        let own: Vec<_> = servers.iter().map(|db| self.round(db, &[], Logins::default())).collect();
+        let own = join_all(own).await;
+        if own.iter().all(|logins| logins.of(leader) != Login::Unreached) {
+            return None;
+        }
+
+        let comparisons: Vec<_> =
+            servers.iter().zip(own).map(|(db, known)| self.compare(db, &peers, known)).collect();
+        let logins = join_all(comparisons).await;
+
+        let better = better_off(leader, &logins);
+        let left_out = node
+            .members()
+            .into_iter()
+            .filter(|member| !better.contains(member.master.name.as_str()))
+            .map(|member| member.node);
+
+        let successor = node.best_successor(&left_out.collect())?;
+        let master = node.name_of(successor);
+        let (server, _) = servers.iter().zip(&logins).find(|(_, logins)| {
+            logins.is_cut_off(leader) && logins.of(&master) == Login::Succeeded
+        })?;
+
+        Some(Detour { address: server.address(), master, node: successor })
+    }
+
+    /// The other voters that work, and for whose node ID `is_wanted` holds.
+    fn peers(&self, is_wanted: impl Fn(u64) -> bool) -> Vec<Peer> {
+        let node = self.context.cluster.node();
+        let works = |id| {
+            let health = node.health_of(id);
+            health.can_commit() || !health.is_unhealthy()
+        };
+
+        node.members()
+            .into_iter()
+            .filter(|member| member.voter && member.node != node.node_id())
+            .filter(|member| works(member.node) && is_wanted(member.node))
+            .map(|member| (member.master.name, member.master.api_addr))
+            .collect()
+    }
+
+    async fn compare(&self, db: &DbConfig, peers: &[Peer], known: Logins) -> Logins {
+        let first = self.round(db, peers, known).await;
+        if !first.0.keys().any(|master| first.is_cut_off(master)) {
+            return first;
+        }
+
+        sleep(CONFIRMATION_PAUSE).await;
+        first.confirmed_by(&self.round(db, peers, Logins::default()).await)
+    }
+
+    /// Adds the results that `logins` lacks.
+    async fn round(&self, db: &DbConfig, peers: &[Peer], mut logins: Logins) -> Logins {
+        let own = (self.context.name.to_string(), String::new());
+
+        for (master, addr) in [&own].into_iter().chain(peers) {
+            if logins.0.contains_key(master) || logins.is_password_in_doubt() {
+                continue;
+            }
+
+            let attempt = (master.clone(), db.clone());
+            let was_denied = self.denied.lock().contains(&attempt);
+            let login = if was_denied {
+                Login::Denied
+            } else if *master == own.0 {
+                log_in(db).await
+            } else {
+                self.ask(addr, db.clone()).await.unwrap_or(Login::Unknown)
+            };
+
+            if login == Login::Denied && !was_denied {
+                self.denied.lock().push(attempt);
+            }
+
+            logins.0.insert(master.clone(), login);
+        }
+
+        logins
+    }
+
+    /// `None` also for a master of an earlier version.
+    async fn ask(&self, addr: &str, mut db: DbConfig) -> Option<Login> {
+        let context = self.context;
+        if let Some(key) = &context.secret_key {
+            db.password.0 = secret::encrypt(key, rand::random(), &db.password.0);
+        }
+
+        let request = CheckRouteRequest { database: serde_json::to_string(&db).ok()? };
+        let request = marked(context, &Caller::master(context), request);
+        let mut client = RouteCheckClient::new(context.channel(addr).ok()?);
+        let answer = timeout(ANSWER_LIMIT, client.check_route(request)).await.ok()?.ok()?;
+
+        serde_json::from_str(&answer.get_ref().login).ok()
+    }
+}
+
+/// A complete login from this master, because a bare TCP connection counts towards
+/// `max_connect_errors`.
+pub(crate) async fn log_in(db: &DbConfig) -> Login {
+    let connector = Connector::new(&db.without_function_check(), Purpose::Check);
+
+    match timeout(LOGIN_LIMIT, Box::pin(connector.connect())).await {
+        Ok(Ok(_conn)) => Login::Succeeded,
+        Err(_) => Login::Unreached,
+        Ok(Err(error)) if attempts::is_unreached(&error) => Login::Unreached,
+        Ok(Err(error)) if error.retry() == Retry::Never => Login::Denied,
+        Ok(Err(_)) => Login::Unknown,
+    }
+}

@@ -1,0 +1,114 @@
+//! Decides from logins which masters lack a route to a database, and which master is better off
+//! than the leader (ADR 131). None of this is replicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The result of one master's attempt to log in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Login {
+    Succeeded,
+    /// The connection was refused, or has remained silent.
+    Unreached,
+    /// The server has refused the account, and may lock it if that is repeated.
+    Denied,
+    /// The master has not answered, or the failure says nothing about its route.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The logins of the masters to one server, by the master's name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Logins(pub BTreeMap<String, Login>);
+
+impl Logins {
+    /// A master that was not asked is [`Login::Unknown`].
+    pub fn of(&self, master: &str) -> Login {
+        self.0.get(master).copied().unwrap_or(Login::Unknown)
+    }
+
+    /// The first master that has logged in.
+    pub fn witness(&self) -> Option<&str> {
+        self.0.keys().map(String::as_str).find(|master| self.of(master) == Login::Succeeded)
+    }
+
+    /// Whether the password may be wrong, so that no further master may try it.
+    pub fn is_password_in_doubt(&self) -> bool {
+        self.witness().is_none() && self.0.values().any(|login| *login == Login::Denied)
+    }
+
+    /// Whether `master` has not reached the server, although another one has logged in.
+    pub fn is_cut_off(&self, master: &str) -> bool {
+        self.of(master) == Login::Unreached && self.witness().is_some()
+    }
+
+    /// Keeps the results that a later round has repeated. A server that stops or starts during one
+    /// round looks like a missing route, but not in two rounds.
+    #[must_use]
+    pub fn confirmed_by(mut self, later: &Self) -> Self {
+        self.0.retain(|master, login| later.of(master) == *login);
+        self
+    }
+}
+
+/// The masters that reach the most of `servers`, among those that reach one from which `leader` is
+/// cut off, and every one that `leader` may still reach. So the leadership never moves back for the
+/// same servers.
+pub fn better_off<'a>(leader: &str, servers: &'a [Logins]) -> BTreeSet<&'a str> {
+    let mut by_gain: BTreeMap<usize, BTreeSet<&str>> = BTreeMap::new();
+    let masters: BTreeSet<&String> = servers.iter().flat_map(|logins| logins.0.keys()).collect();
+
+    for master in masters {
+        let (reached, missed): (Vec<_>, Vec<_>) =
+            servers.iter().partition(|logins| logins.of(master) == Login::Succeeded);
+        let n_gained = reached.iter().filter(|logins| logins.is_cut_off(leader)).count();
+
+        if n_gained > 0 && missed.iter().all(|logins| logins.of(leader) == Login::Unreached) {
+            by_gain.entry(n_gained).or_default().insert(master);
+        }
+    }
+
+    by_gain.into_values().next_back().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One character for each of the masters a, b and c.
+    fn logins(text: &str) -> Logins {
+        let results = text.chars().map(|result| match result {
+            '+' => Login::Succeeded,
+            '-' => Login::Unreached,
+            'x' => Login::Denied,
+            _ => Login::Unknown,
+        });
+
+        Logins(["a", "b", "c"].map(str::to_owned).into_iter().zip(results).collect())
+    }
+
+    #[test]
+    fn a_successor_gains_a_server_and_loses_none() {
+        for (servers, expected) in [
+            ("-++", "bc"),
+            ("---", ""),
+            ("?++", ""),
+            ("-x?", ""),
+            ("-++ +-+", "c"),
+            ("-+- +-+", ""),
+            ("-++ --+", "c"),
+            ("-+- ---", "b"),
+        ] {
+            let all: Vec<_> = servers.split(' ').map(logins).collect();
+            assert_eq!(String::from_iter(better_off("a", &all)), expected, "{servers}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_starts_or_stops_is_no_missing_route() {
+        assert!(logins("-++").confirmed_by(&logins("-+?")).is_cut_off("a"));
+        assert!(!logins("-++").confirmed_by(&logins("+++")).is_cut_off("a"));
+        assert!(!logins("++-").confirmed_by(&logins("---")).is_cut_off("c"));
+    }
+}
