@@ -10,7 +10,7 @@ pub(crate) mod statements;
 pub(crate) mod throttle;
 pub(crate) mod validation;
 
-use std::{io::IsTerminal, path::PathBuf};
+use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, Args, Command, Subcommand, ValueEnum};
 
@@ -179,12 +179,9 @@ pub(crate) enum CtlCommand {
         /// `on` or `off` switches automatic rebalancing; `now` rebalances once
         operation: String,
     },
-    /// Makes another master the leader
-    #[command(after_help = "Examples:\n  dmctl transfer-leader master-2")]
-    TransferLeader {
-        /// Name of the master, as in list-member
-        name: String,
-    },
+    /// Makes another master the leader, and checks that replication continues
+    #[command(after_help = "Examples:\n  dmctl transfer-leader\n  dmctl transfer-leader master-2")]
+    TransferLeader(TransferLeader),
     /// Saves the cluster's metadata to a file for `dm-master restore`
     #[command(after_help = "Examples:\n  dmctl backup --output dm.backup")]
     Backup(BackupArgs),
@@ -383,6 +380,18 @@ pub(crate) struct ListMember {
     /// Explain why each source is bound to its worker
     #[arg(long)]
     pub(crate) why: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TransferLeader {
+    /// Name of the master, as in list-member [default: a healthy follower]
+    pub(crate) name: Option<String>,
+    /// Also hand over to an unhealthy master, or during a cutover, which may be undone
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// How long to wait for the workers and their reports, at most 5m [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = cutover::positive_duration)]
+    pub(crate) timeout: Option<Duration>,
 }
 
 #[derive(Debug, Args)]

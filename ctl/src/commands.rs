@@ -149,7 +149,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
             relay::purge(globals, filename, sub_dir).await
         }
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
-        CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
+        CtlCommand::TransferLeader(args) => member::transfer_leader::run(globals, args).await,
         CtlCommand::Migrate(args) => migrate::run(globals, args).await,
         CtlCommand::Other(words) => refuse(&words),
     }

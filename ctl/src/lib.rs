@@ -2,8 +2,8 @@
 //!
 //! dmctl has no state: it reads files, asks a master and prints the answer. The exit code is 1 when
 //! the command could not be executed. An answer with `"result": false` gives 0, unless
-//! `--strict-exit` is given or `offline-member` was refused, or `cutover`, `mirror` or
-//! `check-statements` did not succeed.
+//! `--strict-exit` is given or `offline-member` was refused, or `cutover`, `mirror`,
+//! `check-statements` or `transfer-leader` did not succeed.
 //!
 //! ```
 //! assert!(dmctl::command().find_subcommand("start-task").is_some());

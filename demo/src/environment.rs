@@ -306,7 +306,7 @@ impl Environment {
         for command in [
             "list-member",
             &format!("query-status {TASK}"),
-            "transfer-leader master1",
+            "transfer-leader",
             "operate-source show",
         ] {
             text.push_str(&format!("  {dmctl} {command}\n"));

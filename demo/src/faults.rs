@@ -2,10 +2,7 @@
 //!
 //! A killed process is restarted once another one has taken over.
 
-use std::{
-    cell::RefCell,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -29,32 +26,15 @@ pub struct Outages {
     pub worker: Duration,
 }
 
-/// Transfers the leadership to another master, as an operator does before maintenance.
+/// Runs the failover drill, and shows its report.
 ///
 /// # Errors
-/// No other master accepts it in time.
-pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result<()> {
+/// The drill fails.
+pub async fn transfer_leader(env: &Environment, console: &Console) -> Result<()> {
     console.status("handing the leadership to another master");
-    let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
-    let others: Vec<String> =
-        env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
-    let dmctl = env.dmctl()?;
-    let prober = start_prober(env).await?;
-
-    // A master whose log is slightly behind is refused, so both are tried in turn.
-    let candidates = RefCell::new(others.iter().cycle());
-    let begun = Instant::now();
-    let next = wait::until("the leadership to move", RECOVERY_LIMIT, || async {
-        let next = candidates.borrow_mut().next().context("find another master")?;
-        dmctl.ok(&["transfer-leader", next]).await.context("transfer the leadership")?;
-        Ok(Some(next))
-    })
-    .await?;
-
-    let seconds = outage(prober, begun).await?.as_secs_f64();
-    console.line(format!(
-        "{leader} handed the leadership to {next} in {seconds:.2} s, as it would for maintenance."
-    ));
+    let output = env.dmctl()?.run(&["transfer-leader", "--output", "table"]).await?;
+    ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
+    console.line(format!("$ dmctl transfer-leader\n{}", output.stdout.trim_end()));
 
     Ok(())
 }

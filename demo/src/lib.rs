@@ -162,7 +162,6 @@ async fn copy_shards(env: &mut Environment, console: &Console) -> Result<()> {
     console.status("checking the servers and starting the migration");
     env.start_task().await?;
     console.line("The checks passed. DM copies the existing rows.");
-    faults::transfer_leader(env, console).await?;
     copy::wait_done(env, console).await?;
 
     let n_rows = human::count(env.count_target().await?);
@@ -181,6 +180,7 @@ async fn alter_and_crash(
     console.step("Rename a column, and kill the leader halfway through");
     let rename = Rollout::begin(Alter::RenameNote, env, writers, console).await?;
     rename.show_lock(env).await?;
+    faults::transfer_leader(env, console).await?;
     let leader = faults::kill_leader(env, console).await?;
     appliers::wait_flow(env, CALM).await?;
     rename.wait_for_lock(env).await?;

@@ -41,6 +41,8 @@ fn passes(args: &[&str]) -> String {
     assert_eq!(said.contains("unoptimised"), cfg!(debug_assertions), "{said}");
 
     for text in [
+        "Subtasks: 2 kept running",
+        "Shard-DDL locks: 1 kept",
         "kill -9 master",
         "The new leader has the lock",
         "kill -9 worker",

@@ -198,6 +198,16 @@ pub enum Error {
     NoMajorityLeft { name: MasterName, n_alive: usize, n_voters: usize },
     #[error("{name} is evicted from leading")]
     Evicted { name: MasterName },
+    #[error("{name} is unhealthy: {reason}")]
+    UnhealthySuccessor { name: MasterName, reason: String },
+    #[error("{leader} is the only voting master, so no other master can become the leader")]
+    NoFollower { leader: String },
+    #[error("no healthy follower can become the leader: {reasons}")]
+    NoHealthyFollower { reasons: String },
+    #[error("a change of the leader would interrupt the cutover or rollback of task {task}")]
+    CutoverProgressing { task: TaskName },
+    #[error("the leadership has moved, but the drill failed: {problems}")]
+    DrillFailed { problems: String },
     #[error("the next leader refused: {text}")]
     RefusedElsewhere { text: String },
     #[error("dm-master has no secret key: `secret-key-path` is not set")]
@@ -499,6 +509,33 @@ impl Coded for Error {
             Self::Evicted { .. } => {
                 master(60314, Level::Low, "Please use `operate-leader cancel-evict` first.")
             }
+            Self::UnhealthySuccessor { .. } => master(
+                60124,
+                Level::Medium,
+                "Run `dmctl transfer-leader` without a name to choose a healthy follower, \
+                 or add `--force`.",
+            ),
+            Self::NoFollower { .. } => {
+                master(60370, Level::Medium, "Start two more masters with `--join`.")
+            }
+            Self::NoHealthyFollower { .. } => master(
+                60371,
+                Level::High,
+                "Repair a follower, or cancel its eviction. `dmctl transfer-leader --force` \
+                 accepts an unhealthy follower that can still write its log.",
+            ),
+            Self::CutoverProgressing { .. } => master(
+                60372,
+                Level::Low,
+                "Repeat the command when it has ended. With `--force`, the next leader undoes it, \
+                 or finishes it if it has passed its commit point.",
+            ),
+            Self::DrillFailed { .. } => master(
+                60373,
+                Level::High,
+                "Check `dmctl list-member` and `dmctl query-status`. Every worker must be able to \
+                 reach the `advertise-addr` of every master.",
+            ),
             Self::RefusedElsewhere { .. } => {
                 master(60313, Level::Medium, "Please repeat the request.")
             }

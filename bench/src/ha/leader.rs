@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{cluster::Cluster, wait};
 use nix::sys::signal::Signal;
 
@@ -92,7 +92,7 @@ pub async fn run(
         let begun = Instant::now();
 
         match fault {
-            Fault::Transfer => transfer(&env.cluster, &leader).await?,
+            Fault::Transfer => transfer(&env.cluster).await?,
             Fault::Kill => env.cluster.process(&leader)?.kill()?,
             Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGSTOP)?,
         }
@@ -143,22 +143,9 @@ pub(super) async fn settle(prober: &Prober) -> Result<()> {
     prober.wait_acks(150, RECOVERY_LIMIT).await
 }
 
-/// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as
-/// an operator would do.
-pub(super) async fn transfer(cluster: &Cluster, leader: &str) -> Result<()> {
-    let others: Vec<String> =
-        cluster.master_names().into_iter().filter(|name| name != leader).collect();
-    let dmctl = cluster.dmctl();
-    let mut last = None;
-    for next in others.iter().cycle().take(8) {
-        match dmctl.ok(&["transfer-leader", next]).await {
-            Ok(_) => return Ok(()),
-            Err(error) => last = Some(error),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-
-    bail!("no master takes the leadership over: {last:?}")
+/// Hands the leadership to a healthy follower, and requires that the drill passes.
+pub(super) async fn transfer(cluster: &Cluster) -> Result<()> {
+    cluster.dmctl().ok(&["transfer-leader"]).await.map(drop)
 }
 
 pub(super) async fn wait_another(cluster: &Cluster, than: &str) -> Result<()> {

@@ -1,11 +1,13 @@
 //! The result of a command that changes something: one sentence, or the error.
 
 use dm_model::shell_word;
-use dm_proto::pb::{CommonWorkerResponse, OperateSourceResponse, StartTaskResponse};
+use dm_proto::pb::{
+    CommonWorkerResponse, OperateSourceResponse, StartTaskResponse, TransferLeaderResponse,
+};
 
 use super::{
     error,
-    layout::{bad, good, list, page, table},
+    layout::{bad, good, list, one_line, page, table},
     precheck,
 };
 
@@ -80,6 +82,17 @@ pub(crate) fn started(task: &str, response: &StartTaskResponse) -> String {
     };
 
     page([precheck::findings(check_result), verdict])
+}
+
+/// The report of `transfer-leader`, without its error. Empty if the transfer was refused.
+pub(crate) fn drill(response: &TransferLeaderResponse) -> String {
+    let mut lines = Vec::from_iter(response.report().iter().map(one_line));
+    if response.result {
+        lines.extend([one_line(&response.msg), good("The drill passed.")]);
+    }
+
+    lines.retain(|line| !line.is_empty());
+    lines.join("\n")
 }
 
 /// The answer of `operate-source show`.

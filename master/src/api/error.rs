@@ -46,7 +46,7 @@ pub(crate) enum ApiError {
     /// The operator must confirm `plan`, the import of DM's checkpoint, before the task starts.
     #[error("{}", Error::PlanNotShown)]
     PlanNotConfirmed { plan: String },
-    /// The leadership moved, but to another master or without a successful write afterwards.
+    /// The leadership moved, but the drill failed. `transfer` has its report.
     #[error("{reason}")]
     TransferIncomplete { reason: String, transfer: Box<TransferLeaderResponse> },
 }

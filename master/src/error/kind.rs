@@ -85,8 +85,13 @@ impl Error {
             | Self::Busy { .. }
             | Self::NoMajorityLeft { .. }
             | Self::Evicted { .. }
+            | Self::UnhealthySuccessor { .. }
+            | Self::NoFollower { .. }
+            | Self::NoHealthyFollower { .. }
+            | Self::CutoverProgressing { .. }
             | Self::NoSecretKey => ErrorKind::Conflict,
             Self::Transfer(_)
+            | Self::DrillFailed { .. }
             | Self::Database(_)
             | Self::Forward { .. }
             | Self::MoveUnfinished { .. }

@@ -58,6 +58,11 @@ impl Routes {
             .collect()
     }
 
+    /// Whether the first survey of this leadership has ended, even if it was not conclusive.
+    pub(crate) fn is_surveyed(&self) -> bool {
+        self.survey.lock().is_some()
+    }
+
     pub(crate) fn publish(&self, survey: BTreeMap<String, Logins>) {
         *self.survey.lock() = Some(survey);
     }

@@ -185,6 +185,9 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     let mut env = start(3).await?;
     let held = reader(&env.target, "moved.book").await?;
     let dmctl = begin(&env, &env.target).await?;
+    let drill = env.cluster.dmctl().run(&["transfer-leader"]).await?;
+    ensure!(drill.code == Some(1) && drill.stdout.contains("code=60372"), "{drill:?}");
+
     let leader = env.cluster.wait_leader(SOON).await?;
     env.cluster.process(&leader)?.kill()?;
     is_undone(&env, held, "leader-changed").await?;

@@ -54,7 +54,7 @@ async fn write_gaps(fleet: &mut Fleet, fault: LeaderFault) -> Result<Vec<Duratio
             let begun = Instant::now();
 
             match fault {
-                LeaderFault::Transfer => leader::transfer(cluster, &former).await?,
+                LeaderFault::Transfer => leader::transfer(cluster).await?,
                 LeaderFault::Kill => cluster.process(&former)?.kill()?,
             }
 

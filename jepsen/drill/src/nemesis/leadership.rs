@@ -37,10 +37,10 @@ pub(super) fn begin(env: &Arc<Environment>, pause: Duration) -> Storm {
             }
 
             let dmctl = env.dmctl();
-            let command = ["transfer-leader", name.as_str()];
+            // The storm spares no cutover, and does not let the workers attach in between.
+            let command = ["transfer-leader", name.as_str(), "--force", "--timeout=100ms"];
             let answer = tokio::time::timeout(Duration::from_secs(5), dmctl.json(&command)).await;
             if let Ok(Ok(answer)) = answer
-                && answer["result"] == true
                 && answer["newLeader"] == name.as_str()
                 && moved.last() != Some(name)
             {

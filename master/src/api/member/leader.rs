@@ -1,101 +1,164 @@
-//! Handles `transfer-leader` and `operate-leader`. During a transfer, a probe keeps proposing a
-//! no-op write, so that the response can report how long the cluster accepted no writes. An
-//! *evicted* master is one that an operator has barred from leading.
+//! Handles `transfer-leader` and `operate-leader`. A transfer is a failover drill, which the old
+//! leader runs to its end and judges from the new leader's answers (ADR 135). An *evicted* master
+//! is one that an operator has barred from leading.
 
 pub(crate) mod inventory;
+mod successor;
+mod write_probe;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_model::{MasterName, error::Coded};
-use dm_proto::pb::{LeaderOp, OperateLeaderRequest, TransferLeaderRequest, TransferLeaderResponse};
-use dm_state::{Command, Rejection, command::SetEvicted};
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use dm_model::{MasterName, human};
+use dm_proto::pb::{
+    DrillItem, LeaderOp, OperateLeaderRequest, TransferLeaderRequest, TransferLeaderResponse,
+};
+use dm_raft::node::TransferError;
+use dm_state::{
+    Command,
+    command::SetEvicted,
+    drill::{Inventory, Outcome},
+};
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::{
-    api::ApiError, context::Context, error::Error, leader::evict, leader_state::LeaderState,
-};
+use self::{successor::Fitness, write_probe::WriteProbe};
+use crate::{api::ApiError, context::Context, error::Error, leader_state::LeaderState};
 
-/// Pause between two probe writes.
-const PROBE_PERIOD: Duration = Duration::from_millis(2);
-/// A probe without an answer after this time is given up, and the next one is sent.
-const PROBE_LIMIT: Duration = Duration::from_millis(100);
 /// Probes are sent for this long before and after the transfer, so that the gap has a beginning and
 /// an end.
 const MARGIN: Duration = Duration::from_millis(100);
-/// How long the new leader may take to accept a write.
-const AFTER_LIMIT: Duration = Duration::from_secs(5);
+/// How long a successor may take to catch up with the log, or to answer a heartbeat.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
+/// How long the new leader may take to accept a write and to hear from the workers.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Well below dmctl's default `--rpc-timeout`.
+const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// A transfer that has taken place.
+struct Handover {
+    /// Node id of the new leader. It is not the chosen master if another one won an election.
+    leader: u64,
+    /// The new leader's health, as the old one knew it.
+    fitness: Fitness,
+    begun: Instant,
+    before: Inventory,
+}
+
+/// Transfers the leadership, and checks that workers, subtasks and shard-DDL locks have survived.
+///
+/// # Errors
+/// [`ApiError::TransferIncomplete`] with the report, if the leadership has moved but the drill has
+/// failed. Any other error means that no new leader is known.
 pub(crate) async fn transfer(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: TransferLeaderRequest,
 ) -> Result<TransferLeaderResponse, ApiError> {
-    let name = request.name.as_str();
-    let name = MasterName::parse(name)
-        .map_err(|_| Error::BadArgument { what: "dm-master name", text: name.to_owned() })?;
-    if evict::is_evicted(&leading.read().await?, &name) {
-        return Err(Error::Evicted { name }.into());
-    }
+    let limit = match request.timeout_ms {
+        0 => DEFAULT_TIMEOUT,
+        timeout_ms => Duration::from_millis(timeout_ms.into()).min(MAX_TIMEOUT),
+    };
+    let to = successor::choose(leading, &request).await?;
 
-    let to = leading.cluster.member_named(&name).ok_or(Rejection::MasterUnknown { name })?;
     let probe = WriteProbe::start(context);
     probe.wait_for_success(Instant::now(), MARGIN * 10).await;
     sleep(MARGIN).await;
-    info!(to, "transferring leadership");
 
-    let begun = Instant::now();
-    let transferred = leading.cluster.node().transfer_leader(to).await;
-
-    let (transfer, wrote) = match transferred {
-        Ok(transfer) => {
-            let wrote = probe.wait_for_success(Instant::now(), AFTER_LIMIT).await;
-            sleep(MARGIN).await;
-            (transfer, wrote)
-        }
+    let handover = match hand_over(leading, &request, to).await {
+        Ok(handover) => handover,
         Err(error) => {
             probe.stop().await;
-            info!(code = error.code().number, "transfer refused");
             return Err(error.into());
         }
     };
 
-    let gap = probe.stop().await.longest_gap(begun);
-    let new_leader = context
-        .cluster
-        .node()
-        .members()
-        .into_iter()
-        .find(|member| member.node == transfer.leader)
-        .map(|member| member.master.name)
-        .unwrap_or_default();
-    info!(
-        new_leader,
-        gap_ms = gap.as_millis(),
-        raft_gap_ms = transfer.gap.as_millis(),
-        "leadership transferred"
-    );
+    let until = Instant::now() + limit;
+    let wrote = probe.wait_for_success(Instant::now(), limit).await;
+    sleep(MARGIN).await;
+    let successes = probe.stop().await;
+    let gap = if wrote { successes.longest_gap(handover.begun) } else { handover.begun.elapsed() };
 
-    let response = TransferLeaderResponse {
-        result: true,
-        msg: String::new(),
+    let new_leader = context.cluster.node().name_of(handover.leader);
+    info!(new_leader, gap_ms = gap.as_millis(), "leadership transferred");
+
+    let mut problems = Vec::new();
+    if !wrote {
+        problems.push(format!("no write succeeded within {}", human::duration(limit)));
+    }
+    if !request.name.is_empty() && request.name != new_leader {
+        problems.push(format!("{new_leader} was elected instead of {}", request.name));
+    }
+
+    let mut response = TransferLeaderResponse {
         old_leader: context.name.to_string(),
-        new_leader,
+        new_leader: new_leader.clone(),
         write_gap_ms: gap.as_secs_f64() * 1000.0,
         ..TransferLeaderResponse::default()
     };
+    match inventory::compare(context, handover.leader, &handover.before, until).await {
+        Ok(outcomes) => {
+            let failures = outcomes.failures();
+            problems
+                .extend(failures.map(|(name, outcome)| format!("{name}: {}", outcome.as_str())));
 
-    let reason = if !wrote {
-        format!("no write succeeded within {} s after the transfer", AFTER_LIMIT.as_secs())
-    } else if transfer.leader != to {
-        "another dm-master than the asked one was elected".to_owned()
-    } else {
-        return Ok(response);
+            response.checked = true;
+            response.workers = items(outcomes.workers);
+            response.subtasks = items(outcomes.subtasks);
+            response.locks = items(outcomes.locks);
+        }
+        Err(reason) => problems.push(format!("{new_leader} has not confirmed it: {reason}")),
+    }
+
+    if !problems.is_empty() {
+        let reason = Error::DrillFailed { problems: human::short_list_of_clauses(problems) }.text();
+        return Err(ApiError::TransferIncomplete { reason, transfer: Box::new(response) });
+    }
+
+    if handover.fitness != Fitness::Healthy {
+        response.msg = format!("Health of {new_leader}: {}.", handover.fitness);
+    }
+
+    Ok(TransferLeaderResponse { result: true, ..response })
+}
+
+/// Repeats the transfer while the successor is briefly behind, as is usual in a busy cluster.
+async fn hand_over(
+    leading: &LeaderState,
+    request: &TransferLeaderRequest,
+    to: u64,
+) -> Result<Handover, Error> {
+    let until = Instant::now() + CATCH_UP_LIMIT;
+    let node = leading.cluster.node();
+    info!(to = node.name_of(to), "transferring leadership");
+
+    loop {
+        let before = inventory::take(&leading.cluster.local(), leading);
+        let fitness = Fitness::of(leading, to);
+
+        // A cutover may have begun since the successor was chosen.
+        successor::spare_cutover(leading, request)?;
+
+        let begun = Instant::now();
+        match node.transfer_leader(to).await {
+            Ok(transfer) => {
+                let fitness = if transfer.leader == to { fitness } else { Fitness::NotChecked };
+                return Ok(Handover { leader: transfer.leader, fitness, begun, before });
+            }
+            Err(TransferError::Silent { .. } | TransferError::Lagging { .. }) if begun < until => {
+                sleep(MARGIN).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+fn items(outcomes: BTreeMap<String, Outcome>) -> Vec<DrillItem> {
+    let item = |(name, outcome): (String, Outcome)| DrillItem {
+        name,
+        outcome: outcome.as_str().to_owned(),
+        failed: outcome.is_failure(),
     };
-
-    Err(ApiError::TransferIncomplete { reason, transfer: Box::new(response) })
+    outcomes.into_iter().map(item).collect()
 }
 
 /// `operate-leader evict` and `cancel-evict`.
@@ -118,93 +181,4 @@ pub(crate) async fn operate(
     leading.propose(Command::SetEvicted(SetEvicted { name, evicted })).await?;
 
     Ok(())
-}
-
-/// When probe writes succeeded.
-#[derive(Debug, Default, Clone)]
-struct Successes(Vec<Instant>);
-
-impl Successes {
-    /// The longest time between two successful writes, of which the later one is after `from`.
-    fn longest_gap(&self, from: Instant) -> Duration {
-        self.0
-            .windows(2)
-            .filter(|pair| pair[1] >= from)
-            .map(|pair| pair[1].duration_since(pair[0]))
-            .max()
-            .unwrap_or(Duration::ZERO)
-    }
-}
-
-/// Writes through the leader until it is stopped.
-struct WriteProbe {
-    successes: Arc<Mutex<Successes>>,
-    stop: CancellationToken,
-    done: tokio::task::JoinHandle<()>,
-}
-
-impl WriteProbe {
-    fn start(context: &Context) -> Self {
-        let successes = Arc::new(Mutex::new(Successes::default()));
-        let stop = CancellationToken::new();
-        let done = context
-            .tasks
-            .spawn("leader probe", run(context.clone(), Arc::clone(&successes), stop.clone()));
-        Self { successes, stop, done }
-    }
-
-    /// Whether a write succeeded after `from` within the limit.
-    async fn wait_for_success(&self, from: Instant, limit: Duration) -> bool {
-        let until = Instant::now() + limit;
-        while Instant::now() < until {
-            if self.read().0.last().is_some_and(|at| *at >= from) {
-                return true;
-            }
-            sleep(PROBE_PERIOD).await;
-        }
-
-        false
-    }
-
-    async fn stop(self) -> Successes {
-        self.stop.cancel();
-        // it was cancelled or has panicked; what it has measured is used in both cases
-        let _ = self.done.await;
-        self.successes.lock().clone()
-    }
-
-    fn read(&self) -> Successes {
-        self.successes.lock().clone()
-    }
-}
-
-async fn run(context: Context, successes: Arc<Mutex<Successes>>, stop: CancellationToken) {
-    loop {
-        let wrote = tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            wrote = timeout(PROBE_LIMIT, context.cluster.node().write_own_entry()) => {
-                wrote.unwrap_or(false)
-            }
-        };
-        if wrote {
-            successes.lock().0.push(Instant::now());
-        }
-        sleep(PROBE_PERIOD).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_gap_is_the_longest_pause_that_ends_after_the_start() {
-        let at = |ms| Instant::now() + Duration::from_millis(ms);
-        let base = at(0);
-        let ms = |n| base + Duration::from_millis(n);
-        let successes = Successes(vec![ms(0), ms(50), ms(52), ms(70), ms(72)]);
-        assert_eq!(successes.longest_gap(ms(51)), Duration::from_millis(18));
-        assert_eq!(Successes::default().longest_gap(base), Duration::ZERO);
-    }
 }

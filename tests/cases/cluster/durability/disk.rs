@@ -46,8 +46,8 @@ async fn lead(bench: &mut Bench, name: &str) -> Result<()> {
         if answer["members"][0]["leader"]["name"] == name {
             return Ok(Some(()));
         }
-        // refused while a disk is busy
-        let _ = dmctl.run(&["transfer-leader", name]).await?;
+        // refused while its log lags
+        let _ = dmctl.run(&["transfer-leader", name, "--force"]).await?;
         Ok(None)
     })
     .await

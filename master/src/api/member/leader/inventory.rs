@@ -1,21 +1,36 @@
 //! Takes a leader's inventory, from which [`dm_state::drill`] judges a leadership transfer.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_model::Epoch;
-use dm_proto::{convert::lock_id, pb, state::SILENCE_MS};
+use dm_proto::{
+    convert::lock_id,
+    error_text,
+    pb::{self, master_client::MasterClient},
+    state::SILENCE_MS,
+};
 use dm_state::{
     State,
-    drill::{Activity, Attachment, Inventory, SubtaskEntry},
+    drill::{Activity, Attachment, Inventory, Outcomes, SubtaskEntry},
     record::{DesiredStage, Subtask},
     scheduler::Millis,
 };
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Code, Status};
 
 use crate::{
     api::ApiError,
+    authorization::Caller,
+    cluster::client_address,
     context::Context,
+    forward::marked,
     leader_state::{LeaderState, now, sessions::Liveness, subtask_status},
 };
+
+/// Pause between two requests to the new leader, which is busy with the workers' first reports.
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// The last request may outlast the drill's timeout by this much.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Answers the former leader from a state that a majority has confirmed.
 pub(crate) async fn get(
@@ -29,6 +44,65 @@ pub(crate) async fn get(
     Ok(pb::GetInventoryResponse { result: true, msg: String::new(), inventory })
 }
 
+/// Compares `before` with the inventory of the node `leader`, until the outcomes are settled or
+/// the time is up.
+///
+/// # Errors
+/// Why that master has not answered the last request as the leader.
+pub(super) async fn compare(
+    context: &Context,
+    leader: u64,
+    before: &Inventory,
+    until: Instant,
+) -> Result<Outcomes, String> {
+    let mut outcomes = Outcomes::default();
+
+    loop {
+        let answer = timeout_at(until + ANSWER_LIMIT, ask(context, leader)).await;
+        let is_last = Instant::now() >= until;
+
+        match answer.map_err(|_| "it does not answer")? {
+            Ok(after) => {
+                outcomes.update(before, &after);
+                if is_last || outcomes.is_settled() {
+                    return Ok(outcomes);
+                }
+            }
+            Err(status) if status.code() == Code::Unimplemented => {
+                return Err("its version is too old".to_owned());
+            }
+            Err(status) => {
+                if let Some(next) = context.cluster.leader().filter(|next| next.node != leader) {
+                    return Err(format!("it has lost the leadership to {}", next.name));
+                }
+                if is_last {
+                    return Err(error_text::parse_or_plain(status.message()).message);
+                }
+            }
+        }
+
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+async fn ask(context: &Context, leader: u64) -> Result<Inventory, Status> {
+    let member = context.cluster.node().members().into_iter().find(|member| member.node == leader);
+    let member = member.ok_or_else(|| Status::not_found("it has left the cluster"))?;
+    let channel = context.channel(&client_address(&context.cluster.local(), &member))?;
+    let mut client =
+        MasterClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+
+    // A marked request is not forwarded, so the answer cannot come from a later leader.
+    let request = marked(context, &Caller::master(context), pb::GetInventoryRequest {});
+    let response = client.get_inventory(request).await?.into_inner();
+    if !response.result {
+        return Err(Status::unavailable(response.msg));
+    }
+
+    serde_json::from_str(&response.inventory).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// What `leading` has heard about the workers and subtasks in `state`, and the locks in `state`.
 pub(super) fn take(state: &State, leading: &LeaderState) -> Inventory {
     let mut inventory = Inventory::default();
     let sessions = &leading.sessions;
