@@ -40,7 +40,7 @@ use crate::{
     context::{Context, lanes::Lane},
     error::Error,
     leader_state::{
-        LeaderState, now, placements::Placements, progress, progress::ProgressQueue,
+        LeaderState, logins, now, placements::Placements, progress, progress::ProgressQueue,
         proxies::Proxies, routes::Routes, sessions::Sessions, statuses::Statuses,
     },
 };
@@ -124,6 +124,7 @@ async fn begin(
         sessions: Sessions::new(now(), grace),
         statuses: Statuses::default(),
         placements: Placements::new(now()),
+        logins: logins::Logins::default(),
         progress: ProgressQueue::default(),
         proxies: Proxies::default(),
         routes: Routes::default(),
@@ -147,6 +148,7 @@ async fn lead(
     duties.spawn("registrar", registrar::run(context.clone(), Arc::clone(&leading)));
     duties.spawn("version", version::raise(context.knows_version, Arc::clone(&leading)));
     duties.spawn("search", worker_probe::run(Arc::clone(&leading)));
+    duties.spawn("logins", logins::follow_tasks(Arc::clone(&leading), context.secret_key.clone()));
     duties.spawn("pusher", pusher::run(Arc::clone(&leading)));
     duties.spawn("progress", progress::run(Arc::clone(&leading)));
     duties.spawn("reconciler", reconciler::run(context.clone(), Arc::clone(&leading)));

@@ -39,6 +39,7 @@ use tracing::{debug, info, warn};
 
 mod newest_leader;
 mod pace;
+mod prober;
 
 use dm_subtask::{
     assignment,
@@ -50,6 +51,7 @@ use dm_subtask::{
 use self::{
     newest_leader::{LeaderTerm, Newest},
     pace::Pace,
+    prober::Prober,
 };
 use crate::{
     metrics::{Operation, ProcessMetrics},
@@ -124,6 +126,7 @@ pub struct SessionService {
     acted: AppliedRevision,
     /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
+    prober: Prober,
 }
 
 /// How long this worker runs its subtasks without a leader.
@@ -188,6 +191,7 @@ impl SessionService {
             proxies: ProxyCertificates::default(),
             acted: AppliedRevision::default(),
             newest: Newest::default(),
+            prober: Prober::new(),
         }
     }
 
@@ -519,6 +523,7 @@ impl SessionService {
         }
 
         self.learn_masters(ack.master_addrs);
+        self.prober.begin(ack.probes, &self.secret_key);
         true
     }
 
@@ -642,7 +647,7 @@ impl SessionService {
         }
     }
 
-    fn heartbeat(&self, seq: u64) -> wire::Heartbeat {
+    fn heartbeat(&mut self, seq: u64) -> wire::Heartbeat {
         // read this before the reports of the subtasks, so that they include everything done until
         // now
         let revision = self.acted.revision();
@@ -657,6 +662,7 @@ impl SessionService {
             sources,
             leaving,
             handing_over: self.acted.is_handing_over(),
+            probe_results: self.prober.take_results(),
         }
     }
 

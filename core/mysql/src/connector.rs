@@ -12,6 +12,7 @@ pub mod addresses;
 pub mod attempts;
 pub mod invoker_functions;
 pub mod liveness;
+pub mod login_probe;
 pub mod packet_buffers;
 pub mod password;
 pub mod session_setup;
@@ -171,6 +172,7 @@ impl Connector {
             .map_err(unreadable)
             .and_then(|conn| conn)
             .map_err(|it| password::login_failed(&login, it))?;
+        password::forget_refusal(&login);
 
         let found: Option<(String, Option<String>)> =
             typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;

@@ -10,7 +10,7 @@ use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
     command::{BeginMove, SetDrained, SetRebalancing},
-    scheduler::{Explanation, Health, LeaderFacts, Millis, SchedulerView, explain},
+    scheduler::{Explanation, Health, LeaderFacts, Millis, SchedulerView, explain, reach::Fitness},
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -145,6 +145,7 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
 
     if let Some(leading) = leading {
         facts.unsettled = unsettled(state, &leading.statuses);
+        facts.reach = leading.logins.findings();
     }
 
     let view = SchedulerView::of(state, &facts);
@@ -227,6 +228,15 @@ fn worker_reason(
 
     if let Some(reason) = health {
         return reason.to_owned();
+    }
+
+    if let Some(Fitness::Unhealthy(reason)) =
+        leading.map(|leading| leading.logins.findings().worker(name))
+    {
+        return format!("is avoided: it {reason}");
+    }
+    if worker.is_on_probation {
+        return "takes new sources; gets none of those placed: it was cut off recently".to_owned();
     }
 
     let load = |name: &WorkerName| {

@@ -49,6 +49,10 @@ pub(crate) fn query(
                 (status.result, status.relay_status) = (report.result, report.relay);
             }
 
+            if let (Some(status), Some(leading)) = (&mut shown.source_status, view.leading()) {
+                status.move_reason = leading.logins.move_reason(state, source);
+            }
+
             for status in &mut shown.sub_task_status {
                 if let (Ok(task), Some(sync)) =
                     (TaskName::parse(status.name.as_str()), status.replication_mut())

@@ -93,6 +93,7 @@ async fn turn(
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
+    facts.reach = leading.logins.review(&state, &facts, at);
 
     let may_rebalance = !state.cluster().rebalancing_off;
     let balance = leading.placements.balance(&state, &leading.statuses, may_rebalance, at);
@@ -103,8 +104,9 @@ async fn turn(
         facts.starting = leading.placements.starting(&state, &leading.statuses, at);
     }
 
+    let is_moving = !moves.is_empty() || facts.reach.awaits_probes();
     let plan = last_plan.update(&state, facts, balance);
-    leading.placements.planned(plan, balance, !moves.is_empty(), at);
+    leading.placements.planned(plan, balance, is_moving, at);
     for step in &plan.moves {
         info!(%step, "placing");
     }

@@ -313,10 +313,11 @@ fn take_heartbeat(
     leading: &Arc<LeaderState>,
     session: SessionId,
     in_flight: &InFlight,
-    message: wire::Heartbeat,
+    mut message: wire::Heartbeat,
 ) -> LeaderMessage {
     let state = leading.cluster.local();
     let seq = message.seq;
+    let probes = leading.logins.exchange(session, std::mem::take(&mut message.probe_results));
     let heartbeat = heartbeat::read(message);
     leading.statuses.take(&state, session, &heartbeat);
     context.metrics.reports_ignored(reports::n_ignored(&state, session, &heartbeat));
@@ -354,6 +355,7 @@ fn take_heartbeat(
         term: leading.token.term,
         quorum_lease_valid: leading.cluster.has_quorum_lease(),
         revision: state.applied().0,
+        probes,
         master_addrs: context.cluster.client_addresses(),
         proxy_certificates: state.access_rules().proxy_certificates(),
     };

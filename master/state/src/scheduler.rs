@@ -12,6 +12,7 @@ mod last_plan;
 mod moves;
 pub mod placement;
 pub mod plan;
+pub mod reach;
 pub mod view;
 
 pub use self::{

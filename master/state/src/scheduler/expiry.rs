@@ -12,11 +12,11 @@ use std::fmt;
 pub struct Millis(pub u64);
 
 impl Millis {
-    fn plus(self, span: Self) -> Self {
+    pub(super) fn plus(self, span: Self) -> Self {
         Self(self.0.saturating_add(span.0))
     }
 
-    fn since(self, earlier: Self) -> Self {
+    pub(super) fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
     }
 }

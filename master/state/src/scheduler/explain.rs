@@ -65,6 +65,7 @@ impl fmt::Display for Reason {
             Self::WorkerDraining { worker, choice } => {
                 write!(f, "{worker} is being drained; {choice}")
             }
+            Self::CutOff { worker, reason } => write!(f, "{worker} {reason}"),
             Self::TargetGone { worker } => write!(f, "{worker} can not take it any more"),
             Self::Uneven { most, least } => {
                 write!(f, "one worker carries {most} sources, another {least}")

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fmt};
 
 use dm_model::WorkerName;
 
-use super::view::{Health, SchedulerView, SourceView};
+use super::{
+    reach::Suitability,
+    view::{Health, SchedulerView, SourceView},
+};
 
 /// Why this worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,29 +86,41 @@ impl Loads {
         )
     }
 
-    /// The worker for a source that needs a new one; never its present worker.
+    /// The worker for a source that needs a new one; never its present worker. One that cannot log
+    /// in to the source's servers is the last resort.
     pub(super) fn choose(
         &self,
         view: &SchedulerView,
         source: &SourceView,
     ) -> Option<(WorkerName, Choice)> {
-        let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
+        self.choose_among(view, source, |name| source.suitability(name) != Suitability::Failing)
+            .or_else(|| self.choose_among(view, source, |_| true))
+    }
+
+    /// As [`Self::choose`], but only among the workers that `accepts`.
+    pub(super) fn choose_among(
+        &self,
+        view: &SchedulerView,
+        source: &SourceView,
+        accepts: impl Fn(&WorkerName) -> bool,
+    ) -> Option<(WorkerName, Choice)> {
+        let is_eligible = |name: &&WorkerName| source.on.as_ref() != Some(*name) && accepts(name);
 
         // A pending move is already counted in its destination's load, so capacity is not checked
         // again.
         let ordered =
             source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));
-        if let Some(name) = ordered.filter(is_elsewhere) {
+        if let Some(name) = ordered.filter(is_eligible) {
             return Some((name.clone(), Choice::Ordered));
         }
 
-        let last = source.last_worker.as_ref().filter(is_elsewhere);
+        let last = source.last_worker.as_ref().filter(is_eligible);
         if let Some(name) = last.filter(|last| self.open(view).any(|(name, _)| name == *last)) {
             return Some((name.clone(), Choice::LastWorker));
         }
 
         self.open(view)
-            .filter(|(name, _)| is_elsewhere(name))
+            .filter(|(name, _)| is_eligible(name))
             .min_by_key(|(name, load)| (*load, *name))
             .map(|(name, n_sources)| (name.clone(), Choice::LeastLoaded { n_sources }))
     }

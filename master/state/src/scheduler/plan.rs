@@ -1,7 +1,8 @@
 //! Computes a placement plan: the next moves, each with its reason.
 //!
-//! A source is moved only if its session was lost, if its worker has to be empty, if an operator
-//! has ordered it, or to balance loads. A move that waits for the old owner is not planned again.
+//! A source is moved only if its session was lost, if its worker is cut off from a database or has
+//! to be empty, if an operator has ordered it, or to balance loads. A move that waits for the old
+//! owner is not planned again.
 //!
 //! The leader proposes each move as a Raft command. A planned move takes two steps: `BeginMove`
 //! asks the owner to stop and *release* the source's subtasks, and `Assign` follows once it has. A
@@ -13,6 +14,7 @@ use dm_model::{SessionId, SourceId, WorkerName};
 
 use super::{
     placement::{Choice, Loads},
+    reach::Suitability,
     view::{Health, SchedulerView, SourceView},
 };
 use crate::command::{Assign, BeginMove, Command, ExpireAndAssign, Place};
@@ -94,6 +96,11 @@ pub enum Reason {
     WorkerDraining {
         worker: WorkerName,
         choice: Choice,
+    },
+    /// `worker` cannot log in to a server that the new worker reaches.
+    CutOff {
+        worker: WorkerName,
+        reason: String,
     },
     /// The worker of an ordered move cannot take it any more.
     TargetGone {
@@ -247,7 +254,7 @@ impl Planner<'_> {
     }
 
     /// For a source on the live worker `here`: completes or cancels its pending move, or begins one
-    /// if `here` is being drained, or assigns its subtasks that have no owner.
+    /// if `here` is cut off or being drained, or assigns its subtasks that have no owner.
     fn keep_or_move(
         &mut self,
         id: &SourceId,
@@ -289,8 +296,23 @@ impl Planner<'_> {
             };
         }
 
+        // An owner that is cut off cannot finish its transactions, so it is not asked to release
+        // the source. The successor's takeover fences it, and ends its sessions in the target.
+        if let Some(cut_off) = source.cut_off.as_ref().filter(|cut_off| cut_off.owner == *here)
+            && let Some((worker, choice)) =
+                self.loads.choose_among(self.view, source, |name| cut_off.successors.contains(name))
+            && let Some(session) = self.session(&worker)
+        {
+            self.take_load(&worker, choice);
+            return self.push(
+                PlacementStep::Assign { source: id.clone(), worker, session, expect },
+                Reason::CutOff { worker: here.clone(), reason: cut_off.reason.clone() },
+            );
+        }
+
         if health == Health::Draining
             && let Some((worker, choice)) = self.loads.choose(self.view, source)
+            && source.suitability(&worker) == Suitability::Suitable
             && (self.arriving.get(&worker) < MAX_ARRIVING
                 || self.view.workers.get(here).is_some_and(|from| from.is_leaving))
         {
@@ -321,40 +343,39 @@ impl Planner<'_> {
             return;
         }
 
-        // `open` yields the healthy workers that are below their capacity, each with its number of
-        // sources.
-        let Some((to, least)) =
-            self.loads.open(self.view).min_by_key(|(name, load)| (*load, *name))
-        else {
-            return;
-        };
-
-        let healthy =
-            self.view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
+        let view = self.view;
+        let healthy = view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
         let Some((from, most)) =
             healthy.map(|(name, _)| (name, self.loads.get(name))).max_by_key(|(_, load)| *load)
         else {
             return;
         };
 
-        if most < least + gap {
-            return;
-        }
+        // `open` yields the healthy workers that are below their capacity, each with its number of
+        // sources.
+        let mut receivers: Vec<_> = self
+            .loads
+            .open(view)
+            .filter(|(_, load)| most >= load + gap)
+            .filter(|(name, _)| view.workers.get(*name).is_some_and(|to| !to.is_on_probation))
+            .map(|(name, load)| (load, name.clone()))
+            .collect();
+        receivers.sort();
 
-        let to = to.clone();
-
-        // An `unsettled` source is starting, is in its full copy, or has an error. It is not moved
-        // just for balance.
-        let source = self
-            .view
-            .sources
-            .iter()
-            .find(|(_, source)| source.on.as_ref() == Some(from) && !source.unsettled);
-        if let Some((id, _)) = source {
-            self.push(
-                PlacementStep::BeginMove { source: id.clone(), to: Some(to) },
-                Reason::Uneven { most, least },
-            );
+        for (least, to) in receivers {
+            // An `unsettled` source is starting, is in its full copy, or has an error. It is not
+            // moved just for balance.
+            let source = view.sources.iter().find(|(_, source)| {
+                source.on.as_ref() == Some(from)
+                    && !source.unsettled
+                    && source.suitability(&to) == Suitability::Suitable
+            });
+            if let Some((id, _)) = source {
+                return self.push(
+                    PlacementStep::BeginMove { source: id.clone(), to: Some(to) },
+                    Reason::Uneven { most, least },
+                );
+            }
         }
     }
 }

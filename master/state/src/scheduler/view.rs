@@ -1,10 +1,14 @@
 //! What the scheduler sees: the placements of the state, and what only the leader knows of the
 //! sessions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_model::{SessionId, SourceId, WorkerName};
 
+use super::reach::{CutOff, Findings, Suitability};
 use crate::State;
 
 /// What the leader knows besides the state.
@@ -22,6 +26,8 @@ pub struct LeaderFacts {
     /// Draining sessions that end all their subtasks by themselves, so that nothing is gained by
     /// moving them slowly.
     pub leaving: BTreeSet<SessionId>,
+    /// Which workers can log in to the servers of which sources.
+    pub reach: Arc<Findings>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -52,6 +58,8 @@ pub struct WorkerView {
     pub capacity: Option<u32>,
     /// It ends all its subtasks by itself.
     pub is_leaving: bool,
+    /// A source had to leave it recently, so balancing gives it none.
+    pub is_on_probation: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,6 +77,16 @@ pub struct SourceView {
     pub n_owned: usize,
     /// Subtasks that need an owner and have none.
     pub n_waiting: usize,
+    /// The workers that are less than suitable for it.
+    pub doubts: BTreeMap<WorkerName, Suitability>,
+    /// Set if it may leave its worker, which cannot log in to one of its servers.
+    pub cut_off: Option<CutOff>,
+}
+
+impl SourceView {
+    pub(super) fn suitability(&self, worker: &WorkerName) -> Suitability {
+        self.doubts.get(worker).copied().unwrap_or(Suitability::Suitable)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -88,6 +106,7 @@ impl SchedulerView {
                     health: known.health,
                     capacity: known.capacity,
                     is_leaving: facts.leaving.contains(&session.id),
+                    is_on_probation: facts.reach.on_probation.contains(&session.worker),
                 };
 
                 (session.worker.clone(), view)
@@ -106,6 +125,8 @@ impl SchedulerView {
                     is_starting: facts.starting.contains(&source.id),
                     n_owned: 0,
                     n_waiting: 0,
+                    doubts: facts.reach.doubts.get(&source.id).cloned().unwrap_or_default(),
+                    cut_off: facts.reach.cut_off.get(&source.id).cloned(),
                 };
                 (source.id.clone(), view)
             })

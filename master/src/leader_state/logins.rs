@@ -1,0 +1,110 @@
+//! Which workers can log in to which database servers. [`Reach`] has the rules; this module gives
+//! it the servers of the stored tasks, and carries its probes in heartbeats and their answers.
+
+mod catalog;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_config::SecretKey;
+use dm_model::{SessionId, SourceId};
+use dm_proto::session::{self as wire, probe_result};
+use dm_state::{
+    State,
+    scheduler::{
+        LeaderFacts, Millis,
+        reach::{Findings, Outcome, Reach, Server},
+    },
+};
+use parking_lot::Mutex;
+use tokio::{task::spawn_blocking, time::sleep};
+use tracing::warn;
+
+use self::catalog::Catalog;
+use super::{LeaderState, now};
+
+/// How often the stored tasks are checked for changes.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Has no `Debug`, because it holds passwords.
+#[derive(Default)]
+pub struct Logins {
+    reach: Mutex<Reach>,
+    /// The `login` of each server's probes.
+    texts: Mutex<BTreeMap<Server, Arc<str>>>,
+}
+
+impl Logins {
+    /// The health of the workers, and the standbys of the sources.
+    pub fn findings(&self) -> Arc<Findings> {
+        self.reach.lock().findings()
+    }
+
+    /// See [`Reach::review`].
+    pub(crate) fn review(&self, state: &State, facts: &LeaderFacts, at: Millis) -> Arc<Findings> {
+        self.reach.lock().review(state, facts, at)
+    }
+
+    /// See [`Reach::move_reason`].
+    pub(crate) fn move_reason(&self, state: &State, source: &SourceId) -> Option<String> {
+        self.reach.lock().move_reason(state, source, now())
+    }
+
+    /// Takes the results in a heartbeat, and returns the probes for its answer.
+    pub(crate) fn exchange(
+        &self,
+        session: SessionId,
+        results: Vec<wire::ProbeResult>,
+    ) -> Vec<wire::Probe> {
+        let mut reach = self.reach.lock();
+        let at = now();
+        for result in results {
+            let outcome = match result.outcome() {
+                probe_result::Outcome::Reached => Outcome::Reached,
+                probe_result::Outcome::Unreachable => Outcome::Unreachable(result.reason),
+                probe_result::Outcome::Denied => Outcome::Denied(result.reason),
+                probe_result::Outcome::Inconclusive => Outcome::Inconclusive,
+            };
+            reach.on_outcome(session, Server(result.server), result.number, outcome, at);
+        }
+
+        let texts = self.texts.lock();
+        let probes = reach.take_probes(session, at).into_iter().filter_map(|probe| {
+            Some(wire::Probe {
+                server: probe.server.0,
+                number: probe.number,
+                login: texts.get(&probe.server)?.to_string(),
+                password_valid: probe.is_password_valid,
+            })
+        });
+
+        probes.collect()
+    }
+}
+
+/// Keeps the servers of all sources up to date, until the leadership ends.
+pub(crate) async fn follow_tasks(leading: Arc<LeaderState>, key: Option<SecretKey>) {
+    let mut catalog = Catalog::new(key);
+    loop {
+        // A new leader parses all task files.
+        let state = leading.cluster.local();
+        let update = spawn_blocking(move || (catalog.update(&state), catalog));
+        let needs;
+        (needs, catalog) = match leading.cancel.run_until_cancelled(update).await {
+            Some(Ok(updated)) => updated,
+            Some(Err(error)) => {
+                warn!(%error, "cannot list the servers that workers probe");
+                return;
+            }
+            None => return,
+        };
+
+        if let Some(needs) = needs {
+            *leading.logins.texts.lock() = needs.texts;
+            leading.logins.reach.lock().set_needs(needs.servers);
+        }
+
+        if leading.cancel.run_until_cancelled(sleep(PERIOD)).await.is_none() {
+            return;
+        }
+    }
+}

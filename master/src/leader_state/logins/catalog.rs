@@ -1,0 +1,118 @@
+//! Finds the distinct servers and accounts in the stored source and task files. It parses each text
+//! once. A text that does not parse names no server; its subtask reports the error.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher, RandomState},
+    mem,
+    sync::Arc,
+};
+
+use dm_config::{SecretKey, SourceConfig, TaskConfig, db::DbConfig, secret};
+use dm_model::{Revision, SourceId};
+use dm_state::{State, record::Subtask, scheduler::reach::Server};
+
+/// The servers of each source, and the `login` of each server's probes.
+#[derive(Default)]
+pub(super) struct Needs {
+    pub(super) servers: BTreeMap<SourceId, BTreeSet<Server>>,
+    pub(super) texts: BTreeMap<Server, Arc<str>>,
+}
+
+pub(super) struct Catalog {
+    key: Option<SecretKey>,
+    /// Random, so that a server's id reveals nothing of the password, and differs between leaders.
+    hasher: RandomState,
+    /// Of the sources and the active subtasks at the last update.
+    revisions: Vec<(SourceId, Revision)>,
+    files: BTreeMap<Arc<str>, File>,
+}
+
+#[derive(Clone, Default)]
+struct File {
+    logins: Vec<(Server, Arc<str>)>,
+    /// The task, or the source's relay log, connects to the source.
+    reads_source: bool,
+}
+
+impl Catalog {
+    pub(super) fn new(key: Option<SecretKey>) -> Self {
+        Self { key, hasher: RandomState::new(), revisions: Vec::new(), files: BTreeMap::new() }
+    }
+
+    /// `None` if nothing has changed since the last call.
+    pub(super) fn update(&mut self, state: &State) -> Option<Needs> {
+        let active = || state.subtasks().filter(|subtask| is_active(subtask));
+        let revisions: Vec<_> = state
+            .sources()
+            .map(|source| (source.id.clone(), source.config_revision))
+            .chain(active().map(|subtask| (subtask.id.source.clone(), subtask.config_revision)))
+            .collect();
+        if revisions == self.revisions {
+            return None;
+        }
+        self.revisions = revisions;
+
+        let mut former = mem::take(&mut self.files);
+        let mut read = |text: &Arc<str>, parse: fn(&Self, &str) -> Option<File>| {
+            let known = former.remove(text).or_else(|| self.files.get(text).cloned());
+            let file = known.or_else(|| parse(self, text)).unwrap_or_default();
+            self.files.insert(Arc::clone(text), file.clone());
+            file
+        };
+
+        let mut needs = Needs::default();
+        let mut add = |source: &SourceId, file: File| {
+            let servers = file.logins.iter().map(|(server, _)| *server);
+            needs.servers.entry(source.clone()).or_default().extend(servers);
+            needs.texts.extend(file.logins);
+        };
+
+        let mut read_by_tasks = BTreeSet::new();
+        for subtask in active() {
+            let file = read(&subtask.config.0, Self::parse_task);
+            read_by_tasks.extend(file.reads_source.then_some(&subtask.id.source));
+            add(&subtask.id.source, file);
+        }
+
+        for source in state.sources() {
+            let file = read(&source.config.0, Self::parse_source);
+            if file.reads_source || read_by_tasks.contains(&source.id) {
+                add(&source.id, file);
+            }
+        }
+
+        Some(needs)
+    }
+
+    fn parse_task(&self, text: &str) -> Option<File> {
+        let (task, _) = TaskConfig::parse(text).ok()?;
+        let target = task.target_database(None).ok().filter(|_| task.mode.has_target());
+        let logins = target.and_then(|db| self.login(db)).into_iter().collect();
+        Some(File { logins, reads_source: task.mode.has_source() })
+    }
+
+    fn parse_source(&self, text: &str) -> Option<File> {
+        let (source, _) = SourceConfig::parse(text).ok()?;
+        let from = source.database(None).ok()?;
+        let replica = source.read_replica.as_ref().map(|replica| replica.database(&from));
+        let logins = replica.into_iter().chain([from]).filter_map(|db| self.login(db)).collect();
+        Some(File { logins, reads_source: source.enable_relay })
+    }
+
+    /// An encrypted password stays so in the text. The id depends on the plain one, because each
+    /// encryption of a password gives another result.
+    fn login(&self, db: DbConfig) -> Option<(Server, Arc<str>)> {
+        let mut db = DbConfig { session: BTreeMap::new(), accept_invoker_functions: false, ..db };
+        let text = serde_json::to_string(&db).ok()?;
+
+        db.password.0 = secret::decrypt_or_plain(self.key.as_ref(), &db.password.0);
+        let id = self.hasher.hash_one(serde_json::to_string(&db).ok()?);
+
+        Some((Server(id), text.into()))
+    }
+}
+
+fn is_active(subtask: &Subtask) -> bool {
+    subtask.desired_stage.needs_owner() && !subtask.finished
+}

@@ -1,0 +1,341 @@
+//! The outcomes of probes for each *link*, a pair of a worker and a server, and when the next probe
+//! is due.
+//!
+//! A fault is *confirmed* as the worker's own by three probes, each ordered after the outcome of
+//! the one before: the worker fails, another worker succeeds, and the first fails again. A server
+//! that stops or restarts cannot cause this order, however late the messages are.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use dm_model::SessionId;
+
+use super::findings::{Fitness, Suitability};
+use crate::scheduler::expiry::Millis;
+
+/// The pause between two probes of an owner, or of its possible successors.
+const OWNER_PAUSE: Millis = Millis(3_000);
+const STANDBY_PAUSE: Millis = Millis(15_000);
+/// An owner of very many servers pauses this long for each, but not longer than a standby.
+const PAUSE_PER_SERVER: Millis = Millis(20);
+/// A failure must last this long to be confirmed.
+const HOLD: Millis = Millis(3_000);
+/// A worker gives a login 10 s. After this time the probe or its outcome counts as lost.
+const OUTCOME_LIMIT: Millis = Millis(13_000);
+/// Placement waits this long for a standby's first outcome, which follows that of the owner.
+const FIRST_OUTCOME_LIMIT: Millis = Millis(20_000);
+/// An older outcome is forgotten.
+const LIFETIME: Millis = Millis(60_000);
+/// Limits the logins that a worker begins after one heartbeat.
+const MAX_PROBES: usize = 64;
+
+/// Identifies a database server together with an account and its password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Server(pub u64);
+
+/// The order to log in once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Probe {
+    pub server: Server,
+    pub number: u64,
+    /// Another worker has logged in since this one's last probe, so this one may send a password
+    /// that the server has refused.
+    pub is_password_valid: bool,
+}
+
+/// How a probe has ended. A text names the server and the cause.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Reached,
+    Unreachable(String),
+    /// The server has refused the password.
+    Denied(String),
+    /// The server's error says nothing about the worker, as at a connection limit.
+    Inconclusive,
+}
+
+/// Why a worker probes a server, by growing urgency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Standby,
+    /// A standby of an owner that fails.
+    Successor,
+    Owner,
+}
+
+pub(super) type Roles = BTreeMap<Server, BTreeMap<SessionId, Role>>;
+type Links = BTreeMap<SessionId, Link>;
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    servers: BTreeMap<Server, Links>,
+    /// For each worker, the most urgent first.
+    due: BTreeMap<SessionId, Vec<Server>>,
+    n_probes: u64,
+}
+
+#[derive(Debug)]
+struct Link {
+    created_at: Millis,
+    pending: Option<Pending>,
+    last: Option<Observation>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    number: u64,
+    asked_at: Millis,
+    would_confirm: bool,
+}
+
+/// The login took place between `asked_at` and `heard_at`.
+#[derive(Debug)]
+struct Observation {
+    outcome: Outcome,
+    asked_at: Millis,
+    heard_at: Millis,
+    /// When the first of an unbroken series of such outcomes was heard.
+    since: Millis,
+    is_confirmed: bool,
+}
+
+impl Observation {
+    fn is_success(&self) -> bool {
+        self.outcome == Outcome::Reached
+    }
+
+    fn failure(&self) -> Option<&str> {
+        match &self.outcome {
+            Outcome::Unreachable(reason) | Outcome::Denied(reason) => Some(reason),
+            Outcome::Reached | Outcome::Inconclusive => None,
+        }
+    }
+
+    /// Whether one more failure would be the third of the confirming probes.
+    fn awaits_confirmation(&self, last_success: Option<Millis>, now: Millis) -> bool {
+        self.failure().is_some()
+            && !self.is_confirmed
+            && now.since(self.since) >= HOLD
+            && last_success >= Some(self.since)
+    }
+}
+
+impl Evidence {
+    /// Forgets what is outdated, and determines the probes that are due.
+    pub(super) fn schedule(
+        &mut self,
+        roles: &Roles,
+        is_live: impl Fn(SessionId) -> bool,
+        now: Millis,
+    ) {
+        self.forget(roles, is_live, now);
+
+        let mut n_urgent: BTreeMap<SessionId, u64> = BTreeMap::new();
+        for (session, role) in roles.values().flatten() {
+            *n_urgent.entry(*session).or_default() += u64::from(*role != Role::Standby);
+        }
+
+        let mut due = Vec::new();
+        for (server, roles) in roles {
+            let links = self.servers.entry(*server).or_default();
+            let last_success = last_success(links);
+            let may_standbys_probe = may_standbys_probe(links, roles, now);
+
+            for (session, role) in roles {
+                let new = Link { created_at: now, pending: None, last: None };
+                let link = links.entry(*session).or_insert(new);
+                if link.pending.is_some() || (*role != Role::Owner && !may_standbys_probe) {
+                    continue;
+                }
+
+                let n_servers = n_urgent.get(session).copied().unwrap_or(0);
+                let pause = match role {
+                    Role::Standby => STANDBY_PAUSE,
+                    Role::Successor | Role::Owner => {
+                        Millis(PAUSE_PER_SERVER.0 * n_servers).clamp(OWNER_PAUSE, STANDBY_PAUSE)
+                    }
+                };
+
+                let last = link.last.as_ref();
+                let confirms = last.is_some_and(|last| last.awaits_confirmation(last_success, now));
+                let due_at = last.map_or(link.created_at, |last| last.heard_at.plus(pause));
+                if confirms || now >= due_at {
+                    due.push((Reverse(confirms), due_at, *session, *server));
+                }
+            }
+        }
+
+        due.sort_unstable();
+        self.due.clear();
+        for (_, _, session, server) in due {
+            self.due.entry(session).or_default().push(server);
+        }
+    }
+
+    fn forget(&mut self, roles: &Roles, is_live: impl Fn(SessionId) -> bool, now: Millis) {
+        self.servers.retain(|server, links| {
+            let Some(roles) = roles.get(server) else { return false };
+            links.retain(|session, link| {
+                link.pending.take_if(|pending| now.since(pending.asked_at) > OUTCOME_LIMIT);
+                link.last.take_if(|last| now.since(last.heard_at) > LIFETIME);
+                is_live(*session) && (link.last.is_some() || roles.contains_key(session))
+            });
+            true
+        });
+    }
+
+    pub(super) fn take_probes(&mut self, session: SessionId, now: Millis) -> Vec<Probe> {
+        let mut probes = Vec::new();
+        for server in self.due.remove(&session).into_iter().flatten().take(MAX_PROBES) {
+            let Some(links) = self.servers.get_mut(&server) else { continue };
+            let last_success = last_success(links);
+            let Some(link) = links.get_mut(&session) else { continue };
+
+            let last = link.last.as_ref();
+            let would_confirm =
+                last.is_some_and(|last| last.awaits_confirmation(last_success, now));
+            let is_password_valid = last.is_some_and(|last| {
+                matches!(last.outcome, Outcome::Denied(_)) && last_success >= Some(last.heard_at)
+            });
+
+            self.n_probes += 1;
+            link.pending = Some(Pending { number: self.n_probes, asked_at: now, would_confirm });
+            probes.push(Probe { server, number: self.n_probes, is_password_valid });
+        }
+
+        probes
+    }
+
+    pub(super) fn on_outcome(
+        &mut self,
+        session: SessionId,
+        server: Server,
+        number: u64,
+        outcome: Outcome,
+        now: Millis,
+    ) {
+        let link = self.servers.get_mut(&server).and_then(|links| links.get_mut(&session));
+        let Some(link) = link else { return };
+        let Some(pending) = link.pending.take_if(|pending| pending.number == number) else {
+            return;
+        };
+
+        let asked_at = pending.asked_at;
+        let mut next =
+            Observation { outcome, asked_at, heard_at: now, since: now, is_confirmed: false };
+        if let Some(last) = &link.last
+            && std::mem::discriminant(&last.outcome) == std::mem::discriminant(&next.outcome)
+        {
+            next.since = last.since;
+            next.is_confirmed = last.is_confirmed || pending.would_confirm;
+        }
+
+        link.last = Some(next);
+    }
+
+    fn last(&self, session: SessionId, server: Server) -> Option<&Observation> {
+        self.servers.get(&server)?.get(&session)?.last.as_ref()
+    }
+
+    pub(super) fn reaches(&self, session: SessionId, server: Server) -> bool {
+        self.last(session, server).is_some_and(Observation::is_success)
+    }
+
+    pub(super) fn fails(&self, session: SessionId, server: Server) -> bool {
+        self.last(session, server).and_then(Observation::failure).is_some()
+    }
+
+    /// The reason of a confirmed fault.
+    pub(super) fn fault(&self, session: SessionId, server: Server) -> Option<&str> {
+        self.last(session, server).filter(|last| last.is_confirmed)?.failure()
+    }
+
+    pub(super) fn fitness(&self, session: SessionId) -> Fitness {
+        let links = || self.servers.values().filter_map(|links| links.get(&session));
+        let mut faults = links()
+            .filter_map(|link| link.last.as_ref().filter(|last| last.is_confirmed)?.failure());
+
+        if let Some(first) = faults.next() {
+            return Fitness::Unhealthy(match faults.count() {
+                0 => first.to_owned(),
+                n_more => format!("{first} (and {n_more} more)"),
+            });
+        }
+
+        let is_healthy = links().next().is_some()
+            && links().all(|link| link.last.as_ref().is_some_and(Observation::is_success));
+        if is_healthy { Fitness::Healthy } else { Fitness::NotChecked }
+    }
+
+    pub(super) fn suitability(
+        &self,
+        session: SessionId,
+        server: Server,
+        now: Millis,
+    ) -> Suitability {
+        let Some(links) = self.servers.get(&server) else { return Suitability::Suitable };
+        let doubt = match links.get(&session) {
+            Some(Link { last: Some(last), .. }) if last.failure().is_some() => Suitability::Failing,
+            Some(Link { last: None, created_at, .. })
+                if now.since(*created_at) < FIRST_OUTCOME_LIMIT =>
+            {
+                Suitability::Awaited
+            }
+            Some(_) | None => return Suitability::Suitable,
+        };
+
+        // A server that nobody reaches is no reason to prefer one worker to another.
+        if last_success(links).is_some() { doubt } else { Suitability::Suitable }
+    }
+
+    /// Whether `candidate` reaches a server from which `owner` is cut off, and has since that
+    /// fault began also reached every server on which `owner` does not fail.
+    pub(super) fn is_better_off(
+        &self,
+        candidate: SessionId,
+        owner: SessionId,
+        servers: &BTreeSet<Server>,
+    ) -> bool {
+        let success = |server: Server, after: Millis| {
+            self.last(candidate, server).filter(|last| last.is_success() && last.asked_at >= after)
+        };
+
+        servers.iter().any(|lost| {
+            let Some(fault) = self.last(owner, *lost).filter(|last| last.is_confirmed) else {
+                return false;
+            };
+
+            success(*lost, fault.since).is_some_and(|success| fault.asked_at >= success.since)
+                && servers.iter().all(|server| {
+                    self.fails(owner, *server) || success(*server, fault.since).is_some()
+                })
+        })
+    }
+}
+
+/// When the newest probe was ordered of the workers that reach the server at present.
+fn last_success(links: &Links) -> Option<Millis> {
+    let observations = links.values().filter_map(|link| link.last.as_ref());
+    observations.filter(|last| last.is_success()).map(|last| last.asked_at).max()
+}
+
+/// Refused passwords can lock an account. So standbys send a password only after an owner has
+/// tried it, and after a standby's refusal they give the owner the time to try it again.
+fn may_standbys_probe(links: &Links, roles: &BTreeMap<SessionId, Role>, now: Millis) -> bool {
+    let is_refusal =
+        |last: &Observation| matches!(last.outcome, Outcome::Denied(_)) && !last.is_confirmed;
+    let last_success = last_success(links);
+
+    let mut is_tried = false;
+    for (session, link) in links {
+        let Some(last) = &link.last else { continue };
+        if is_refusal(last) && last_success < Some(last.since) && now.since(last.since) < LIFETIME {
+            return false;
+        }
+        is_tried |= roles.get(session) == Some(&Role::Owner) && !is_refusal(last);
+    }
+
+    is_tried
+}
