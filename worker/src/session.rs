@@ -61,6 +61,9 @@ use crate::{
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// Longest wait for a leader that has accepted the stream to open a new session. That takes two
+/// commits, and each attempt needs one of its own, so a short limit never suffices on slow disks.
+const OPEN_LIMIT: Duration = Duration::from_secs(20);
 /// The pause between two rounds of dialling. It grows with each failed round. The first ones are
 /// short, because a leader whose connections to this worker are refused waits only 100 ms.
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
@@ -351,8 +354,13 @@ impl SessionService {
         let mut client = SessionClient::with_interceptor(channel, Bearer::of_cluster())
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-        let answer = timeout(ANSWER_LIMIT, async {
-            let mut stream = client.attach(ReceiverStream::new(queue)).await?.into_inner();
+        let limit = if self.session_id == 0 { OPEN_LIMIT } else { ANSWER_LIMIT };
+        let answer = timeout(limit, async {
+            let accepted =
+                timeout(ANSWER_LIMIT, client.attach(ReceiverStream::new(queue)))
+                    .await
+                    .map_err(|_| tonic::Status::deadline_exceeded("the stream was not accepted"))?;
+            let mut stream = accepted?.into_inner();
             let first = stream.message().await?;
             Ok::<_, tonic::Status>((first, stream))
         });

@@ -141,7 +141,13 @@ async fn admit(
     let not_ready = |error: Error| (Reason::NotReady, error.text());
     let worker = WorkerName::parse(hello.worker.clone())
         .map_err(|error| (Reason::NameTaken, error.to_string()))?;
-    let state = leading.read().await.map_err(not_ready)?;
+
+    // On slow disks a linearizable read can outlast the worker's lease. A session continues without
+    // one: if its end is committed already, the stream reports that as soon as it is applied.
+    let local = leading.cluster.local();
+    let continues =
+        local.session(SessionId(hello.session_id)).is_some() && leading.cluster.has_quorum_lease();
+    let state = if continues { local } else { leading.read().await.map_err(not_ready)? };
     let Some(cluster_id) = state.cluster_id() else {
         return Err((Reason::NotReady, "cluster is not bootstrapped".to_owned()));
     };
