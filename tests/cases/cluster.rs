@@ -7,6 +7,7 @@ mod availability;
 mod backup;
 mod binlog_gaps;
 mod commands;
+mod cut_off;
 mod drill;
 mod duplicate_keys;
 mod durability;

@@ -2,6 +2,8 @@
 
 #[path = "world/names.rs"]
 mod names;
+#[path = "scheduler/reach.rs"]
+mod reach;
 
 use dm_model::{ClusterId, Revision, SessionId, UnixMillis};
 use dm_state::{

@@ -1,0 +1,196 @@
+//! A worker reaches the masters, but not a database. The faults last until the rows flow again.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{
+    ServerKind,
+    cluster::{
+        Options,
+        faults::{Disk, Route},
+    },
+    wait,
+};
+use mysql_async::prelude::Queryable;
+
+use super::{
+    fixture::{Bench, SOON, rows, says},
+    load,
+};
+
+async fn start(n_masters: usize) -> Result<Bench> {
+    let options = Options { n_masters, n_workers: 2, has_faults: true, ..Options::default() };
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("s").await?;
+    bench.make_rows("shop", 50).await?;
+
+    Ok(bench)
+}
+
+async fn replicating(n_masters: usize) -> Result<Bench> {
+    let bench = start(n_masters).await?;
+    bench.start_task("shop", "all", &["s"], "shop").await?;
+    bench.wait_stage("shop", "Running", "Sync").await?;
+
+    Ok(bench)
+}
+
+/// Waits until the source has left `owner` because of `port`, and a new row has arrived.
+async fn recovery(bench: &Bench, owner: &str, port: u16, id: u32) -> Result<Duration> {
+    let begun = Instant::now();
+    let reason = [&format!("moved from {owner}"), &format!("cannot log in to 127.0.0.1:{port}")];
+    wait::until("the move", SOON, || async {
+        let status = bench.dmctl().json(&["query-status", "shop"]).await?;
+        Ok(says(&status, &reason.map(String::as_str)).ok())
+    })
+    .await
+    .with_context(|| bench.cluster.log_tails())?;
+
+    bench.add_rows("shop", id, 1).await?;
+    let sql = format!("SELECT id FROM shop.t WHERE id = {id}");
+    wait::until("a new row", SOON, || async { Ok(rows(&bench.target, &sql).await?.pop()) })
+        .await
+        .with_context(|| bench.cluster.log_tails())?;
+
+    Ok(begun.elapsed())
+}
+
+async fn moves_under_load(route: Route) -> Result<()> {
+    let bench = replicating(1).await?;
+    let faults = bench.cluster.faults()?;
+    let load = load::start(&bench.source, "shop", 1_000_000);
+
+    for (id, name, server) in [(100, "target", &bench.target), (101, "source", &bench.source)] {
+        load.go_on(20).await?;
+        let owner = bench.worker_of("s").await?;
+        faults.set_route(&owner, server.port(), route)?;
+
+        let took = recovery(&bench, &owner, server.port(), id).await?;
+        println!("{route:?} {name}: rows flow again after {took:.1?}");
+        faults.set_route(&owner, server.port(), Route::Open)?;
+    }
+
+    load.go_on(20).await?;
+    load.stop().await?;
+    bench.same_rows("shop").await?;
+    bench.prove("shop", "s", "shop").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_leaves_a_worker_whose_connections_are_refused() -> Result<()> {
+    moves_under_load(Route::Refused).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_leaves_a_worker_whose_packets_vanish() -> Result<()> {
+    moves_under_load(Route::Silent).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_moves_although_its_owner_has_left_a_transaction_open() -> Result<()> {
+    let bench = start(1).await?;
+    let mut blocker = bench.target.connect().await?;
+    for sql in [
+        "CREATE DATABASE shop CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(64))",
+        "BEGIN",
+        "INSERT INTO shop.t VALUES (50, 'in the way')",
+    ] {
+        blocker.query_drop(sql).await?;
+    }
+
+    bench.start_task("shop", "all", &["s"], "shop").await?;
+    let sql = "SELECT 1 FROM information_schema.global_status \
+               WHERE variable_name = 'Innodb_row_lock_current_waits' AND variable_value > 0";
+    wait::until("the copy to wait", SOON, || async { Ok(rows(&bench.target, sql).await?.pop()) })
+        .await?;
+
+    let owner = bench.worker_of("s").await?;
+    bench.cluster.faults()?.set_route(&owner, bench.target.port(), Route::Silent)?;
+    blocker.query_drop("DO SLEEP(0.2); ROLLBACK").await?;
+
+    let took = recovery(&bench, &owner, bench.target.port(), 100).await?;
+    println!("Silent target in the copy: rows flow again after {took:.1?}");
+    bench.same_rows("shop").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_with_an_error_stays_until_another_worker_is_better_off() -> Result<()> {
+    let bench = replicating(1).await?;
+    let faults = bench.cluster.faults()?;
+    let port = bench.target.port();
+    let owner = bench.worker_of("s").await?;
+    let epochs = bench.epochs("shop").await?;
+
+    for worker in bench.cluster.worker_names() {
+        faults.set_route(&worker, port, Route::Refused)?;
+    }
+    bench.add_rows("shop", 99, 1).await?;
+    bench.wait_error("shop").await?;
+    ensure!(bench.worker_of("s").await? == owner && bench.epochs("shop").await? == epochs);
+
+    for worker in bench.cluster.worker_names().iter().filter(|worker| **worker != owner) {
+        faults.set_route(worker, port, Route::Open)?;
+    }
+    let took = recovery(&bench, &owner, port, 100).await?;
+    println!("paused by an error: rows flow again after {took:.1?}");
+
+    bench.same_rows("shop").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_repeats_a_refused_password_only_after_a_successful_login() -> Result<()> {
+    use dm_mysql::connector::login_probe::{Outcome, probe};
+
+    let server = dm_tests::Server::start(ServerKind::MariaDb, Default::default()).await?;
+    let (source, _) = dm_config::SourceConfig::parse(&super::fixture::source_text("s", &server))?;
+    let db = dm_config::db::DbConfig { user: "late".into(), ..source.database(None)? };
+    let mut root = server.connect().await?;
+
+    root.query_drop("CREATE USER late@'127.0.0.1' IDENTIFIED BY 'other'").await?;
+    ensure!(matches!(probe(&db).await, Outcome::Denied(_)));
+    root.query_drop("ALTER USER late@'127.0.0.1' IDENTIFIED BY 'dm' WITH MAX_USER_CONNECTIONS 1")
+        .await?;
+    ensure!(matches!(probe(&db).await, Outcome::Denied(_)), "the password was sent again");
+
+    let _only = dm_mysql::Connector::new(&db, dm_mysql::Purpose::Check).connect().await?;
+    ensure!(probe(&db).await == Outcome::Inconclusive, "a connection limit is nobody's fault");
+
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_continue_and_join_while_each_sync_of_the_masters_takes_two_seconds() -> Result<()>
+{
+    let mut bench = replicating(3).await?;
+    let epochs = bench.epochs("shop").await?;
+    let owner = bench.worker_of("s").await?;
+    let standby = bench.cluster.worker_names().into_iter().find(|worker| *worker != owner);
+    let standby = standby.context("find the standby")?;
+    bench.cluster.process(&standby)?.terminate(SOON)?;
+
+    let faults = bench.cluster.faults()?;
+    for master in bench.cluster.master_names() {
+        faults.set_disk(&master, Disk::Slow(Duration::from_secs(2)))?;
+    }
+
+    let begun = Instant::now();
+    bench.cluster.start_worker(&standby)?;
+    let log = bench.cluster.folder().join(format!("{standby}.log"));
+    wait::until("a second session", 2 * SOON, || async {
+        Ok((std::fs::read_to_string(&log)?.matches("session opened").count() > 1).then_some(()))
+    })
+    .await
+    .with_context(|| bench.cluster.log_tails())?;
+    println!("slow disks: a worker has joined after {:.1?}", begun.elapsed());
+
+    bench.add_rows("shop", 99, 1).await?;
+    bench.same_rows("shop").await?;
+    ensure!(bench.epochs("shop").await? == epochs, "{}", bench.cluster.log_tails());
+
+    faults.set_route(&owner, bench.target.port(), Route::Refused)?;
+    let took = recovery(&bench, &owner, bench.target.port(), 100).await?;
+    println!("slow disks: rows flow again after {took:.1?}");
+
+    Ok(())
+}
