@@ -44,6 +44,25 @@ groups:
         labels: {level: emergency}
         annotations:
           summary: "The state of a master differs from that of the majority. See the log of {{ $labels.instance }}."
+      # The leader has already waited for the fault to last. A member that restarts has the value 3.
+      - alert: DM_member_unhealthy
+        expr: max by (kind, member) (dm_member_health) == 2
+        labels: {level: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.member }} runs, but is unhealthy. `list-member` has the reason."
+      # This alert and the next ignore a cluster that was built without redundancy.
+      - alert: DM_no_master_may_fail
+        expr: max(dm_master_failure_tolerance and dm_raft_voters > 2) == 0
+        for: 5m
+        labels: {level: warning}
+        annotations:
+          summary: "Commands and failover stop if one more master fails. See `list-member`."
+      - alert: DM_source_without_standby
+        expr: max(dm_master_sources_without_standby and on (instance) count by (instance) (dm_master_worker_state) > 1) > 0
+        for: 5m
+        labels: {level: warning}
+        annotations:
+          summary: "A source has no usable standby, and stops if its worker fails. See `list-member`."
       - alert: DM_worker_offline
         expr: max by (worker) (dm_master_worker_state) == 0
         for: 1h

@@ -15,6 +15,7 @@ pub mod routes;
 pub mod sessions;
 pub mod statuses;
 pub(crate) mod subtask_status;
+pub(crate) mod survival;
 pub(crate) mod task_state;
 
 use dm_cutover_machine::Cutover;

@@ -27,6 +27,17 @@ use prometheus_client::{
     },
 };
 
+use crate::leader_state::survival::{self, Condition};
+
+/// The value of a gauge for which 0 would be a finding.
+const UNKNOWN: i64 = -1;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct MemberLabel {
+    kind: &'static str,
+    member: String,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct WorkerLabel {
     worker: String,
@@ -102,6 +113,9 @@ struct Inner {
     placements: Family<ReasonLabel, Counter>,
     workers_draining: Gauge,
     sources_unplaced: Gauge,
+    member_health: Family<MemberLabel, Gauge>,
+    failure_tolerance: Gauge,
+    sources_without_standby: Gauge,
     reverse_task_state: Family<TaskLabel, Gauge>,
     cluster_version: Gauge,
     epoch: Family<SubtaskLabel, Gauge>,
@@ -135,6 +149,8 @@ impl MasterMetrics {
     pub fn register(&self, metrics: &Metrics) {
         self.registry.get_or_init(|| metrics.clone());
         let m = &self.inner;
+        m.failure_tolerance.set(UNKNOWN);
+
         metrics.register(|registry| {
             registry.register(
                 "master_cpu_usage",
@@ -198,6 +214,23 @@ impl MasterMetrics {
                 "master_sources_unplaced",
                 "sources without a worker",
                 m.sources_unplaced.clone(),
+            );
+
+            registry.register(
+                "member_health",
+                "health of a member, 0: healthy, 1: not checked, 2: unhealthy, 3: unreachable",
+                m.member_health.clone(),
+            );
+            registry.register(
+                "master_failure_tolerance",
+                "how many more masters may fail; -1 on a follower, or if it is not checked",
+                m.failure_tolerance.clone(),
+            );
+
+            registry.register(
+                "master_sources_without_standby",
+                "sources that no other worker could take over",
+                m.sources_without_standby.clone(),
             );
 
             registry.register(
@@ -438,7 +471,36 @@ impl MasterMetrics {
         }
     }
 
+    /// Only the leader shows what the cluster can survive.
+    pub(crate) fn show_survival(&self, masters: &survival::Masters, workers: &survival::Workers) {
+        let m = &self.inner;
+        let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
+        m.failure_tolerance.set(masters.failure_tolerance.map_or(UNKNOWN, count));
+        m.sources_without_standby.set(count(workers.sources_without_standby.len()));
+
+        let show = |kind, member, condition: &Condition| {
+            m.member_health.get_or_create(&MemberLabel { kind, member }).set(match condition {
+                Condition::Healthy => 0,
+                Condition::NotChecked(_) => 1,
+                Condition::Unhealthy(_) => 2,
+                Condition::Unreachable => 3,
+            });
+        };
+
+        m.member_health.clear();
+        for master in &masters.all {
+            show("master", master.member.master.name.clone(), &master.condition);
+        }
+        for (name, condition) in &workers.conditions {
+            show("worker", name.to_string(), condition);
+        }
+    }
+
     pub fn hide_workers(&self) {
+        self.inner.member_health.clear();
+        self.inner.failure_tolerance.set(UNKNOWN);
+        self.inner.sources_without_standby.set(0);
+
         self.inner.reverse_task_state.clear();
         self.inner.ddl_state.clear();
         self.inner.worker_state.clear();

@@ -6,3 +6,4 @@
 mod ask;
 mod fields;
 mod hung;
+mod survival;

@@ -412,3 +412,57 @@ tests:
           - exp_labels: {level: warning, task: shop, source_id: db1}
             exp_annotations:
               summary: "Task shop, source db1: validation keeps failing. See `validation status`."
+
+  # A member that restarts, and is then not checked, is no alert.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_member_health{kind="worker", member="w1", instance="m1"}', values: '0 2 2'}
+      - {series: 'dm_member_health{kind="master", member="m2", instance="m1"}', values: '3 1 0'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: DM_member_unhealthy, exp_alerts: []}
+      - eval_time: 1m
+        alertname: DM_member_unhealthy
+        exp_alerts:
+          - exp_labels: {level: warning, kind: worker, member: w1}
+            exp_annotations:
+              summary: "The worker w1 runs, but is unhealthy. `list-member` has the reason."
+
+  # The loss of redundancy lasts across a change of the leader.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_master_failure_tolerance{instance="m1"}', values: '1 0 0 -1+0x3'}
+      - {series: 'dm_master_failure_tolerance{instance="m2"}', values: '-1 -1 -1 0+0x3'}
+      - {series: 'dm_raft_voters{instance="m1"}', values: '3+0x6'}
+      - {series: 'dm_raft_voters{instance="m2"}', values: '3+0x6'}
+      - {series: 'dm_master_sources_without_standby{instance="m1"}', values: '0 1 1 0+0x3'}
+      - {series: 'dm_master_sources_without_standby{instance="m2"}', values: '0 0 0 1+0x3'}
+      - {series: 'dm_master_worker_state{worker="w1", instance="m1"}', values: '2+0x2 stale'}
+      - {series: 'dm_master_worker_state{worker="w2", instance="m1"}', values: '1+0x2 stale'}
+      - {series: 'dm_master_worker_state{worker="w1", instance="m2"}', values: '_ _ _ 2+0x3'}
+      - {series: 'dm_master_worker_state{worker="w2", instance="m2"}', values: '_ _ _ 1+0x3'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: DM_no_master_may_fail, exp_alerts: []}
+      - {eval_time: 5m, alertname: DM_source_without_standby, exp_alerts: []}
+      - eval_time: 6m
+        alertname: DM_no_master_may_fail
+        exp_alerts:
+          - exp_labels: {level: warning}
+            exp_annotations:
+              summary: "Commands and failover stop if one more master fails. See `list-member`."
+      - eval_time: 6m
+        alertname: DM_source_without_standby
+        exp_alerts:
+          - exp_labels: {level: warning}
+            exp_annotations:
+              summary: "A source has no usable standby, and stops if its worker fails. See `list-member`."
+
+  # One master and one worker have no redundancy to lose.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_master_failure_tolerance{instance="m1"}', values: '0+0x6'}
+      - {series: 'dm_raft_voters{instance="m1"}', values: '1+0x6'}
+      - {series: 'dm_master_sources_without_standby{instance="m1"}', values: '1+0x6'}
+      - {series: 'dm_master_worker_state{worker="w1", instance="m1"}', values: '2+0x6'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: DM_no_master_may_fail, exp_alerts: []}
+      - {eval_time: 6m, alertname: DM_source_without_standby, exp_alerts: []}

@@ -1,13 +1,16 @@
 //! The answer of `list-member`: one table for each kind of member.
 
 use dm_proto::{
-    cluster::ProxyState,
-    pb::{ListMemberResponse, ProxyInfo, WorkerInfo, members::Member},
+    cluster::{Health, ProxyState},
+    pb::{
+        ListMasterMember, ListMemberResponse, ListWorkerMember, ProxyInfo, WorkerInfo,
+        members::Member,
+    },
 };
 
 use super::{
     error,
-    layout::{bad, good, notable, page, table},
+    layout::{bad, good, list, notable, one_line, page, table},
 };
 
 pub(crate) fn render(response: &ListMemberResponse) -> String {
@@ -21,22 +24,8 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
                 Member::Leader(leader) => {
                     page([table(["LEADER", "ADDRESS"], [[leader.name, leader.addr]]), leader.msg])
                 }
-                Member::Master(all) => {
-                    let state =
-                        |is_alive| if is_alive { good("alive") } else { bad("not reachable") };
-                    let rows = all
-                        .masters
-                        .into_iter()
-                        .map(|it| [it.name, state(it.alive), it.client_ur_ls.join(",")]);
-                    page([table(["MASTER", "STATE", "ADDRESS"], rows), all.msg])
-                }
-                Member::Worker(all) => page([
-                    table(
-                        ["WORKER", "STATE", "ADDRESS", "SOURCES"],
-                        all.workers.into_iter().map(worker),
-                    ),
-                    all.msg,
-                ]),
+                Member::Master(all) => masters(all),
+                Member::Worker(all) => workers(all),
                 Member::Proxy(all) if all.proxies.is_empty() => {
                     "No dm-proxy is attached.".to_owned()
                 }
@@ -83,11 +72,52 @@ pub(super) fn proxies(all: &[ProxyInfo]) -> String {
     table(["PROXY", "STATE", "ADDRESS", "TASK", "SERVER", "SESSIONS"], all.iter().cloned().map(row))
 }
 
-fn worker(worker: WorkerInfo) -> [String; 4] {
+fn masters(all: ListMasterMember) -> String {
+    let rows = all.masters.iter().map(|master| {
+        let state = if master.alive { good("alive") } else { bad("not reachable") };
+        [master.name.clone(), state, health(master.health()), master.client_ur_ls.join(",")]
+    });
+    let reasons =
+        all.masters.iter().filter_map(|master| reason(&master.name, &master.health_reason));
+
+    // The reasons include the alarms in `msg`, unless the leader is of an earlier release.
+    let summary = if all.summary.is_empty() { all.msg } else { all.summary };
+    page([table(["MASTER", "STATE", "HEALTH", "ADDRESS"], rows), list("Reasons", reasons), summary])
+}
+
+fn workers(all: ListWorkerMember) -> String {
+    let rows = all.workers.iter().cloned().map(worker);
+    let reasons =
+        all.workers.iter().filter_map(|worker| reason(&worker.name, &worker.health_reason));
+
+    page([
+        table(["WORKER", "STATE", "HEALTH", "ADDRESS", "SOURCES"], rows),
+        list("Reasons", reasons),
+        all.summary,
+        all.msg,
+    ])
+}
+
+fn health(health: Health) -> String {
+    match health {
+        Health::Healthy => good(health.as_str()),
+        Health::Unhealthy => bad(health.as_str()),
+        Health::NotChecked => health.into(),
+    }
+}
+
+/// A reason may quote a server's error message.
+fn reason(member: &str, reason: &str) -> Option<String> {
+    (!reason.is_empty()).then(|| one_line(format!("{member}: {reason}")))
+}
+
+fn worker(worker: WorkerInfo) -> [String; 5] {
     let state = match &worker.stage {
         stage if !worker.is_online() => bad(stage),
         stage if worker.draining => notable(format!("{stage}, draining")),
         stage => good(stage),
     };
-    [worker.name, state, worker.addr, worker.source]
+    let health = health(worker.health());
+
+    [worker.name, state, health, worker.addr, worker.source]
 }

@@ -378,6 +378,8 @@ ClusterMaster:
     alive: {type: boolean}
     leader: {type: boolean}
     addr: {type: string, description: "The peer URL, which does not serve this API."}
+    health: {type: string, description: "Not in DM: healthy, unhealthy or not checked."}
+    health_reason: {type: string, description: "Not in DM: empty if it is healthy."}
 ClusterWorker:
   type: object
   required: [name, addr, bound_stage, bound_source_name]
@@ -386,6 +388,8 @@ ClusterWorker:
     addr: {type: string}
     bound_stage: {type: string, description: "offline, free or bound."}
     bound_source_name: {type: string, description: Several sources are separated by commas.}
+    health: {type: string, description: "Not in DM: healthy, unhealthy or not checked."}
+    health_reason: {type: string, description: "Not in DM: empty if it is healthy."}
 MemberTopology:
   type: object
   required: [name, host, port]

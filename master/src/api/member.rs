@@ -4,14 +4,14 @@ pub(crate) mod leader;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_model::{MasterName, WorkerName, WorkerStage, shell_word};
+use dm_model::{MasterName, SourceId, WorkerName, WorkerStage, shell_word};
 use dm_proto::{
     cluster::ProxyState,
     pb::{self, master_client::MasterClient, members::Member},
 };
 use dm_raft::node::Leadership;
 use dm_state::{
-    ClientSeq, Command, State,
+    ClientSeq, Command,
     command::{DetachProxies, RetireMaster, RetireWorker},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -25,7 +25,7 @@ use crate::{
     error::Error,
     forward::marked,
     leader::evict,
-    leader_state::{LeaderState, proxies},
+    leader_state::{LeaderState, proxies, survival},
 };
 
 pub(crate) fn list(
@@ -44,7 +44,7 @@ pub(crate) fn list(
     }
 
     if all || request.master {
-        members.push(Member::Master(masters(context, view.state(), &named)));
+        members.push(Member::Master(masters(context, view, &named)));
     }
     if all || request.worker {
         members.push(Member::Worker(workers(view, &named)));
@@ -83,14 +83,26 @@ fn leader(context: &Context) -> pb::ListLeaderMember {
     }
 }
 
-fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb::ListMasterMember {
+/// The evidence of a leader that has lost its majority is out of date. A leader whose own disk
+/// hangs has a stale view too, but it still hears the members.
+fn confirmed_leader(view: &StateView) -> Option<&LeaderState> {
+    match view {
+        StateView::Fresh { leading, .. } => Some(leading),
+        StateView::Stale { leading, .. } => {
+            leading.as_deref().filter(|leading| leading.cluster.has_quorum_lease())
+        }
+    }
+}
+
+fn masters(
+    context: &Context,
+    view: &StateView,
+    named: &dyn Fn(&str) -> bool,
+) -> pb::ListMasterMember {
     let stats = context.cluster.node().stats();
-    let limit = context.cluster.node().timeout() / 2;
-    let is_alive = |node: u64| {
-        node == stats.node
-            || Some(node) == stats.leader
-            || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
-    };
+    let report = survival::Masters::assess(context.cluster.node(), confirmed_leader(view));
+    let summary = report.summary();
+    let failure_tolerance = report.failure_tolerance.and_then(|count| count.try_into().ok());
 
     let log_lag = |node: u64| {
         i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok()
@@ -99,23 +111,22 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
     let scheme = if context.access.tls.is_some() { "https" } else { "http" };
     let url =
         |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("{scheme}://{addr}")] };
-    let mut masters: Vec<pb::MasterInfo> = context
-        .cluster
-        .node()
-        .members()
+    let mut masters: Vec<pb::MasterInfo> = report
+        .all
         .into_iter()
-        .filter(|member| named(&member.master.name))
-        .map(|member| {
-            let client = client_address(state, &member);
+        .filter(|master| named(&master.member.master.name))
+        .map(|survival::Master { member, is_alive, condition }| {
+            let client = client_address(view.state(), &member);
             pb::MasterInfo {
                 member_id: member.node.to_string(),
-                alive: is_alive(member.node),
+                alive: is_alive,
                 learner: !member.voter,
                 log_lag: log_lag(member.node).unwrap_or(-1),
                 peer_ur_ls: url(&member.master.raft_addr),
                 client_ur_ls: url(&client),
                 name: member.master.name,
-                ..Default::default()
+                health: condition.health().into(),
+                health_reason: condition.reason().to_owned(),
             }
         })
         .collect();
@@ -129,17 +140,20 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
         .map(|alarm| format!("{}: {}", alarm.name, alarm.text))
         .collect();
 
-    pb::ListMasterMember { msg: alarms.join("; "), masters, ..Default::default() }
+    pb::ListMasterMember { msg: alarms.join("; "), masters, failure_tolerance, summary }
 }
 
 fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
     let state = view.state();
+    let report = survival::Workers::assess(state, confirmed_leader(view));
     let is_leaving =
         |session| view.leading().is_some_and(|leading| leading.sessions.is_leaving(session));
+
     let workers = state
         .workers()
         .filter(|worker| named(worker.name.as_str()))
-        .map(|worker| {
+        .filter_map(|worker| Some((worker, report.conditions.get(&worker.name)?)))
+        .map(|(worker, condition)| {
             let sources: Vec<String> = worker
                 .session
                 .map(|session| {
@@ -154,12 +168,20 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
                 stage: stage.as_str().to_owned(),
                 source: sources.join(","),
                 draining: worker.drained || worker.session.is_some_and(is_leaving),
-                ..Default::default()
+                health: condition.health().into(),
+                health_reason: condition.reason().to_owned(),
             }
         })
         .collect();
 
-    pb::ListWorkerMember { workers, ..Default::default() }
+    let names = |sources: &[SourceId]| sources.iter().map(ToString::to_string).collect();
+    pb::ListWorkerMember {
+        msg: String::new(),
+        workers,
+        sources_without_standby: names(&report.sources_without_standby),
+        sources_not_checked: names(&report.sources_not_checked),
+        summary: report.summary(),
+    }
 }
 
 fn proxies(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListProxyMember {

@@ -15,7 +15,12 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::{LeaderState, now};
-use crate::{cluster::Cluster, context::Context, error::Error, leader_state::reverse_tasks};
+use crate::{
+    cluster::Cluster,
+    context::Context,
+    error::Error,
+    leader_state::{reverse_tasks, survival},
+};
 
 /// How often the gauges are updated.
 const LOOK: Duration = Duration::from_millis(500);
@@ -60,6 +65,10 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         context.metrics.show_workers(&state);
         context.metrics.show_locks(&state);
         context.metrics.show_reverse_tasks(reverse_tasks::all(&state, &leading.statuses));
+        context.metrics.show_survival(
+            &survival::Masters::assess(leading.cluster.node(), Some(&leading)),
+            &survival::Workers::assess(&state, Some(&leading)),
+        );
 
         let (facts, _) = leading.sessions.facts(&state, now(), context.session_ttl);
         let n_draining =

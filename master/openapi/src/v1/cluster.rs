@@ -26,6 +26,8 @@ pub(super) async fn masters(call: &Call<'_>) -> Outcome {
             "alive": master.alive,
             "leader": is_leader(&master.name),
             "addr": addr,
+            "health": master.health().as_str(),
+            "health_reason": master.health_reason,
         })
     };
 
@@ -44,6 +46,8 @@ pub(super) async fn workers(call: &Call<'_>) -> Outcome {
             "addr": it.addr,
             "bound_stage": it.stage,
             "bound_source_name": it.source,
+            "health": it.health().as_str(),
+            "health_reason": it.health_reason,
         })
     };
 

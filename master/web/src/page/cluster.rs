@@ -1,7 +1,10 @@
 //! Masters, workers, proxies, and which worker runs each source.
 
 use dm_model::human::{UNKNOWN, bytes, count, inflected, plural};
-use dm_proto::pb::{self, members::Member};
+use dm_proto::{
+    cluster::Health,
+    pb::{self, members::Member},
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -20,7 +23,7 @@ const MAX_SOURCES_OF_WORKER: usize = 8;
 pub struct Members {
     leader: pb::ListLeaderMember,
     masters: pb::ListMasterMember,
-    workers: Vec<pb::WorkerInfo>,
+    workers: pb::ListWorkerMember,
     proxies: Vec<pb::ProxyInfo>,
     placement: pb::ListPlacement,
 }
@@ -32,7 +35,7 @@ impl From<pb::ListMemberResponse> for Members {
             match member {
                 Member::Leader(leader) => all.leader = leader,
                 Member::Master(masters) => all.masters = masters,
-                Member::Worker(list) => all.workers = list.workers,
+                Member::Worker(list) => all.workers = list,
                 Member::Placement(placement) => all.placement = placement,
                 Member::Proxy(list) => all.proxies = list.proxies,
             }
@@ -48,13 +51,19 @@ impl Members {
         let is_free = |it: &&pb::WorkerInfo| {
             it.is_online() && !it.draining && it.source.split(',').all(|id| id != source)
         };
-        self.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
+        self.workers.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
     }
 }
 
 /// `status` is the answer for all tasks.
 pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> String {
     let Members { leader, masters, workers, proxies, placement } = members;
+    let pb::ListWorkerMember { workers, sources_without_standby, summary, .. } = workers;
+
+    // A cluster that was built without redundancy would show these warnings for ever.
+    let lacks_master = masters.failure_tolerance == Some(0) && masters.masters.len() > 2;
+    let lacks_standby = !sources_without_standby.is_empty() && workers.len() > 1;
+
     let has_leader = frame.leaderless_since_ms.is_none();
     let n_alive = if has_leader {
         count(masters.masters.iter().filter(|it| it.alive).count())
@@ -70,6 +79,8 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
             ui::command("dmctl list-member"),
         ))
         @if !masters.msg.is_empty() { (ui::failure(&masters.msg)) }
+        @if lacks_master { (ui::notice(Tone::Warn, &masters.summary)) }
+        @if lacks_standby { (ui::notice(Tone::Warn, summary)) }
         dl.stats id="totals" {
             (ui::stat(
                 "Leader",
@@ -87,10 +98,10 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
         (ui::card(
             "masters",
             "Masters",
-            "",
+            html! { @if !lacks_master { span.muted { (masters.summary) } } },
             html! {
                 table.members {
-                    (head(["Master", "Role", "Address", "Log lag"]))
+                    (head(["Master", "Role", "Address", "Health", "Log lag"]))
                     tbody { @for it in &masters.masters { (master(frame, it, &leader.name)) } }
                 }
             },
@@ -98,7 +109,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
         (ui::card(
             "workers",
             "Workers",
-            "",
+            html! { @if !lacks_standby { span.muted { (summary) } } },
             html! {
                 @if workers.is_empty() {
                     (ui::empty(
@@ -107,7 +118,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
                     ))
                 } @else {
                     table.members {
-                        (head(["Worker", "State", "Address", "Sources"]))
+                        (head(["Worker", "State", "Address", "Health", "Sources"]))
                         tbody { @for it in workers { (worker(frame, it)) } }
                     }
                 }
@@ -120,7 +131,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     layout::document(frame, Kind::Live, "Cluster", body)
 }
 
-pub(super) fn head(labels: [&str; 4]) -> Markup {
+pub(super) fn head<const N: usize>(labels: [&str; N]) -> Markup {
     html! {
         thead {
             tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } }
@@ -141,6 +152,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
     let can_lead = frame.leaderless_since_ms.is_none()
         && master.name != leader
         && master.alive
+        && master.health() != Health::Unhealthy
         && !master.learner;
     html! {
         tr data-key=(master.name) data-master=(master.name) data-state=(role) {
@@ -149,6 +161,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
             td.mono data-label="Address" {
                 @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) }
             }
+            (health(master.health(), &master.health_reason))
             td data-label="Log lag" {
                 @if master.log_lag < 0 {
                     (UNKNOWN)
@@ -179,6 +192,7 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
             th scope="row" title=(worker.name) { (worker.name) }
             td data-label="State" { (ui::badge(tone, state)) }
             td.mono data-label="Address" { (worker.addr) }
+            (health(worker.health(), &worker.health_reason))
             td data-label="Sources" {
                 @for source in sources.iter().take(MAX_SOURCES_OF_WORKER) {
                     span.tag { (source) } " "
@@ -188,6 +202,20 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
                 }
             }
             td.actions { (ui::button(frame, &Action::new(verb).with("worker", &worker.name))) }
+        }
+    }
+}
+
+fn health(health: Health, reason: &str) -> Markup {
+    let (tone, label) = match health {
+        Health::Healthy => (Tone::Good, "Healthy"),
+        Health::Unhealthy => (Tone::Bad, "Unhealthy"),
+        Health::NotChecked => (Tone::Neutral, "Not checked"),
+    };
+    html! {
+        td data-label="Health" {
+            (ui::badge(tone, label))
+            @if !reason.is_empty() { small { (reason) } }
         }
     }
 }
@@ -211,6 +239,9 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
                                 (worker)
                             } @else {
                                 (ui::badge(Tone::Bad, "No worker"))
+                            }
+                            @if members.workers.sources_without_standby.contains(source) {
+                                small { "No usable standby" }
                             }
                         }
                         td data-label="Tasks" {

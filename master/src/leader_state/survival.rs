@@ -1,0 +1,246 @@
+//! What the cluster can survive: the one report behind `list-member`, the console and the metrics.
+//!
+//! It combines evidence that is already in memory, so it never waits for a disk or a database.
+//! Its cost depends on the number of members and sources, and not on that of tasks.
+
+use std::collections::BTreeMap;
+
+use dm_model::{
+    SourceId, WorkerName,
+    human::{inflected, plural, short_list},
+};
+use dm_proto::cluster::Health;
+use dm_raft::{Node, node::RaftMember};
+use dm_state::{
+    State, master_health,
+    scheduler::reach::{Fitness, Standby},
+};
+
+use super::{LeaderState, routes::RouteHealth};
+
+const NO_LEADER: Condition = Condition::NotChecked("no leader has answered");
+
+/// Whether a member can do its work, and the reason if that is not proven.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Healthy,
+    NotChecked(&'static str),
+    /// The member answers, so a check of its process would not find the fault.
+    Unhealthy(String),
+    Unreachable,
+}
+
+impl Condition {
+    pub(crate) fn health(&self) -> Health {
+        match self {
+            Self::Healthy => Health::Healthy,
+            Self::NotChecked(_) => Health::NotChecked,
+            Self::Unhealthy(_) | Self::Unreachable => Health::Unhealthy,
+        }
+    }
+
+    pub(crate) fn reason(&self) -> &str {
+        match self {
+            Self::Healthy => "",
+            Self::NotChecked(reason) => reason,
+            Self::Unhealthy(reason) => reason,
+            Self::Unreachable => "does not answer",
+        }
+    }
+}
+
+/// The report on the masters.
+#[derive(Debug)]
+pub(crate) struct Masters {
+    pub(crate) all: Vec<Master>,
+    /// How many more voters may fail; `None` without a leader, or while a voter is not checked.
+    pub(crate) failure_tolerance: Option<usize>,
+}
+
+/// One member of the Raft group.
+#[derive(Debug)]
+pub(crate) struct Master {
+    pub(crate) member: RaftMember,
+    /// Whether it answers Raft's heartbeats.
+    pub(crate) is_alive: bool,
+    pub(crate) condition: Condition,
+}
+
+impl Masters {
+    /// Without `leading`, the report has the faults that this master knows, but calls no master
+    /// healthy.
+    pub(crate) fn assess(node: &Node, leading: Option<&LeaderState>) -> Self {
+        let stats = node.stats();
+        let limit = node.timeout() / 2;
+        let mut all = Vec::new();
+        let mut voters = Vec::new();
+
+        for member in node.members() {
+            let heard = stats.heard.get(&member.node).copied().flatten();
+            let is_alive = member.node == stats.node
+                || Some(member.node) == stats.leader
+                || heard.is_some_and(|ago| ago < limit);
+
+            // Only a leader sends heartbeats. A hanging disk explains why they get no answer.
+            let health = match node.health_of(member.node) {
+                hanging @ master_health::Health::Hanging { .. } => hanging,
+                _ if leading.is_some() && !is_alive => master_health::Health::Unreachable,
+                reported => reported,
+            };
+            let routes = leading.map(|leading| leading.routes.of(&member.master.name));
+            let condition = if stats.agreement.differing.contains(&member.node) {
+                Condition::Unhealthy("state differs from that of the other masters".to_owned())
+            } else {
+                master_condition(health, routes)
+            };
+
+            voters.extend(member.voter.then_some(health));
+            all.push(Master { member, is_alive, condition });
+        }
+
+        Self { all, failure_tolerance: leading.and_then(|_| failure_tolerance(&voters)) }
+    }
+
+    /// The failure tolerance as a sentence.
+    pub(crate) fn summary(&self) -> String {
+        match self.failure_tolerance {
+            None => "How many masters may fail is not checked.".to_owned(),
+            Some(_) if self.all.len() == 1 => "The cluster has a single master.".to_owned(),
+            Some(0) => "No more masters may fail: commands and failover would stop.".to_owned(),
+            Some(n_masters) => format!("{} may fail.", plural(n_masters, "more master")),
+        }
+    }
+}
+
+fn master_condition(health: master_health::Health, routes: Option<RouteHealth>) -> Condition {
+    match routes {
+        _ if health == master_health::Health::Unreachable => Condition::Unreachable,
+        Some(RouteHealth::Missing { reason }) if health.is_unhealthy() => {
+            Condition::Unhealthy(format!("{health}; {reason}"))
+        }
+        Some(RouteHealth::Missing { reason }) => Condition::Unhealthy(reason),
+        _ if health.is_unhealthy() => Condition::Unhealthy(health.to_string()),
+        None => NO_LEADER,
+        _ if !health.is_healthy() => Condition::NotChecked("has not reported on its disk"),
+        Some(RouteHealth::NotChecked) => Condition::NotChecked("has not tried the databases"),
+        Some(RouteHealth::Complete) => Condition::Healthy,
+    }
+}
+
+/// A master with a slow disk or without a route to a database still counts towards the majority.
+fn failure_tolerance(voters: &[master_health::Health]) -> Option<usize> {
+    let majority = voters.len() / 2 + 1;
+    let n_committing = voters.iter().filter(|voter| voter.can_commit()).count();
+    let is_known = !voters.contains(&master_health::Health::NotChecked);
+
+    is_known.then(|| n_committing.saturating_sub(majority))
+}
+
+/// The report on the workers. A source without work needs no standby.
+#[derive(Debug, Default)]
+pub(crate) struct Workers {
+    pub(crate) conditions: BTreeMap<WorkerName, Condition>,
+    pub(crate) sources_without_standby: Vec<SourceId>,
+    pub(crate) sources_not_checked: Vec<SourceId>,
+    n_sources_with_standby: usize,
+}
+
+impl Workers {
+    /// Has a condition for every worker of `state`. Without `leading`, nothing is checked.
+    pub(crate) fn assess(state: &State, leading: Option<&LeaderState>) -> Self {
+        let mut report = Self::default();
+        let Some(leading) = leading else {
+            report
+                .conditions
+                .extend(state.workers().map(|worker| (worker.name.clone(), NO_LEADER)));
+            report.sources_not_checked.extend(state.sources().map(|source| source.id.clone()));
+            return report;
+        };
+
+        let findings = leading.logins.findings();
+        for worker in state.workers() {
+            let condition = match findings.worker(&worker.name) {
+                _ if worker.session.is_none() => Condition::Unreachable,
+                Fitness::Healthy => Condition::Healthy,
+                Fitness::Unhealthy(reason) => Condition::Unhealthy(reason),
+                Fitness::NotChecked => {
+                    Condition::NotChecked("has not logged in to every database of a task")
+                }
+            };
+            report.conditions.insert(worker.name.clone(), condition);
+        }
+
+        for (source, standby) in &findings.standbys {
+            match standby {
+                Standby::Usable => report.n_sources_with_standby += 1,
+                Standby::Missing => report.sources_without_standby.push(source.clone()),
+                Standby::NotChecked => report.sources_not_checked.push(source.clone()),
+            }
+        }
+
+        report
+    }
+
+    /// The standbys as sentences; empty if there is nothing to say.
+    pub(crate) fn summary(&self) -> String {
+        if self.conditions.len() == 1 {
+            return "The cluster has a single worker, and so no standby.".to_owned();
+        }
+
+        let groups = [
+            (&self.sources_without_standby, "no usable standby"),
+            (&self.sources_not_checked, "standbys that are not checked"),
+        ];
+        let mut sentences = Vec::new();
+        for (sources, finding) in groups.into_iter().filter(|(sources, _)| !sources.is_empty()) {
+            let subject = inflected(sources.len(), "source has", "sources have");
+            sentences.push(format!("{subject} {finding}: {}.", short_list(sources)));
+        }
+
+        if sentences.is_empty() && self.n_sources_with_standby > 0 {
+            return "Every source in use has a usable standby.".to_owned();
+        }
+
+        sentences.join(" ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use master_health::Health::{Hanging, Healthy, NotChecked, Slow, Unreachable};
+
+    use super::*;
+
+    #[test]
+    fn the_tolerance_counts_voters_that_can_commit() {
+        let write = Duration::from_secs(6);
+        for (voters, tolerance) in [
+            (&[Healthy; 1][..], Some(0)),
+            (&[Healthy; 4], Some(1)),
+            (&[Healthy; 5], Some(2)),
+            (&[Healthy, Healthy, Slow { write }], Some(1)),
+            (&[Healthy, Healthy, Hanging { write }], Some(0)),
+            (&[Healthy, Unreachable, Hanging { write }], Some(0)),
+            (&[Healthy, Healthy, NotChecked], None),
+        ] {
+            assert_eq!(failure_tolerance(voters), tolerance, "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn a_master_is_healthy_only_on_evidence_of_its_disk_and_its_routes() {
+        let missing = RouteHealth::Missing { reason: "cannot reach db".to_owned() };
+        for (disk, routes, health) in [
+            (Healthy, Some(RouteHealth::Complete), Health::Healthy),
+            (Healthy, Some(RouteHealth::NotChecked), Health::NotChecked),
+            (Healthy, None, Health::NotChecked),
+            (NotChecked, Some(RouteHealth::Complete), Health::NotChecked),
+            (NotChecked, Some(missing), Health::Unhealthy),
+            (Slow { write: Duration::from_secs(1) }, None, Health::Unhealthy),
+        ] {
+            assert_eq!(master_condition(disk, routes).health(), health, "{disk}");
+        }
+    }
+}
