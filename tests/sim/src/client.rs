@@ -97,7 +97,9 @@ impl Client {
                     ProposalRefusal::NotLeader { leader } => {
                         self.turn_to(leader.filter(|leader| *leader != self.master))
                     }
-                    ProposalRefusal::Transferring | ProposalRefusal::NoQuorum => self.turn_to(None),
+                    ProposalRefusal::Transferring
+                    | ProposalRefusal::NoQuorum
+                    | ProposalRefusal::DiskFull => self.turn_to(None),
                 },
                 Ok(Ok(Outcome::Unknown)) | Ok(Err(_)) | Err(_) => {
                     is_unknown = true;

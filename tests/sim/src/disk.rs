@@ -55,6 +55,17 @@ impl Image {
     }
 }
 
+/// A fault of a disk that lasts until the end of the run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Defect {
+    /// No sync ends.
+    Hanging,
+    /// Every sync fails, also after a restart.
+    Failing,
+    /// Only the reserve is free: writes succeed, but a leader refuses commands that add data.
+    Full,
+}
+
 /// Cheap to clone; all clones are one disk. Survives the process.
 #[derive(Debug, Clone, Default)]
 pub struct Disk(Arc<Mutex<State>>);
@@ -66,6 +77,13 @@ struct State {
     /// Microseconds of one sync.
     latency: (u64, u64),
     fails: bool,
+    defect: Option<Defect>,
+}
+
+impl State {
+    fn fails(&self) -> bool {
+        self.fails || self.defect == Some(Defect::Failing)
+    }
 }
 
 impl Disk {
@@ -82,6 +100,22 @@ impl Disk {
     /// From now on every sync fails; until the process is restarted on a disk that works again.
     pub fn set_failing(&self, fails: bool) {
         self.0.lock().fails = fails;
+    }
+
+    pub fn set_defect(&self, defect: Defect) {
+        self.0.lock().defect = Some(defect);
+    }
+
+    pub fn has(&self, defect: Defect) -> bool {
+        self.0.lock().defect == Some(defect)
+    }
+
+    /// Waits for the duration of `n_syncs`, which is for ever if the disk hangs.
+    pub async fn wait(&self, n_syncs: u32) {
+        runtime::sleep(self.latency() * n_syncs).await;
+        if self.has(Defect::Hanging) {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// How long the next sync takes.
@@ -102,7 +136,7 @@ impl Disk {
     /// Everything written so far is safe. False: the sync failed.
     pub fn sync(&self) -> bool {
         let mut state = self.0.lock();
-        if state.fails {
+        if state.fails() {
             return false;
         }
 
@@ -116,10 +150,10 @@ impl Disk {
     /// A file written aside, synced and renamed. False: that failed.
     pub fn put_snapshot(&self, bytes: Bytes) -> bool {
         let mut state = self.0.lock();
-        if !state.fails {
+        if !state.fails() {
             state.safe.snapshot = Some(bytes);
         }
-        !state.fails
+        !state.fails()
     }
 
     pub fn snapshot(&self) -> Option<Bytes> {

@@ -3,6 +3,8 @@
 //! The first violation ends the run. The last events are kept as text for the report. All of them
 //! are hashed into the trace, so that two runs of one seed can be compared.
 
+mod activity;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, VecDeque},
@@ -21,6 +23,7 @@ use dm_raft::{
 use dm_state::{Reply, State};
 use openraft::EntryPayload;
 
+pub use self::activity::Activity;
 use crate::{
     checkers::{self, Checker},
     runtime,
@@ -99,6 +102,13 @@ pub enum Event {
         from: u64,
         to: u64,
     },
+    /// An unhealthy leader begins a transfer.
+    HandsOver {
+        from: u64,
+        to: u64,
+    },
+    /// A leader proposes a step of its plan, for the reason in the text.
+    Placing(String),
     /// A leader took a heartbeat in.
     Heard {
         node: u64,
@@ -154,6 +164,8 @@ impl Event {
             | Self::Leads { .. }
             | Self::LeadsNoMore { .. }
             | Self::TransferAsked { .. }
+            | Self::HandsOver { .. }
+            | Self::Placing(_)
             | Self::Broken { .. }
             | Self::WorkerStarted { .. }
             | Self::WorkerDied { .. }
@@ -227,6 +239,7 @@ struct History {
     landmarks: VecDeque<(Duration, Event)>,
     violation: Option<Violation>,
     counts: BTreeMap<&'static str, u64>,
+    activity: Activity,
     highest: u64,
     next_proposal: u64,
 }
@@ -246,6 +259,7 @@ pub fn begin() {
         landmarks: VecDeque::new(),
         violation: None,
         counts: BTreeMap::new(),
+        activity: Activity::default(),
         highest: 0,
         next_proposal: 1,
     };
@@ -264,6 +278,11 @@ pub fn end() -> Summary {
     let last_events = text(&history.kept);
     let landmarks = text(&history.landmarks);
     Summary { violation: history.violation, last_events, landmarks, counts: history.counts }
+}
+
+/// What the run has achieved so far.
+pub fn activity() -> Activity {
+    with(|history| history.activity.clone())
 }
 
 pub fn is_broken() -> bool {
@@ -293,6 +312,7 @@ pub fn record(event: Event) {
             .map(|checker| (checker.name(), checker.event(at, &event)))
             .collect();
         history.judge(at, verdicts);
+        history.activity.on_event(&event);
 
         let is_landmark = event.is_landmark();
         for (ring, is_wanted) in
@@ -355,6 +375,9 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
     with(|history| {
         let is_first = log_id.index > history.highest;
         history.highest = history.highest.max(log_id.index);
+        if is_first {
+            history.activity.on_state(&after);
+        }
 
         let shown = AppliedEntry {
             node,

@@ -5,6 +5,7 @@
 //! expiry, placement, assignments, and the meaning of reports.
 
 mod duties;
+pub(crate) mod logins;
 pub mod worker_stream;
 
 use std::{
@@ -16,13 +17,13 @@ use std::{
     time::Duration,
 };
 
-use dm_master::leader_state::sessions::Sessions;
+use dm_master::leader_state::{placements::Placements, sessions::Sessions};
 use dm_model::{ClusterId, SubtaskId};
 use dm_raft::node::LeaderToken;
 use dm_state::{
     Command, Reply,
     command::{Bootstrap, ProgressReport},
-    scheduler::Millis,
+    scheduler::{Millis, reach::Reach},
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -43,6 +44,8 @@ pub struct Leading {
     pub service: Arc<Service>,
     pub token: LeaderToken,
     pub sessions: Sessions,
+    placements: Placements,
+    reach: Mutex<Reach>,
     progress: Mutex<BTreeMap<SubtaskId, ProgressReport>>,
     is_over: AtomicBool,
     /// The leadership is over.
@@ -95,6 +98,8 @@ async fn lead(service: &Arc<Service>, token: LeaderToken, was_led: bool) {
         service: Arc::clone(service),
         token,
         sessions: Sessions::new(now(), grace),
+        placements: Placements::new(now()),
+        reach: Mutex::new(logins::reach(token.term)),
         progress: Mutex::default(),
         is_over: AtomicBool::new(false),
         over: Notify::new(),

@@ -12,6 +12,7 @@ use std::{
     io,
     ops::RangeBounds,
     sync::Arc,
+    time::Duration,
 };
 
 use dm_raft::{
@@ -19,6 +20,7 @@ use dm_raft::{
     patience::Patience,
     types::{LogEntry, LogId, Vote},
 };
+use dm_state::master_health::{Health, WriteTimes};
 use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
@@ -27,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
-    disk::{Disk, Image, Write},
+    disk::{Defect, Disk, Image, Write},
     history::{self, Event},
     mutants::{self, Mutant},
     runtime::{self, SimInstant},
@@ -36,6 +38,8 @@ use crate::{
 
 /// Jobs in one batch.
 const MAX_JOBS: usize = 1024;
+/// How often an idle disk is considered for a probe.
+const PROBE_LOOK: Duration = Duration::from_millis(250);
 
 /// Cheap to clone; all clones are one store.
 #[derive(Clone)]
@@ -48,6 +52,7 @@ struct Shared {
     disk: Disk,
     facts: Mutex<Facts>,
     patience: Mutex<Patience<SimInstant>>,
+    times: Mutex<WriteTimes>,
     jobs: Mutex<VecDeque<Job>>,
     news: Notify,
 }
@@ -77,6 +82,11 @@ enum Done {
     Callback(IOFlushed<SimConfig>),
 }
 
+/// The clock of [`WriteTimes`].
+fn now() -> Duration {
+    Duration::from_nanos(runtime::now().0)
+}
+
 fn stopped() -> io::Error {
     io::Error::other("the log writer has stopped")
 }
@@ -101,6 +111,7 @@ impl LogStore {
             disk,
             facts: Mutex::new(facts),
             patience: Mutex::default(),
+            times: Mutex::default(),
             jobs: Mutex::default(),
             news: Notify::new(),
         };
@@ -120,14 +131,32 @@ impl LogStore {
             || self.shared.patience.lock().allows_pre_vote(runtime::now())
     }
 
+    /// The class of the disk, by production's thresholds.
+    pub fn health(&self) -> Health {
+        let writes = self.shared.times.lock().health(now());
+        if self.shared.disk.has(Defect::Full) { writes.with_full_disk(0) } else { writes }
+    }
+
+    /// Syncs the disk whenever it has been idle, until that fails.
+    pub async fn probe(&self) -> io::Error {
+        loop {
+            runtime::sleep(PROBE_LOOK).await;
+
+            let is_due = self.shared.times.lock().needs_probe(now());
+            if is_due && let Err(error) = self.wait(Vec::new()).await {
+                return error;
+            }
+        }
+    }
+
     fn send(&self, write: Vec<Write>, done: Done) {
         self.shared.jobs.lock().push_back(Job { write, done });
         self.shared.news.notify_one();
     }
 
-    async fn wait(&self, write: Write) -> io::Result<()> {
+    async fn wait(&self, writes: Vec<Write>) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
-        self.send(vec![write], Done::Sender(done));
+        self.send(writes, Done::Sender(done));
         answer.await.map_err(|_| stopped())?
     }
 }
@@ -156,7 +185,9 @@ async fn write_all(shared: Arc<Shared>) {
 
         if !failed {
             shared.disk.write(writes.clone());
-            runtime::sleep(shared.disk.latency()).await;
+            shared.times.lock().on_start(now());
+            shared.disk.wait(1).await;
+            shared.times.lock().on_finish(now());
             failed = !shared.disk.sync();
         }
 
@@ -239,7 +270,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
         }
 
         let started = runtime::now();
-        self.wait(Write::Vote(*vote)).await?;
+        self.wait(vec![Write::Vote(*vote)]).await?;
 
         self.shared.facts.lock().vote = Some(*vote);
         self.shared.patience.lock().on_vote_saved(vote, started, runtime::now());
@@ -294,7 +325,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
             facts.entries.split_off(&from);
         }
 
-        self.wait(Write::Truncate(from)).await
+        self.wait(vec![Write::Truncate(from)]).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {

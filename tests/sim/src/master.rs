@@ -4,6 +4,7 @@
 //! It replaces `dm_raft::node` (start, propose, read, leadership) with as little code as possible.
 //! Errors are reduced to three outcomes: done, certainly not done, unknown.
 
+mod handover;
 mod propose;
 mod start;
 
@@ -18,7 +19,12 @@ pub use self::{
     propose::{Outcome, ProposalRefusal},
     start::{FOUNDERS, start},
 };
-use crate::{leader::Leading, log_store::LogStore, runtime::WatchReceiver, types::Raft};
+use crate::{
+    leader::Leading,
+    log_store::LogStore,
+    runtime::{SimInstant, WatchReceiver},
+    types::Raft,
+};
 
 /// The longest time after which followers elect another; production's `Profile::Lan`.
 pub const ELECTION_MAX: std::time::Duration = std::time::Duration::from_millis(300);
@@ -33,6 +39,9 @@ pub struct Service {
     pub applied: Arc<AppliedState>,
     /// The applied index.
     pub revision: WatchReceiver<u64>,
+    /// When a leader's message last arrived.
+    pub(crate) heard_leader: Mutex<Option<SimInstant>>,
+    handover: Mutex<handover::Handover>,
     token: Mutex<Option<LeaderToken>>,
     leading: Mutex<Option<Arc<Leading>>>,
 }

@@ -27,13 +27,16 @@ pub enum Mutant {
     Impatient,
     /// A snapshot is made of the state as it is a moment after its name was given.
     SnapshotOfLater,
-    /// Elections do not wait for slow disks. Only a fault that lasts shows this, so it is not in
-    /// [`Mutant::ALL`].
+    /// Elections do not wait for slow disks.
     NoPatience,
+    /// The scheduler does not learn which workers can log in to the databases.
+    IgnoresProbes,
+    /// A master leads whatever the health of its disk.
+    NoHandover,
 }
 
 impl Mutant {
-    /// The mutants that random faults must catch.
+    /// The mutants that short random faults must catch. The others need a fault that lasts.
     pub const ALL: &[Self] = &[
         Self::AckBeforeSync,
         Self::VoteNotSynced,
@@ -62,6 +65,8 @@ impl Mutant {
             | Self::Impatient
             | Self::SnapshotOfLater
             | Self::NoPatience
+            | Self::IgnoresProbes
+            | Self::NoHandover
             | Self::AnyLeadership => 60,
         }
     }

@@ -22,6 +22,7 @@ use crate::runtime::{self, ProcessId, sleep, spawn_in};
 pub enum Addr {
     Master(u64),
     Worker(u64),
+    Source(u64),
     Target,
     Client(u64),
 }
@@ -108,6 +109,13 @@ pub fn heal_all() {
 
 pub fn is_cut(from: Addr, to: Addr) -> bool {
     with(|net| net.cut.contains(&(from, to)))
+}
+
+/// Whether messages pass in both directions, and no firewall rejects the client.
+pub fn has_route(client: Addr, server: Addr) -> bool {
+    !is_cut(client, server)
+        && !is_cut(server, client)
+        && !with(|net| net.rejected.contains(&(client, server)))
 }
 
 /// The present process serves at an address.

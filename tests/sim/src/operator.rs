@@ -19,12 +19,17 @@ use crate::{
 pub const SOURCES: u64 = 3;
 pub const WORKERS: u64 = 3;
 
-fn source(number: u64) -> SourceId {
+pub(crate) fn source(number: u64) -> SourceId {
     SourceId::parse(format!("s{number}")).expect("invariant: a good name")
 }
 
-/// Works for as long as the world stands.
-pub async fn run(n_masters: u64) {
+/// The number in the name of a source or a worker, such as `s1` or `w1`.
+pub(crate) fn number_in(name: &str) -> u64 {
+    name.trim_start_matches(['s', 'w']).parse().expect("invariant: a name of the simulation")
+}
+
+/// Creates the sources and the task.
+pub(crate) async fn set_up(n_masters: u64) {
     for number in 1..=SOURCES {
         let put = PutSource {
             source: source(number),
@@ -44,6 +49,11 @@ pub async fn run(n_masters: u64) {
         sharding: None,
     };
     insist(n_masters, Command::CreateTask(create)).await;
+}
+
+/// Works for as long as the world stands.
+pub async fn run(n_masters: u64) {
+    set_up(n_masters).await;
 
     while !world::is_calm() {
         sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(1_000..=6_000)))).await;

@@ -23,7 +23,7 @@ use crate::{
     log_store::LogStore,
     master::Service,
     network::{self, Addr, CallError},
-    runtime::timeout,
+    runtime::{self, timeout},
     types::{SimConfig, Snapshot},
     world,
 };
@@ -95,8 +95,10 @@ impl RaftNetworkV2<SimConfig> for Peer {
             limit = SYNCED_REPLY_TIMEOUT.min(limit + disk.max_latency() * 3);
         }
 
-        let act =
-            |service: Arc<Service>| async move { service.raft.append_entries(request).await.ok() };
+        let act = |service: Arc<Service>| async move {
+            *service.heard_leader.lock() = Some(runtime::now());
+            service.raft.append_entries(request).await.ok()
+        };
         self.call(RPCTypes::AppendEntries, limit, act).await
     }
 

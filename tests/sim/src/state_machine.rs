@@ -116,7 +116,7 @@ impl RaftSnapshotBuilder<SimConfig> for Builder {
 
 /// Makes it the newest, unless there is one that is as new.
 async fn publish(disk: &Disk, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
-    runtime::sleep(disk.latency() * 2).await;
+    disk.wait(2).await;
     if let Some(present) = disk.snapshot()
         && parts::decode_snapshot(&present)?.0.last_log_id >= meta.last_log_id
     {

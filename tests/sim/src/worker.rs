@@ -6,6 +6,7 @@
 
 mod applier;
 mod engine;
+mod prober;
 mod subtask;
 mod takeover;
 
@@ -22,7 +23,7 @@ use dm_proto::{
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
-use self::subtask::Life;
+use self::{prober::Prober, subtask::Life};
 use crate::{
     history::{self, Event},
     leader::worker_stream,
@@ -33,6 +34,7 @@ use crate::{
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const OPEN_LIMIT: Duration = Duration::from_secs(20);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(3);
 
@@ -44,6 +46,7 @@ struct Worker {
     revision: u64,
     wanted: BTreeMap<SubtaskId, u64>,
     lives: BTreeMap<SubtaskId, Arc<Life>>,
+    prober: Prober,
 }
 
 type Streams = (UnboundedSender<WorkerMessage>, UnboundedReceiver<LeaderMessage>);
@@ -64,6 +67,7 @@ pub async fn run(number: u64, n_masters: u64) {
         revision: 0,
         wanted: BTreeMap::new(),
         lives: BTreeMap::new(),
+        prober: Prober::default(),
     };
 
     let mut pauses = dm_model::Pauses::new(Duration::from_millis(50), Duration::from_millis(500));
@@ -103,7 +107,8 @@ impl Worker {
         };
         timeout(ANSWER_LIMIT, network::call(me, it, act)).await.ok()?.ok()?;
 
-        let first = timeout(ANSWER_LIMIT, down.recv()).await.ok()??;
+        let limit = if self.session == 0 { OPEN_LIMIT } else { ANSWER_LIMIT };
+        let first = timeout(limit, down.recv()).await.ok()??;
         match first.body? {
             Body::Welcome(welcome) => {
                 self.session = welcome.session_id;
@@ -148,7 +153,10 @@ impl Worker {
                     match message.body {
                         Some(Body::Assignments(assignments)) => self.assigned(assignments),
                         Some(Body::Rejected(rejected)) => return self.rejected(&rejected),
-                        Some(Body::Ack(_) | Body::Welcome(_)) | None => {}
+                        Some(Body::Ack(ack)) => {
+                            self.prober.begin(Addr::Worker(self.number), ack.probes)
+                        }
+                        Some(Body::Welcome(_)) | None => {}
                     }
                 }
                 Ok(None) => return,
@@ -239,6 +247,7 @@ impl Worker {
             seq,
             revision: self.revision,
             subtasks,
+            probe_results: self.prober.take_results(),
             ..wire::Heartbeat::default()
         };
 

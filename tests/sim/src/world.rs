@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
+
 use crate::{
     client,
     disk::Disk,
@@ -67,6 +69,7 @@ struct World {
     workers: BTreeMap<u64, Option<ProcessId>>,
     /// Workers that will stand still before their next COMMIT, and for how long.
     ambushes: BTreeMap<u64, Duration>,
+    is_scripted: bool,
     is_calm: bool,
     is_quiet: bool,
     /// When the source stops writing.
@@ -114,13 +117,69 @@ fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
 pub fn run_script(seed: u64, script: impl Future<Output = ()> + Send + 'static) -> Outcome {
     outcome_of(seed, || {
         start_masters();
-        spawn_in(ProcessId(0), async {
-            script.await;
-            set_quiet();
-        });
-        runtime::run(Duration::from_secs(600), || is_quiet() || history::is_broken());
-        assert!(is_quiet() || history::is_broken(), "the script has not finished");
+        follow(Box::pin(script));
     })
+}
+
+/// As [`run_script`], but with workers, a task and a client. The sources write until
+/// [`stop_sources`], and no fault heals unless the script does that.
+pub fn run_cluster_script(
+    seed: u64,
+    mutant: Option<Mutant>,
+    script: BoxFuture<'static, ()>,
+) -> Outcome {
+    outcome_of(seed, || {
+        mutants::set(mutant);
+        let n_masters = start_masters();
+        with(|world| world.source_ends = Duration::MAX);
+        start_data_plane();
+
+        spawn_in(runtime::new_process(1000), async move {
+            // When all workers have joined, each gets one source.
+            sleep(Duration::from_secs(4)).await;
+            operator::set_up(n_masters).await;
+            client::run(0, n_masters).await;
+        });
+        follow(script);
+    })
+}
+
+fn follow(script: BoxFuture<'static, ()>) {
+    with(|world| world.is_scripted = true);
+    spawn_in(ProcessId(0), async {
+        script.await;
+        set_quiet();
+    });
+
+    runtime::run(Duration::from_secs(600), || is_quiet() || history::is_broken());
+    assert!(is_quiet() || history::is_broken(), "the script has not finished");
+}
+
+/// Whether a script chooses the faults.
+pub(crate) fn is_scripted() -> bool {
+    with(|world| world.is_scripted)
+}
+
+/// The sources write no further transactions.
+pub fn stop_sources() {
+    with(|world| world.source_ends = runtime::world_time());
+}
+
+/// Starts the target and the workers. Returns how long the target may keep a former owner's
+/// connections, which it does if it refuses KILL.
+fn start_data_plane() -> Duration {
+    let may_kill =
+        !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
+    if !may_kill {
+        history::record(Event::Fault("the target refuses every KILL".to_owned()));
+    }
+
+    spawn_in(runtime::new_process(1000), target::serve(may_kill));
+    for worker in 1..=operator::WORKERS {
+        start_worker(worker);
+    }
+
+    if may_kill { Duration::ZERO } else { target::IDLE }
 }
 
 /// Creates the world with three or five masters, and returns their number.
@@ -144,20 +203,7 @@ fn play(settings: Settings) {
     let n_masters = start_masters();
     with(|world| world.source_ends = settings.storm);
 
-    let may_kill =
-        !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
-    let mut calm = settings.calm;
-    if !may_kill {
-        history::record(Event::Fault("the target refuses every KILL".to_owned()));
-        // what nobody may end, ends itself
-        calm += target::IDLE;
-    }
-
-    spawn_in(runtime::new_process(1000), target::serve(may_kill));
-    for worker in 1..=operator::WORKERS {
-        start_worker(worker);
-    }
-
+    let calm = settings.calm + start_data_plane();
     spawn_in(runtime::new_process(1000), operator::run(n_masters));
     for number in 0..2 {
         let process = runtime::new_process(1000);
@@ -261,7 +307,7 @@ pub fn master_disk(node: u64) -> Option<Disk> {
 }
 
 /// Starts a master that does not run. One that cannot go on is started again after a moment, on a
-/// disk that works.
+/// disk that works unless it has a lasting defect.
 pub fn start_master(node: u64) {
     let Some(disk) = master_disk(node).filter(|_| master_process(node).is_none()) else { return };
     let process = runtime::new_process(1000);

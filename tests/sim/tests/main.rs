@@ -2,6 +2,7 @@
 
 mod cutover_seeds;
 mod elections;
+mod lasting_faults;
 mod meta;
 mod mutants;
 mod seeds;

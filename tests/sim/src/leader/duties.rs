@@ -3,7 +3,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use dm_master::leader::pusher::concerned;
+use dm_master::{leader::pusher::concerned, leader_state::statuses::Statuses};
 use dm_raft::StateChange;
 use dm_state::{
     Command,
@@ -14,10 +14,11 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{Leading, TTL, now};
 use crate::{
-    history,
+    history::{self, Event},
     mutants::{self, Mutant},
     network::{self, Addr},
     runtime::{sleep, timeout},
+    world,
 };
 
 const TICK: Duration = Duration::from_millis(50);
@@ -64,9 +65,22 @@ async fn turn(leading: &Leading, at: Millis, moves: &mut Moves) {
     let ttl = if mutants::is(Mutant::Impatient) { Millis(300) } else { TTL };
     let (mut facts, lost) = leading.sessions.facts(&state, at, ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
+    if !mutants::is(Mutant::IgnoresProbes) {
+        facts.reach = leading.reach.lock().review(&state, &facts, at);
+    }
 
-    let plan = plan(&SchedulerView::of(&state, &facts), BALANCE);
+    // A storm is shorter than production's wait for balancing.
+    let balance = if world::is_scripted() {
+        let may_rebalance = true;
+        leading.placements.balance(&state, &Statuses::default(), may_rebalance, at)
+    } else {
+        BALANCE
+    };
+
+    let plan = plan(&SchedulerView::of(&state, &facts), balance);
+    leading.placements.planned(&plan, balance, !moves.is_empty(), at);
     for step in &plan.moves {
+        history::record(Event::Placing(step.to_string()));
         if leading.propose(step.command()).await.is_none() {
             return;
         }

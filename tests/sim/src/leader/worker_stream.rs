@@ -21,7 +21,7 @@ use dm_state::{
 };
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
-use super::{Leading, duties::dial, now};
+use super::{Leading, duties::dial, logins, now};
 use crate::{
     history::{self, Event},
     master::Service,
@@ -77,7 +77,12 @@ pub async fn serve(service: Arc<Service>, mut inbox: Inbox, outbox: Outbox) {
 
 async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reason> {
     let worker = WorkerName::parse(hello.worker.clone()).map_err(|_| Reason::NameTaken)?;
-    let state = leading.service.read().await.ok_or(Reason::NotReady)?;
+
+    let local = leading.service.local();
+    let continues =
+        local.session(SessionId(hello.session_id)).is_some() && leading.service.has_quorum_lease();
+    let state =
+        if continues { local } else { leading.service.read().await.ok_or(Reason::NotReady)? };
     if hello.session_id != 0 {
         let session = SessionId(hello.session_id);
         return match state.session(session) {
@@ -184,8 +189,11 @@ async fn converse(
 fn take_heartbeat(
     leading: &Arc<Leading>,
     session: SessionId,
-    message: wire::Heartbeat,
+    mut message: wire::Heartbeat,
 ) -> LeaderMessage {
+    let results = std::mem::take(&mut message.probe_results);
+    let probes = logins::exchange(&mut leading.reach.lock(), session, results);
+
     let state = leading.service.local();
     let seq = message.seq;
     let heartbeat = heartbeat::read(message);
@@ -212,6 +220,7 @@ fn take_heartbeat(
         term: leading.token.term,
         quorum_lease_valid: leading.service.has_quorum_lease(),
         revision: state.applied().0,
+        probes,
         ..wire::Ack::default()
     };
 

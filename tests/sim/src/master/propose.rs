@@ -5,7 +5,9 @@ use dm_raft::{
     node::LeaderToken,
     types::{LeaderId, Proposal},
 };
-use dm_state::{ClientSeq, Command, Entry, Reply, State};
+use dm_state::{
+    ClientSeq, Command, Entry, Reply, State, command::NearlyFull, master_health::Health,
+};
 use openraft::{
     errors::{ClientWriteError, ForwardReason},
     impls::ProgressResponder,
@@ -36,6 +38,7 @@ pub enum ProposalRefusal {
     NotLeader { leader: Option<u64> },
     Transferring,
     NoQuorum,
+    DiskFull,
 }
 
 impl Service {
@@ -46,6 +49,12 @@ impl Service {
         client: Option<ClientSeq>,
         command: Command,
     ) -> Outcome {
+        if command.when_nearly_full() == NearlyFull::Refuse
+            && matches!(self.log.health(), Health::Full { .. })
+        {
+            return Outcome::Refused(ProposalRefusal::DiskFull);
+        }
+
         let id = history::next_proposal();
         let leadership = token.map(|token| (token.term, token.node));
         history::record(Event::Proposed {

@@ -12,7 +12,7 @@ use dm_raft::{
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _, raft::ReadPolicy};
 use parking_lot::Mutex;
 
-use super::{ELECTION_MAX, Service};
+use super::{ELECTION_MAX, Service, handover};
 use crate::{
     disk::Disk,
     history::{self, Event},
@@ -56,6 +56,8 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         log,
         applied,
         revision,
+        heard_leader: Mutex::default(),
+        handover: Mutex::default(),
         token: Mutex::default(),
         leading: Mutex::default(),
     });
@@ -69,22 +71,29 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
 
     runtime::spawn(show_leadership(Arc::clone(&service)));
     runtime::spawn(leader::supervise(Arc::clone(&service)));
-    runtime::spawn(early_election::run(service.raft.clone(), node, Prober { node }));
+    runtime::spawn(early_election::run(service.raft.clone(), node, Prober(Arc::clone(&service))));
 
-    fatal(&service).await
+    runtime::spawn(handover::run(Arc::clone(&service), n_masters));
+    for peer in (1..=n_masters).filter(|peer| *peer != node) {
+        runtime::spawn(handover::ping(Arc::clone(&service), peer));
+    }
+
+    tokio::select! {
+        biased;
+        why = fatal(&service) => why,
+        error = service.log.probe() => error.to_string(),
+    }
 }
 
-struct Prober {
-    node: u64,
-}
+struct Prober(Arc<Service>);
 
 impl early_election::Environment for Prober {
     fn may_stand(&self) -> bool {
-        true
+        !self.0.handover.lock().abstains
     }
 
     async fn is_refused_by(&self, node: u64, _addr: &str) -> bool {
-        let is_refused = network::is_refused(Addr::Master(self.node), Addr::Master(node)).await;
+        let is_refused = network::is_refused(Addr::Master(self.0.node), Addr::Master(node)).await;
         history::count(if is_refused { "refused probes" } else { "other probes" });
         is_refused
     }

@@ -15,7 +15,8 @@ use crate::{
     history::{self, Event},
     mutants::{self, Mutant},
     nemesis,
-    network::Addr,
+    network::{self, Addr},
+    operator,
     runtime::{self, sleep},
     target::{ApplierKey, Connection, Reply, Request, SqlError},
     world,
@@ -49,6 +50,7 @@ pub(super) async fn run(
     engine: Arc<Mutex<Engine>>,
     row: ProgressRow,
 ) -> End {
+    let source = Addr::Source(operator::number_in(life.subtask.source.as_str()));
     let key = (life.subtask.clone(), row.applier);
     let mut applier = Applier { me, life, key, row, connection: None, old: Vec::new() };
     let mut pinged = runtime::now();
@@ -64,7 +66,8 @@ pub(super) async fn run(
             return applier.ended(end);
         }
 
-        let transaction = engine.lock().take(world::transactions_written());
+        let newest = if network::has_route(me, source) { world::transactions_written() } else { 0 };
+        let transaction = engine.lock().take(newest);
         let Some(transaction) = transaction else {
             if pinged.elapsed() > PING {
                 pinged = runtime::now();
