@@ -6,7 +6,7 @@ use std::any::Any;
 use dm_access::{Denial, Identity, Role};
 use dm_config::{db::DbConfig, secret};
 use dm_model::error::Chain;
-use dm_mysql::connector::attempts;
+use dm_mysql::connector::{attempts, login_probe};
 use dm_proto::{
     error_text,
     pb::{CheckRouteRequest, CheckRouteResponse, route_check_server::RouteCheck},
@@ -90,6 +90,10 @@ impl RouteCheck for ApiService {
         let mut db: DbConfig = serde_json::from_str(&request.get_ref().database)
             .map_err(|_| Status::invalid_argument("the database's description is malformed"))?;
         db.password.0 = secret::decrypt_or_plain(self.context.secret_key.as_ref(), &db.password.0);
+
+        // The leader remembers refusals, and asks again only for a new command or cutover. The
+        // account may have been corrected by then.
+        login_probe::forget_refusal(&db);
 
         let login = serde_json::to_string(&log_in(&db).await).expect("invariant: it is one word");
         Ok(Response::new(CheckRouteResponse { login }))

@@ -8,8 +8,7 @@ pub(super) mod survey;
 use std::time::Duration;
 
 use dm_config::{db::DbConfig, secret};
-use dm_model::error::Retry;
-use dm_mysql::{Connector, Purpose, connector::attempts};
+use dm_mysql::connector::login_probe::{Outcome, probe};
 use dm_proto::pb::{CheckRouteRequest, route_check_client::RouteCheckClient};
 use dm_state::master_routes::{Login, Logins, better_off};
 use futures::future::join_all;
@@ -121,21 +120,21 @@ impl<'a> Prober<'a> {
         first.confirmed_by(&self.round(db, peers, Logins::default()).await)
     }
 
-    /// Adds the results that `logins` lacks.
+    /// `logins` is empty, or has the leader's own result already.
     async fn round(&self, db: &DbConfig, peers: &[Peer], mut logins: Logins) -> Logins {
-        let own = (self.context.name.to_string(), String::new());
+        if logins.0.is_empty() {
+            logins.0.insert(self.context.name.to_string(), log_in(db).await);
+        }
 
-        for (master, addr) in [&own].into_iter().chain(peers) {
-            if logins.0.contains_key(master) || logins.is_password_in_doubt() {
-                continue;
+        for (master, addr) in peers {
+            if logins.is_password_in_doubt() {
+                break;
             }
 
             let attempt = (master.clone(), db.clone());
             let was_denied = self.denied.lock().contains(&attempt);
             let login = if was_denied {
                 Login::Denied
-            } else if *master == own.0 {
-                log_in(db).await
             } else {
                 self.ask(addr, db.clone()).await.unwrap_or(Login::Unknown)
             };
@@ -166,16 +165,12 @@ impl<'a> Prober<'a> {
     }
 }
 
-/// A complete login from this master, because a bare TCP connection counts towards
-/// `max_connect_errors`.
+/// Logs in from this master, unless the server has refused that password to it before.
 pub(crate) async fn log_in(db: &DbConfig) -> Login {
-    let connector = Connector::new(&db.without_function_check(), Purpose::Check);
-
-    match timeout(LOGIN_LIMIT, Box::pin(connector.connect())).await {
-        Ok(Ok(_conn)) => Login::Succeeded,
-        Err(_) => Login::Unreached,
-        Ok(Err(error)) if attempts::is_unreached(&error) => Login::Unreached,
-        Ok(Err(error)) if error.retry() == Retry::Never => Login::Denied,
-        Ok(Err(_)) => Login::Unknown,
+    match timeout(LOGIN_LIMIT, Box::pin(probe(db))).await {
+        Ok(Outcome::Reached) => Login::Succeeded,
+        Ok(Outcome::Unreachable(_)) | Err(_) => Login::Unreached,
+        Ok(Outcome::Denied(_)) => Login::Denied,
+        Ok(Outcome::Inconclusive) => Login::Unknown,
     }
 }

@@ -8,27 +8,24 @@ use std::{cell::RefCell, time::Duration};
 use dm_config::db::DbConfig;
 use tokio::time::Instant;
 
-use super::addresses::AddressError;
+use super::{addresses::AddressError, login_probe::HOST_REFUSED};
 use crate::{Error, Result};
 
 /// A login that is dropped earlier was probably cancelled for another reason.
 const SILENCE: Duration = Duration::from_secs(2);
-/// `ER_HOST_IS_BLOCKED` and `ER_HOST_NOT_PRIVILEGED`, which precede the password.
-const HOST_REFUSED: [u16; 2] = [1129, 1130];
 
 tokio::task_local! {
     static UNREACHED: RefCell<Vec<DbConfig>>;
 }
 
-/// Runs `work`, and also returns the databases that it [could not reach](is_unreached), one for
-/// each address.
+/// Runs `work`, and also returns the databases that it could not reach, one for each address.
 pub async fn record<T>(work: impl Future<Output = T>) -> (T, Vec<DbConfig>) {
     UNREACHED.scope(RefCell::default(), async { (work.await, UNREACHED.with(RefCell::take)) }).await
 }
 
 /// Whether a login has failed because of the way from this host to the server, or because the
 /// server is down. A refused password or a connection limit is an answer of the server.
-pub fn is_unreached(error: &Error) -> bool {
+fn is_unreached(error: &Error) -> bool {
     use mysql_async::{DriverError, Error as Cause, IoError};
 
     matches!(

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// `ER_HOST_IS_BLOCKED` and `ER_HOST_NOT_PRIVILEGED`: the server refuses this client's host.
-const HOST_REFUSED: [u16; 2] = [1129, 1130];
+pub(super) const HOST_REFUSED: [u16; 2] = [1129, 1130];
 
 /// How a probe has ended. A text names the server, the user and the cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
