@@ -19,6 +19,7 @@ use dm_state::{
 use super::{LeaderState, routes::RouteHealth};
 
 const NO_LEADER: Condition = Condition::NotChecked("no leader has answered");
+const NO_LOGIN: Condition = Condition::NotChecked("no proof yet that it reaches the databases");
 
 /// Whether a member can do its work, and the reason if that is not proven.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,10 +82,11 @@ impl Masters {
                 || Some(member.node) == stats.leader
                 || heard.is_some_and(|ago| ago < limit);
 
-            // Only a leader sends heartbeats. A hanging disk explains why they get no answer.
+            // Only a leader sends heartbeats, and a new one has had no answer yet. A hanging disk
+            // explains why they get none.
             let health = match node.health_of(member.node) {
                 hanging @ master_health::Health::Hanging { .. } => hanging,
-                _ if leading.is_some() && !is_alive => master_health::Health::Unreachable,
+                _ if !is_alive && heard.is_some() => master_health::Health::Unreachable,
                 reported => reported,
             };
             let routes = leading.map(|leading| leading.routes.of(&member.master.name));
@@ -122,7 +124,7 @@ fn master_condition(health: master_health::Health, routes: Option<RouteHealth>) 
         _ if health.is_unhealthy() => Condition::Unhealthy(health.to_string()),
         None => NO_LEADER,
         _ if !health.is_healthy() => Condition::NotChecked("has not reported on its disk"),
-        Some(RouteHealth::NotChecked) => Condition::NotChecked("has not tried the databases"),
+        Some(RouteHealth::NotChecked) => NO_LOGIN,
         Some(RouteHealth::Complete) => Condition::Healthy,
     }
 }
@@ -163,9 +165,7 @@ impl Workers {
                 _ if worker.session.is_none() => Condition::Unreachable,
                 Fitness::Healthy => Condition::Healthy,
                 Fitness::Unhealthy(reason) => Condition::Unhealthy(reason),
-                Fitness::NotChecked => {
-                    Condition::NotChecked("has not logged in to every database of a task")
-                }
+                Fitness::NotChecked => NO_LOGIN,
             };
             report.conditions.insert(worker.name.clone(), condition);
         }

@@ -10,7 +10,10 @@ use tokio::time::{Instant, sleep};
 use crate::{
     error::Error,
     leader::evict,
-    leader_state::{LeaderState, routes::RouteHealth},
+    leader_state::{
+        LeaderState,
+        survival::{Condition, Masters},
+    },
 };
 
 /// How long a new leader may need for its first check of the masters' disks and routes. Each
@@ -18,7 +21,7 @@ use crate::{
 const CHECK_LIMIT: Duration = Duration::from_secs(30);
 const CHECK_PERIOD: Duration = Duration::from_millis(20);
 
-/// A master's health, from its disk and its routes to the databases.
+/// A master's health, as `list-member` reports it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fitness {
     Healthy,
@@ -28,14 +31,15 @@ pub(super) enum Fitness {
 
 impl Fitness {
     pub(super) fn of(leading: &LeaderState, master: u64) -> Self {
-        let node = leading.cluster.node();
-        let health = node.health_of(master);
+        let report = Masters::assess(leading.cluster.node(), Some(leading));
+        let listed = report.all.into_iter().find(|listed| listed.member.node == master);
 
-        match leading.routes.of(&node.name_of(master)) {
-            _ if health.is_unhealthy() => Self::Unhealthy(health.to_string()),
-            RouteHealth::Missing { reason } => Self::Unhealthy(reason),
-            RouteHealth::Complete if health.is_healthy() => Self::Healthy,
-            RouteHealth::Complete | RouteHealth::NotChecked => Self::NotChecked,
+        match listed.map(|listed| listed.condition) {
+            Some(Condition::Healthy) => Self::Healthy,
+            Some(Condition::NotChecked(_)) | None => Self::NotChecked,
+            Some(fault @ (Condition::Unhealthy(_) | Condition::Unreachable)) => {
+                Self::Unhealthy(fault.reason().to_owned())
+            }
         }
     }
 }
