@@ -118,9 +118,7 @@ pub struct SessionService {
     metrics: Arc<ProcessMetrics>,
     session_id: u64,
     cluster_id: Option<ClusterId>,
-    /// From a file of this worker, for the case that the masters do not send their key.
-    own_key: Option<SecretKey>,
-    secret_key: PasswordKey,
+    keys: Keys,
     desired: watch::Sender<Option<Assignments>>,
     leader: watch::Sender<Option<Channel>>,
     name_refused_since: Option<Instant>,
@@ -130,6 +128,14 @@ pub struct SessionService {
     /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
     prober: Prober,
+}
+
+/// The keys for encrypted passwords.
+#[derive(Debug)]
+struct Keys {
+    /// From a file of this worker, for the case that the masters do not send their key.
+    own: Option<SecretKey>,
+    in_use: PasswordKey,
 }
 
 /// How long this worker runs its subtasks without a leader.
@@ -185,8 +191,7 @@ impl SessionService {
             metrics,
             session_id: 0,
             cluster_id: None,
-            own_key,
-            secret_key: PasswordKey::None,
+            keys: Keys { own: own_key, in_use: PasswordKey::None },
             desired: watch::Sender::new(None),
             leader: watch::Sender::new(None),
             name_refused_since: None,
@@ -344,7 +349,7 @@ impl SessionService {
             keepalive_ttl_ms: u32::try_from(self.identity.keepalive_ttl.as_millis())
                 .unwrap_or(u32::MAX),
             ephemeral: self.identity.ephemeral,
-            key_fingerprint: self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default(),
+            key_fingerprint: self.keys.own.as_ref().map(SecretKey::fingerprint).unwrap_or_default(),
         };
 
         if outbox.send(WorkerMessage { body: Some(Up::Hello(hello)) }).await.is_err() {
@@ -424,7 +429,7 @@ impl SessionService {
 
         // Choose the key for encrypted passwords. `secret_key_kept` means that the masters have
         // one, but did not send it.
-        self.secret_key = match (<[u8; 32]>::try_from(&*welcome.secret_key), &self.own_key) {
+        self.keys.in_use = match (<[u8; 32]>::try_from(&*welcome.secret_key), &self.keys.own) {
             (Ok(key), _) => PasswordKey::Known(SecretKey::new(key)),
             (Err(_), Some(own)) => PasswordKey::Known(own.clone()),
             (Err(_), None) if welcome.secret_key_kept => PasswordKey::Missing,
@@ -531,7 +536,7 @@ impl SessionService {
         }
 
         self.learn_masters(ack.master_addrs);
-        self.prober.begin(ack.probes, &self.secret_key);
+        self.prober.begin(ack.probes, &self.keys.in_use);
         true
     }
 
@@ -700,11 +705,11 @@ impl SessionService {
             revision: wire.revision,
             session_id: self.session_id,
             cluster_id,
-            secret_key: self.secret_key.clone(),
+            secret_key: self.keys.in_use.clone(),
             subtasks,
             former,
             ending: assignment::parse_ending(wire.ending),
-            relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.secret_key),
+            relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.keys.in_use),
         };
 
         self.desired.send_if_modified(|old| {

@@ -8,6 +8,7 @@
 pub mod departures;
 pub mod expiry;
 pub mod explain;
+mod findings;
 mod last_plan;
 mod moves;
 pub mod placement;

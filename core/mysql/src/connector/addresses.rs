@@ -52,7 +52,11 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     let chosen = poller
         .choose(None)
         .map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()));
-    let server = attempt.end(chosen)?;
+    let server = attempt.end(chosen).inspect_err(|error| {
+        if matches!(error.downcast_ref(), Some(AddressError::NoPrimary { .. })) {
+            attempt.fail();
+        }
+    })?;
     remember(db, asked_at, Some(server.address()));
 
     Ok(server)

@@ -8,11 +8,12 @@ use std::{cell::RefCell, time::Duration};
 use dm_config::db::DbConfig;
 use tokio::time::Instant;
 
-use super::{addresses::AddressError, login_probe::HOST_REFUSED};
 use crate::{Error, Result};
 
 /// A login that is dropped earlier was probably cancelled for another reason.
 const SILENCE: Duration = Duration::from_secs(2);
+/// `ER_HOST_IS_BLOCKED` and `ER_HOST_NOT_PRIVILEGED`: the server refuses this client's host.
+pub(super) const HOST_REFUSED: [u16; 2] = [1129, 1130];
 
 tokio::task_local! {
     static UNREACHED: RefCell<Vec<DbConfig>>;
@@ -36,7 +37,6 @@ fn is_unreached(error: &Error) -> bool {
                 ..
             }
     ) || error.number().is_some_and(|number| HOST_REFUSED.contains(&number))
-        || matches!(error.downcast_ref(), Some(AddressError::NoPrimary { .. }))
 }
 
 /// One attempt to connect. It is recorded when it is dropped.
@@ -49,6 +49,11 @@ pub(super) struct Attempt<'a> {
 impl<'a> Attempt<'a> {
     pub(super) fn begin(db: &'a DbConfig) -> Self {
         Self { db, began: Instant::now(), is_unreached: None }
+    }
+
+    /// Ends an attempt that found no server to log in to.
+    pub(super) fn fail(&mut self) {
+        self.is_unreached = Some(true);
     }
 
     /// Returns `result`.

@@ -8,13 +8,10 @@ use dm_config::db::DbConfig;
 use dm_model::error::Chain;
 use tokio::time::timeout;
 
-use super::{addresses, password};
+use super::{addresses, attempts::HOST_REFUSED, password};
 use crate::{
     Connector, Error, Result, error::password::PasswordError, error_number, wire::handshake,
 };
-
-/// `ER_HOST_IS_BLOCKED` and `ER_HOST_NOT_PRIVILEGED`: the server refuses this client's host.
-pub(super) const HOST_REFUSED: [u16; 2] = [1129, 1130];
 
 /// How a probe has ended. A text names the server, the user and the cause.
 #[derive(Debug, Clone, PartialEq, Eq)]

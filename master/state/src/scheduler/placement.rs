@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt};
 use dm_model::WorkerName;
 
 use super::{
-    reach::Suitability,
+    findings::Suitability,
     view::{Health, SchedulerView, SourceView},
 };
 

@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, fmt};
 use dm_model::{SessionId, SourceId, WorkerName};
 
 use super::{
+    findings::Suitability,
     placement::{Choice, Loads},
-    reach::Suitability,
     view::{Health, SchedulerView, SourceView},
 };
 use crate::command::{Assign, BeginMove, Command, ExpireAndAssign, Place};

@@ -5,7 +5,6 @@
 //! that never answers, such as one of an older version, is not checked, which changes no placement.
 
 mod evidence;
-mod findings;
 mod history;
 
 use std::{
@@ -15,14 +14,12 @@ use std::{
 
 use dm_model::{SessionId, SourceId};
 
+pub use self::evidence::{Outcome, Probe, Server};
 use self::{
     evidence::{Evidence, Role, Roles},
     history::History,
 };
-pub use self::{
-    evidence::{Outcome, Probe, Server},
-    findings::{CutOff, Findings, Fitness, Standby, Suitability},
-};
+pub use super::findings::{CutOff, Findings, Fitness, Standby, Suitability};
 use super::{
     expiry::Millis,
     view::{Health, LeaderFacts, SessionFacts},

@@ -8,7 +8,7 @@ use std::{
 
 use dm_model::{SessionId, SourceId, WorkerName};
 
-use super::reach::{CutOff, Findings, Suitability};
+use super::findings::{CutOff, Findings, Suitability};
 use crate::State;
 
 /// What the leader knows besides the state.

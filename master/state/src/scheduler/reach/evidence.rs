@@ -12,8 +12,10 @@ use std::{
 
 use dm_model::SessionId;
 
-use super::findings::{Fitness, Suitability};
-use crate::scheduler::expiry::Millis;
+use crate::scheduler::{
+    expiry::Millis,
+    findings::{Fitness, Suitability},
+};
 
 /// The pause between two probes of an owner, or of its possible successors.
 const OWNER_PAUSE: Millis = Millis(3_000);

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Revision, SourceId, WorkerName, human};
 
-use super::findings::Findings;
-use crate::{State, scheduler::expiry::Millis};
+use crate::{
+    State,
+    scheduler::{expiry::Millis, findings::Findings},
+};
 
 /// The wait after a source's first move. It doubles with each further one.
 const FIRST_WAIT: Millis = Millis(5_000);
