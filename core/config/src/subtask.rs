@@ -18,6 +18,7 @@ use dm_rules::{
     block_allow::{self, BlockAllowList},
     event_filter::{self, EventFilter, FilterDecision},
     online_ddl::{OnlineDdl, TableKind},
+    reference,
     route::{self, Router},
     table_ids::TableIds,
 };
@@ -74,6 +75,9 @@ pub struct SubtaskConfig {
     pub meta: Option<Meta>,
     pub block_allow_list: block_allow::Rule,
     pub routes: Vec<route::Rule>,
+    /// All entries of the task, whichever source they name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reference_tables: Vec<reference::Rule>,
     /// The task's filters, then the source's.
     pub filters: Vec<event_filter::Rule>,
     pub expression_filters: Vec<ExpressionFilter>,
@@ -165,6 +169,7 @@ impl SubtaskConfig {
             meta: instance.meta.clone().filter(|_| task.mode.takes_meta()),
             block_allow_list: instance.block_allow_list.clone(),
             routes: instance.routes.clone(),
+            reference_tables: task.reference_tables.clone(),
             filters: merge_filters(&instance.filters, &source.filters, case),
             expression_filters: instance.expression_filters.clone(),
             ignore_columns: task
@@ -203,8 +208,11 @@ impl SubtaskConfig {
 
     /// Compiles the rules. Cannot fail for a subtask that [`resolve`](Self::resolve) returned.
     pub fn rules(&self) -> Result<Rules, Error> {
-        let selected = BlockAllowList::compile(&self.block_allow_list, self.case)?;
         let router = Router::compile(&self.routes, self.case)?;
+        let router =
+            router.with_references(&self.reference_tables, self.id.source.as_str(), self.case)?;
+        let selected =
+            BlockAllowList::compile(&self.block_allow_list, self.case)?.without_copies(&router);
 
         Ok(Rules {
             block_allow: if self.mode.has_target() {

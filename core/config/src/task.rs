@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use dm_model::{SourceId, TaskName};
 use dm_rules::{
-    CaseSensitivity, OtherSources, block_allow, event_filter, route, table_ids::TableIds,
+    CaseSensitivity, OtherSources, block_allow, event_filter, reference, route, table_ids::TableIds,
 };
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,8 @@ pub struct TaskConfig {
     pub binary_columns: Vec<String>,
     #[serde(default, skip_serializing_if = "TableIds::is_empty")]
     pub table_ids: TableIds,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reference_tables: Vec<reference::Rule>,
     pub target: db::raw::Db,
     /// At least one; source ids differ.
     pub instances: Vec<Instance>,
@@ -233,6 +235,7 @@ impl TaskConfig {
             collation,
             binary_columns: check::binary_columns(raw.binary_columns.unwrap_or_default())?,
             table_ids: check::table_ids(raw.table_ids.unwrap_or_default())?,
+            reference_tables: raw.reference_tables.unwrap_or_default(),
             target,
             instances,
             ignore_columns: raw.ignore_columns.unwrap_or_default(),
@@ -246,6 +249,7 @@ impl TaskConfig {
         };
 
         check::target_schemas(&task)?;
+        check::reference_tables(&task)?;
         check::ignore_columns(&task, &mut regexes)?;
         check::rules(&task, &mut regexes, &mut warnings)?;
 
@@ -282,7 +286,7 @@ impl TaskConfig {
         // without `case-sensitive` in the task, the other source's own configuration decides
         let case = self.case_sensitive.then_some(CaseSensitivity::Sensitive);
         let rules = others.map(|it| (&it.source_id, &it.block_allow_list, it.routes.as_slice()));
-        Ok(OtherSources::compile(rules, case)?)
+        Ok(OtherSources::compile(rules, case)?.with_references(&self.reference_tables)?)
     }
 }
 

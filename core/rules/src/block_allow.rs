@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CaseSensitivity, Error, Regexes,
     pattern::{Pattern, PatternError},
+    reference::Role,
     route::Router,
 };
 
@@ -63,6 +64,8 @@ pub struct BlockAllowList {
     /// The target's meta schema, and the routes that may lead a source database of that name
     /// elsewhere.
     meta_schema: Option<(String, Router)>,
+    /// The routes, if some of them lead to reference tables.
+    references: Option<Router>,
 }
 
 impl BlockAllowList {
@@ -110,6 +113,7 @@ impl BlockAllowList {
             ignore_tables: tables("ignore-tables", &rule.ignore_tables)?,
             except_tables: tables("except-tables", &rule.except_tables)?,
             meta_schema: None,
+            references: None,
         })
     }
 
@@ -118,6 +122,18 @@ impl BlockAllowList {
     #[must_use]
     pub fn protecting(self, meta_schema: &str, router: &Router) -> Self {
         Self { meta_schema: Some((meta_schema.to_owned(), router.clone())), ..self }
+    }
+
+    /// Also excludes the copies of `router`'s reference tables, other than their origins.
+    #[must_use]
+    pub fn without_copies(self, router: &Router) -> Self {
+        Self { references: (!router.references.is_empty()).then(|| router.clone()), ..self }
+    }
+
+    /// Whether the table is selected, but left out because another shard's copy is migrated.
+    pub fn is_reference_copy(&self, table: &TableName) -> bool {
+        let role = self.references.as_ref().and_then(|router| router.reference_role(table));
+        role == Some(Role::Copy) && self.selects_table(table)
     }
 
     /// Whether a statement about the schema as a whole (CREATE DATABASE) is replicated.
@@ -152,12 +168,14 @@ impl BlockAllowList {
     /// stores its progress never are.
     pub fn allows_table(&self, table: &TableName) -> bool {
         self.selects_table(table)
+            && !self.is_reference_copy(table)
             && !self.is_protected(&table.schema, |router| {
                 router.route_table(table, "").map(|it| it.table.schema)
             })
     }
 
-    /// As [`allows_table`](Self::allows_table), but regardless of the meta schema.
+    /// As [`allows_table`](Self::allows_table), but regardless of the meta schema and of
+    /// reference tables.
     pub fn selects_table(&self, table: &TableName) -> bool {
         if !self.selects_schema(&table.schema) || table.is_migration_progress() {
             return false;

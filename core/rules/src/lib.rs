@@ -12,6 +12,7 @@ pub mod online_ddl;
 pub mod other_sources;
 pub mod pattern;
 pub mod reachability;
+pub mod reference;
 pub mod route;
 pub mod row_omission;
 pub mod shard_marks;

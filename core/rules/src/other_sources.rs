@@ -12,6 +12,7 @@ use crate::{
     CaseSensitivity, Error, Regexes,
     block_allow::{self, BlockAllowList},
     reachability::Reachability,
+    reference,
     route::{self, Router},
 };
 
@@ -25,6 +26,7 @@ pub struct SourceRules {
     pub source: SourceId,
     pub allowed: BlockAllowList,
     pub router: Router,
+    case: CaseSensitivity,
 }
 
 impl OtherSources {
@@ -48,8 +50,23 @@ impl OtherSources {
             for case in cases {
                 let allowed = BlockAllowList::compile_with(allowed, *case, &mut regexes)?;
                 let router = Router::compile_with(routes, *case, &mut regexes)?;
-                compiled.push(SourceRules { source: source.clone(), allowed, router });
+                compiled.push(SourceRules { source: source.clone(), allowed, router, case: *case });
             }
+        }
+
+        Ok(Self(compiled))
+    }
+
+    /// Applies the task's `reference-tables` to the rules of each source.
+    ///
+    /// # Errors
+    /// A pattern is not valid.
+    pub fn with_references(self, rules: &[reference::Rule]) -> Result<Self, Error> {
+        let mut compiled = Vec::new();
+        for SourceRules { source, allowed, router, case } in self.0 {
+            let router = router.with_references(rules, source.as_str(), case)?;
+            let allowed = allowed.without_copies(&router);
+            compiled.push(SourceRules { source, allowed, router, case });
         }
 
         Ok(Self(compiled))

@@ -33,6 +33,10 @@ impl Router {
     /// How tables that `allowed` lets through can come to the target table. Names that differ by
     /// case only count as one.
     pub fn way_to(&self, target: &TableName, allowed: &BlockAllowList) -> Reachability {
+        if self.references.is_foreign(target) {
+            return Reachability::None;
+        }
+
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
         if rules.any(|(table, rule)| {
@@ -77,6 +81,10 @@ impl Router {
     /// Whether a rule that names the target table may lead there. One that names only its schema
     /// leads to any table of it.
     pub fn names_table(&self, target: &TableName, allowed: &BlockAllowList) -> bool {
+        if self.references.is_foreign(target) {
+            return false;
+        }
+
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
 

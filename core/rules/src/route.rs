@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CaseSensitivity, Error, Regexes,
     pattern::{Pattern, PatternError},
+    reference::{self, References, Role},
 };
 
 /// One entry of `routes` in a task file. A rule without `table-pattern` is a schema rule.
@@ -119,6 +120,7 @@ pub struct RouteTarget {
 pub struct Router {
     pub(crate) table_rules: Vec<(Pattern, CompiledRoute)>,
     pub(crate) schema_rules: Vec<CompiledRoute>,
+    pub(crate) references: References,
 }
 
 #[derive(Debug, Clone)]
@@ -175,11 +177,44 @@ impl Router {
         Ok(router)
     }
 
+    /// Adds the task's `reference-tables` to the routes of the source with the ID `source`.
+    ///
+    /// # Errors
+    /// A pattern is not valid.
+    pub fn with_references(
+        self,
+        rules: &[reference::Rule],
+        source: &str,
+        case: CaseSensitivity,
+    ) -> Result<Self, Error> {
+        Ok(Self { references: References::compile(rules, source, case)?, ..self })
+    }
+
+    /// The entry of `reference-tables` for a target table, if it is a reference table.
+    pub fn reference_rule(&self, target: &TableName) -> Option<&reference::Rule> {
+        self.references.rule(target)
+    }
+
+    /// The role of a source table, if it is routed to a reference table.
+    pub fn reference_role(&self, table: &TableName) -> Option<Role> {
+        if self.references.is_empty() {
+            return None;
+        }
+        self.references.role(table, &self.route_table(table, "").ok()?.table)
+    }
+
     /// The one target of a table. `source` is the source id, for `extract-source`.
     pub fn route_table(&self, table: &TableName, source: &str) -> Result<RouteTarget, Error> {
         match self.table_matches(table).as_slice() {
             [] => Ok(RouteTarget { table: table.clone(), extracted: Vec::new() }),
-            [rule] => Ok(rule.target(table, source)),
+            [rule] => {
+                let mut target = rule.target(table, source);
+                if self.reference_rule(&target.table).is_some() {
+                    // Its rows belong to all shards.
+                    target.extracted.clear();
+                }
+                Ok(target)
+            }
             several => Err(Error::AmbiguousRoute { table: table.clone(), rules: labels(several) }),
         }
     }
@@ -199,6 +234,10 @@ impl Router {
 
     /// Whether the table's rows get a column that names their source.
     pub fn extracts_source(&self, table: &TableName) -> bool {
+        if self.reference_role(table).is_some() {
+            return false;
+        }
+
         let mut extractors =
             self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
         extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source))
@@ -214,9 +253,11 @@ impl Router {
             .any(|it| it.shard_column.is_some())
     }
 
-    /// The `shard-column` of a source table's route.
+    /// The `shard-column` of a source table's route. A reference table has none.
     pub fn shard_column(&self, table: &TableName) -> Option<&ShardColumn> {
-        self.table_matches(table).into_iter().find_map(|rule| rule.shard_column.as_ref())
+        let column =
+            self.table_matches(table).into_iter().find_map(|rule| rule.shard_column.as_ref());
+        column.filter(|_| self.reference_role(table).is_none())
     }
 
     /// The `shard-column` of the first route that can lead to this target table. Table rules come
@@ -234,7 +275,7 @@ impl Router {
             },
         )?;
 
-        rule.shard_column.as_ref()
+        rule.shard_column.as_ref().filter(|_| self.reference_rule(target).is_none())
     }
 
     fn table_matches(&self, table: &TableName) -> Vec<&CompiledRoute> {

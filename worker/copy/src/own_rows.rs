@@ -56,7 +56,7 @@ pub(crate) async fn conditions(
     let mut elsewhere = BTreeSet::new();
     let mut not_started = Vec::new();
 
-    for SourceRules { source, router, allowed } in others.rules() {
+    for SourceRules { source, router, allowed, .. } in others.rules() {
         let source = source.as_str();
         if !unseen.contains_key(source) && stored.get(source).is_none_or(|it| !it.is_copied) {
             not_started.push((router, allowed));

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::TableName;
-use dm_rules::{CaseSensitivity, block_allow, route};
+use dm_rules::{CaseSensitivity, block_allow, reference, route};
 use serde::{Deserialize, Serialize};
 
 use super::SubtaskConfig;
@@ -22,6 +22,8 @@ pub struct CopyRules {
     block_allow_list: block_allow::Rule,
     online_ddl: OnlineDdlPatterns,
     routes: Vec<route::Rule>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reference_tables: Vec<reference::Rule>,
     row_condition: Option<String>,
 }
 
@@ -45,6 +47,7 @@ impl CopyRules {
             block_allow_list: subtask.block_allow_list.clone(),
             online_ddl: subtask.online_ddl.clone(),
             routes: subtask.routes.clone(),
+            reference_tables: subtask.reference_tables.clone(),
             row_condition: subtask.dump.row_condition(),
         }
     }
@@ -60,12 +63,20 @@ impl CopyRules {
             return Ok((self != Self::of(new)).then_some(CopyConflict::Load));
         }
 
-        let Self { case, block_allow_list, online_ddl, routes, row_condition } = self;
+        let Self { case, block_allow_list, online_ddl, routes, reference_tables, row_condition } =
+            self;
         if row_condition != new.dump.row_condition() {
             return Ok(Some(CopyConflict::RowCondition));
         }
 
-        let old = SubtaskConfig { case, block_allow_list, online_ddl, routes, ..new.clone() };
+        let old = SubtaskConfig {
+            case,
+            block_allow_list,
+            online_ddl,
+            routes,
+            reference_tables,
+            ..new.clone()
+        };
         let tables = new.taken_in(tables)?;
         let before = old.taken_in(tables.iter().cloned())?;
         if let Some(table) = tables.difference(&before).next() {

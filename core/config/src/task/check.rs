@@ -10,6 +10,7 @@ use dm_rules::{
     block_allow::{BlockAllowList, is_meta_schema, is_system_schema},
     event_filter::EventFilter,
     online_ddl::OnlineDdl,
+    pattern::Wildcard,
     route::{Router, ShardColumn},
     table_ids::{InvalidRule, SYNTAX, TableIds},
 };
@@ -211,6 +212,34 @@ pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
                 text: schema.clone(),
                 expected: "allowed: it is a meta schema",
             });
+        }
+    }
+
+    Ok(())
+}
+
+/// A reference table whose origin is not in the task would get no rows.
+pub(super) fn reference_tables(task: &TaskConfig) -> Result<(), Error> {
+    let refusal = |text: &String, expected| {
+        Err(Error::Value { key: "reference-tables", text: text.clone(), expected })
+    };
+
+    for rule in &task.reference_tables {
+        if task.instances.iter().all(|instance| instance.source_id.as_str() != rule.source_id) {
+            return refusal(&rule.source_id, "a `source-id` of `mysql-instances`");
+        }
+
+        let pattern = &rule.table_pattern;
+        if pattern.starts_with('~')
+            || Wildcard::compile(pattern, CaseSensitivity::Sensitive).is_err()
+        {
+            return refusal(pattern, "a table name or a wildcard pattern");
+        }
+
+        for name in [&rule.target_schema, &rule.source_schema] {
+            if name.is_empty() || name.contains('*') {
+                return refusal(name, "the name of one database");
+            }
         }
     }
 

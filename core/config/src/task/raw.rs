@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dm_projection::rule;
-use dm_rules::{block_allow, event_filter, route};
+use dm_rules::{block_allow, event_filter, reference, route};
 use serde::{Deserialize, de::IgnoredAny};
 
 use super::throttle::RawThrottle;
@@ -79,6 +79,9 @@ pub struct Task {
     pub trash_table_rules: Option<Vec<String>>,
     /// Named rules that rename or merge tables.
     pub routes: Option<Named<route::Rule>>,
+    /// Tables of which every shard has a copy. They are migrated from one shard. The first entry
+    /// that matches a target table applies.
+    pub reference_tables: Option<Vec<reference::Rule>>,
     /// Named binlog event filters.
     pub filters: Option<Named<event_filter::Rule>>,
     /// Named filters that skip row changes by their values. They do not apply to the full copy.
