@@ -51,6 +51,8 @@ pub struct Draft {
     pub rules: String,
     /// The column that adds the shard's name to the keys of merged tables.
     pub shard_column: Option<String>,
+    /// Patterns of the reference tables, separated by commas.
+    pub reference_tables: String,
     /// Empty if the databases keep their names.
     pub target_database: String,
     /// Empty for the default.
@@ -72,6 +74,15 @@ impl Draft {
     /// The selected tables.
     pub fn selected(&self) -> impl Iterator<Item = (TableName, &Table)> {
         self.tables().filter(|(name, _)| self.selects(name))
+    }
+
+    /// The selected tables of each source.
+    pub fn selected_by_source(&self) -> Vec<Vec<TableName>> {
+        let of_source = |idx: usize| {
+            let own = self.selected().filter(|(_, table)| table.sources.contains(&idx));
+            own.map(|(name, _)| name).collect()
+        };
+        (0..self.sources.len()).map(of_source).collect()
     }
 
     /// The merges that the names of the selected tables suggest.
@@ -100,6 +111,7 @@ impl Draft {
         let urls =
             sources.chain([self.target.url(self.sources.len(), &self.target_database)]).collect();
         let (tables, exclude) = self.patterns(&accepted);
+        let references = self.reference_tables.split(',').map(str::trim);
 
         Request {
             urls,
@@ -108,6 +120,10 @@ impl Draft {
             exclude,
             merge,
             shard_column: self.shard_column.clone(),
+            reference_tables: references
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
+                .collect(),
             copy_only: self.copy_only,
         }
     }
@@ -129,6 +145,7 @@ impl Draft {
         }
 
         let mut migration = Migration::new(&self.request())?;
+        migration.choose_origins(&self.selected_by_source(), &[])?;
 
         // All sources have the same block and allow list.
         if let Some((name, _)) =
@@ -235,7 +252,11 @@ pub fn reworded(report: Report) -> Report {
             code::TARGET_HAS_ROWS,
             "Empty or drop them, deselect them, or choose another target database.",
         ),
-        (NO_TABLES, "Select at least one table of each source, and one for each merge rule."),
+        (
+            NO_TABLES,
+            "Select at least one table of each source, and one for each merge rule and \
+             reference table.",
+        ),
         (
             code::NOT_MERGED,
             "If they are shards, select or write a merge rule. Otherwise deselect them, \

@@ -2,6 +2,7 @@
 //! valid YAML.
 
 use dm_config::{SourceConfig, TaskConfig, db::raw::Db, source::ReadReplica};
+use dm_rules::reference;
 use serde_json::{Value, json};
 
 use crate::{
@@ -71,6 +72,19 @@ pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> 
     (old != *new && !new.is_empty()).then(|| with_section(stored, "table-ids", &json!(new)))
 }
 
+/// A `stored` task file with the `reference-tables` of `migration`. `None` if they are the same, or
+/// if `migration` has none.
+pub fn with_reference_tables_of(stored: &str, migration: &Migration) -> Option<String> {
+    let new = &migration.reference_tables;
+    (reference_tables_of(stored) != *new && !new.is_empty())
+        .then(|| with_section(stored, "reference-tables", &json!(new)))
+}
+
+/// The `reference-tables` of a task file; none if it is not valid.
+pub fn reference_tables_of(file: &str) -> Vec<reference::Rule> {
+    TaskConfig::parse(file).map(|(task, _)| task.reference_tables).unwrap_or_default()
+}
+
 /// `file` with another value of a top-level key, which is appended if it is missing.
 fn with_section(file: &str, key: &str, value: &Value) -> String {
     let mut lines = file.lines().map(|line| format!("{line}\n"));
@@ -123,6 +137,12 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         text += "# Shards may be altered one after the other; a shard waits only if its rows \
                  no longer fit.\n\
                  shard-mode: optimistic\n\n";
+    }
+
+    if !migration.reference_tables.is_empty() {
+        text += "# Every shard has a copy of these tables. They are migrated from one shard.\n";
+        text += &mapping(&json!({"reference-tables": migration.reference_tables}), 0);
+        text += "\n";
     }
 
     if !migration.table_ids.is_empty() {

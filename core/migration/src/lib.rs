@@ -23,6 +23,7 @@ pub mod files;
 pub mod start;
 
 mod migration;
+mod references;
 mod selection;
 mod url;
 

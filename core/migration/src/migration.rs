@@ -11,6 +11,7 @@ use dm_model::{SourceId, TableName, error::Report};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList},
+    reference,
     route::{self, Router, ShardColumn},
     table_ids::TableIds,
 };
@@ -39,6 +40,8 @@ pub struct Request {
     pub merge: Vec<String>,
     /// The `shard-column` of the merged tables.
     pub shard_column: Option<String>,
+    /// Patterns like `tables`, for the tables that are migrated from one shard only.
+    pub reference_tables: Vec<String>,
     pub copy_only: bool,
 }
 
@@ -53,6 +56,8 @@ pub struct Migration {
     pub target: DatabaseUrl,
     pub copy_only: bool,
     pub throttle: Throttle,
+    /// Empty before [`choose_origins`](Self::choose_origins). A later run can add entries.
+    pub reference_tables: Vec<reference::Rule>,
     /// It is not part of `arguments`, so that a later run can change it.
     pub(crate) table_ids: TableIds,
     /// One line that identifies what is migrated to where. Logins and TLS are not part of it.
@@ -100,6 +105,7 @@ impl Migration {
             tables: globs(&request.tables)?,
             exclude: globs(&request.exclude)?,
             merges,
+            references: globs(&request.reference_tables)?,
             shard_column,
         };
 
@@ -129,6 +135,7 @@ impl Migration {
             target,
             copy_only: request.copy_only,
             throttle: Throttle::default(),
+            reference_tables: Vec::new(),
             table_ids: TableIds::default(),
             arguments,
             selection,
@@ -215,8 +222,11 @@ impl Migration {
             ));
         }
 
+        self.check_references(selected)?;
+
         for (target, tables) in self.by_target(selected)? {
             if tables.len() > 1
+                && !self.is_reference(&target)
                 && !tables.iter().all(|table| shards().any(|glob| glob.matches(table)))
             {
                 let fix = format!(
@@ -242,8 +252,7 @@ impl Migration {
         let mut by_target: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (source, tables) in self.sources.iter().zip(selected) {
             for table in tables {
-                let routed = source.router.route_table(table, &source.id).map_err(bad_rule)?;
-                by_target.entry(routed.table).or_default().push(table);
+                by_target.entry(source.target_of(table)?).or_default().push(table);
             }
         }
 
@@ -279,6 +288,10 @@ impl Source {
             allowed,
             router,
         })
+    }
+
+    pub(crate) fn target_of(&self, table: &TableName) -> Result<TableName, Report> {
+        Ok(self.router.route_table(table, &self.id).map_err(bad_rule)?.table)
     }
 
     /// Whether this table of the source is migrated.

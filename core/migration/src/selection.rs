@@ -18,7 +18,7 @@ const ANY: &str = "*";
 #[derive(Debug, Clone)]
 pub(crate) struct TableGlob {
     pub(crate) text: String,
-    pattern: TablePattern,
+    pub(crate) pattern: TablePattern,
     database: Wildcard,
     table: Wildcard,
 }
@@ -36,6 +36,7 @@ pub(crate) struct Selection {
     pub(crate) tables: Vec<TableGlob>,
     pub(crate) exclude: Vec<TableGlob>,
     pub(crate) merges: Vec<Merge>,
+    pub(crate) references: Vec<TableGlob>,
     pub(crate) shard_column: Option<String>,
 }
 

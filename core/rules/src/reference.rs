@@ -5,6 +5,8 @@
 //! block-allow list leaves them out. Rules name target tables: a table that is routed elsewhere
 //! can therefore never be mistaken for a copy.
 
+use std::fmt;
+
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,16 @@ pub struct Rule {
     pub source_id: String,
     /// The database of that source that has the table. Required.
     pub source_schema: String,
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { target_schema, table_pattern, source_id, source_schema } = self;
+        write!(
+            f,
+            "{target_schema}.{table_pattern} from database {source_schema} of source {source_id}"
+        )
+    }
 }
 
 /// What a source table is to the reference table to which it is routed.

@@ -57,6 +57,9 @@ pub(crate) struct MigrateArgs {
     /// and their unique keys
     #[arg(long, value_name = "NAME")]
     pub(crate) shard_column: Option<String>,
+    /// Tables with the same rows on every shard, as `[database.]table`: migrate them from one shard
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    pub(crate) reference_tables: Vec<String>,
     /// How TiDB creates tables: `PATTERN=mysql` (the default), `=cached` or `=scattered`; the first
     /// match applies
     #[arg(long, value_name = "RULES", value_delimiter = ',')]

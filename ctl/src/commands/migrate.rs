@@ -23,9 +23,13 @@ use anyhow::{Result, anyhow, ensure};
 use dm_cutover_rules::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
     Migration, Request,
+    files::reference_tables_of,
     start::{self, History, Intent, Start},
 };
-use dm_model::error::{Report, Retry};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
 use dm_proto::pb::CutoverStatus;
 
 use self::{
@@ -57,13 +61,22 @@ pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandO
 /// Returns the last line of the output.
 async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let MigrateArgs { urls, name, tables, exclude, merge, shard_column, copy_only, .. } = args;
-    let mut migration =
-        Migration::new(&Request { urls, name, tables, exclude, merge, shard_column, copy_only })?;
+    let mut migration = Migration::new(&Request {
+        urls,
+        name,
+        tables,
+        exclude,
+        merge,
+        shard_column,
+        reference_tables: args.reference_tables,
+        copy_only,
+    })?;
     migration.set_read_replicas(&args.read_replica)?;
     migration.set_table_ids(&args.table_ids)?;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
 
     if let Some(directory) = &args.print_config {
+        migration.assume_origins()?;
         return print_config::run(&migration, directory.as_deref());
     }
 
@@ -104,6 +117,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         globals,
         local,
         screen: Screen::new(),
+        selected: Vec::new(),
         cutover: None,
         outlook: Outlook::default(),
     };
@@ -122,8 +136,9 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
             session.screen.clear();
             let mut servers = login::connect(&mut session.migration).await?;
             session.outlook = Outlook::of(&mut servers).await;
-            let has_checkpoint =
-                preflight::run(&session.migration, servers, intent, &session.screen).await?;
+            let (has_checkpoint, selected) =
+                preflight::run(&mut session.migration, servers, intent, &session.screen).await?;
+            session.selected = selected;
             Plan::Start { intent, has_checkpoint }
         }
     };
@@ -143,6 +158,8 @@ enum Plan {
 /// A migration and the cluster that runs it.
 struct MigrationRun {
     migration: Migration,
+    /// The tables of each source, once the preflight checks have listed them.
+    selected: Vec<Vec<TableName>>,
     limits: Box<MigrateLimits>,
     globals: Globals,
     local: Option<LocalCluster>,
@@ -274,6 +291,12 @@ impl MigrationRun {
         } else {
             start::decide(&self.migration, intent, history)?
         };
+
+        if let (Start::Resume | Start::TakeOver, Some(task)) = (start, task) {
+            self.migration.choose_origins(&self.selected, &reference_tables_of(task))?;
+            self.migration.check_references(&self.selected)?;
+        }
+
         if start != Start::Resume {
             submit::remove(&self.globals, &self.migration, &stored).await?;
         }
@@ -319,6 +342,10 @@ impl MigrationRun {
         };
 
         self.screen.print(label, &format!("task {}, {place}", self.migration.name));
+        for rule in &self.migration.reference_tables {
+            self.screen.print("Reference", &printable(&rule.to_string()));
+        }
+
         let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
         let remote =
             self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));

@@ -137,6 +137,7 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         dumps: !config.mode.has_target(),
         replicates: config.mode.has_sync(),
         merges_shards: config.shard_mode.is_some(),
+        reference_tables: config.reference_tables.iter().map(ToString::to_string).collect(),
         is_reverse: reversed_task(state, task).is_some(),
         n_proxies: state.route(task).map_or(0, |route| route.proxies.len()),
         target: if config.mode.has_target() {

@@ -9,13 +9,13 @@ use dm_preflight::{Passed, Servers};
 
 use super::screen::{Screen, printable};
 
-/// Returns whether the target has a checkpoint of the task.
+/// Returns whether the target has a checkpoint of the task, and the tables of each source.
 pub(super) async fn run(
-    migration: &Migration,
+    migration: &mut Migration,
     mut servers: Servers,
     intent: Intent,
     screen: &Screen,
-) -> Result<bool, Report> {
+) -> Result<(bool, Vec<Vec<TableName>>), Report> {
     let mut selected: Vec<Vec<TableName>> = Vec::new();
     for (source, server) in migration.sources.iter().zip(&mut servers.sources) {
         let (tables, others): (Vec<_>, Vec<_>) =
@@ -31,6 +31,7 @@ pub(super) async fn run(
         &format!("{} at {}", printable(&servers.target.product()), migration.target.address()),
     );
 
+    migration.choose_origins(&selected, &[])?;
     let Passed { has_checkpoint, later_fixes } =
         dm_preflight::check(migration, servers, &selected, intent).await?;
     if !later_fixes.is_empty() {
@@ -39,7 +40,7 @@ pub(super) async fn run(
         screen.print("Missing", &printable(&text));
     }
 
-    Ok(has_checkpoint)
+    Ok((has_checkpoint, selected))
 }
 
 /// `2 of 5 tables, about 3 GiB`, where the total covers the databases of the selected tables.

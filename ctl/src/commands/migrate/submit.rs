@@ -7,7 +7,10 @@ use anyhow::{Result, bail, ensure};
 use dm_config::task::throttle;
 use dm_migration::{
     Migration, Passwords,
-    files::{arguments_of, with_login_of, with_read_replica_of, with_table_ids_of},
+    files::{
+        arguments_of, with_login_of, with_read_replica_of, with_reference_tables_of,
+        with_table_ids_of,
+    },
     start::Start,
 };
 use dm_proto::{
@@ -213,8 +216,8 @@ pub(super) async fn update_logins(
     Ok(Some(task))
 }
 
-/// Applies the limits and `--table-ids` to the `stored` task file. Settings without a flag keep
-/// their values.
+/// Applies the limits, `--table-ids` and `--reference-tables` to the `stored` task file. Settings
+/// without a flag keep their values.
 pub(super) async fn update_settings(
     globals: &Globals,
     stored: &str,
@@ -223,6 +226,7 @@ pub(super) async fn update_settings(
 ) -> Result<()> {
     let (task, _) = throttle::edit_file(stored, |throttle| limits.apply(throttle))?;
     let task = with_table_ids_of(&task, migration).unwrap_or(task);
+    let task = with_reference_tables_of(&task, migration).unwrap_or(task);
     if task == stored { Ok(()) } else { update_task(globals, task).await }
 }
 

@@ -5,6 +5,7 @@ mod differences;
 mod mirror;
 mod pipeline;
 mod proxy;
+mod references;
 mod shards;
 mod stages;
 mod statements;
@@ -41,6 +42,8 @@ pub struct Setup {
     pub dumps: bool,
     pub replicates: bool,
     pub merges_shards: bool,
+    /// Each entry of `reference-tables`, with its origin.
+    pub reference_tables: Vec<String>,
     /// The task replicates from the target of a cutover to its former source.
     pub is_reverse: bool,
     /// The number of attached dm-proxy processes.
@@ -140,7 +143,10 @@ pub fn render(
 
     let (current, content) = match tab {
         Tab::Summary(past) => ("", summary::render(frame, &task, setup, past)),
-        Tab::Tables(tables) => ("tables", tables::render(frame, &task, tables)),
+        Tab::Tables(tables) => {
+            let list = tables::render(frame, &task, tables);
+            ("tables", html! { (list) (references::render(setup)) })
+        }
         Tab::Differences(rows) => {
             ("differences", differences::render(frame, &task, setup, rows.as_ref()))
         }

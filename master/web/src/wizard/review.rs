@@ -36,6 +36,8 @@ pub struct Review {
     command: String,
     /// Each target table with its source tables.
     routes: Vec<(String, Vec<String>)>,
+    /// The target tables that are reference tables.
+    references: Vec<String>,
 }
 
 /// An error prevents the start, and a note needs no action before it. The worst sorts first.
@@ -113,21 +115,21 @@ impl Review {
     /// # Errors
     /// The merge rules do not fit the selected tables.
     pub fn new(draft: &Draft, migration: &Migration, master_addrs: &str) -> Result<Self, Report> {
-        let of_source = |idx: usize| {
-            draft.selected().filter(|it| it.1.sources.contains(&idx)).map(|it| it.0).collect()
-        };
-        let selected: Vec<Vec<TableName>> = (0..draft.sources.len()).map(of_source).collect();
+        let selected = draft.selected_by_source();
         migration.check_selection(&selected)?;
 
         let show = |name: &TableName| format::table(&name.to_string());
-        let routes = migration.by_target(&selected)?.into_iter();
+        let routes = migration.by_target(&selected)?;
+        let references = routes.keys().filter(|target| migration.is_reference(target));
 
         Ok(Self {
             findings: Vec::new(),
             name: migration.name.clone(),
             task_file: migration.files(Passwords::Omit).task,
             command: command(&draft.request(), master_addrs),
+            references: references.map(show).collect(),
             routes: routes
+                .into_iter()
                 .map(|(target, tables)| (show(&target), tables.into_iter().map(show).collect()))
                 .collect(),
         })
@@ -254,7 +256,9 @@ impl Review {
                         tr data-route=(target) {
                             th scope="row" {
                                 (target) " "
-                                @if tables.len() > 1 {
+                                @if self.references.contains(target) {
+                                    span.tag { "reference table, from one shard" }
+                                } @else if tables.len() > 1 {
                                     span.tag { (plural(tables.len(), "shard")) }
                                 }
                             }
@@ -299,6 +303,7 @@ fn command(request: &Request, master_addrs: &str) -> String {
         ("tables", request.tables.join(",")),
         ("exclude", request.exclude.join(",")),
         ("shard-column", request.shard_column.clone().unwrap_or_default()),
+        ("reference-tables", request.reference_tables.join(",")),
         ("name", request.name.clone().unwrap_or_default()),
     ];
     let options = lists.into_iter().chain(request.merge.iter().map(|rule| ("merge", rule.clone())));

@@ -45,6 +45,14 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
                     }
                 },
             ))
+            (field(
+                "Reference tables",
+                "Optional. Tables with the same rows on every shard. They are migrated from one.",
+                html! {
+                    input name="reference-tables" value=(draft.reference_tables)
+                        placeholder="countries, ref_*" spellcheck="false";
+                },
+            ))
             details open[!draft.rules.is_empty() || shard_column != SHARD_COLUMN] {
                 summary { "Your own rules" }
                 (field(
@@ -108,8 +116,8 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
 pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
     let draft = &mut wizard.draft;
     draft.accepted = form.iter().filter(|it| it.0 == "merge").map(|it| it.1.to_owned()).collect();
-    [draft.rules, draft.name, draft.target_database] =
-        ["rules", "task", "database"].map(|it| form.get(it).trim().to_owned());
+    [draft.rules, draft.name, draft.target_database, draft.reference_tables] =
+        ["rules", "task", "database", "reference-tables"].map(|it| form.get(it).trim().to_owned());
     draft.shard_column = form.has("shard-keys").then(|| form.get("shard-column").trim().to_owned());
     draft.copy_only = form.has("copy-only");
 
