@@ -151,6 +151,8 @@ pub enum Error {
     NoStatement { at: dm_model::BinlogPosition },
     #[error("table {table}: {why}")]
     Table { table: String, why: String },
+    #[error("reference table {entry}: {why}")]
+    ReferenceTable { entry: String, why: String },
     #[error("operation {op} is not one of {expected}")]
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
@@ -296,6 +298,12 @@ impl Coded for Error {
             Self::UnlockFlags { .. } => {
                 master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
             }
+            Self::ReferenceTable { .. } => master(
+                60633,
+                Level::Medium,
+                "Keep the entries of `reference-tables` with which the task has run. To change an \
+                 origin, name a shard that has the table, with `config task update`.",
+            ),
             Self::Table { .. } => master(
                 60624,
                 Level::Medium,

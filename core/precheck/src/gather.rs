@@ -68,6 +68,8 @@ pub struct GatheredSource {
     pub tables: Vec<SourceTable>,
     /// The ghost tables of online schema changes of those tables. The task need not include them.
     pub ghosts: Vec<TableName>,
+    /// The copies of reference tables that are not migrated, each with its target.
+    pub reference_copies: Vec<(TableName, TableName)>,
     /// False if `tables` come from a dump that was not read completely.
     pub has_all_tables: bool,
     /// The binlog files, oldest first. They are read only when the task starts at a certain one.
@@ -130,6 +132,7 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
         grants,
         tables,
         ghosts,
+        reference_copies: Vec::new(),
         has_all_tables: false,
         binlogs,
         schemas,
@@ -196,6 +199,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
     let mut tables = Vec::new();
     let mut ghosts = Vec::new();
+    let mut reference_copies = Vec::new();
     let mut schemas = Vec::new();
 
     // these were compiled before, when the subtask was resolved
@@ -209,10 +213,16 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
             entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
         ghosts = ghost_tables(subtask, &names, |name| rules.block_allow.allows_table(name));
 
+        for name in names.into_iter().filter(|name| rules.block_allow.is_reference_copy(name)) {
+            let routed = rules.router.route_table(name, subtask.id.source.as_str());
+            reference_copies.extend(routed.ok().map(|routed| (name.clone(), routed.table)));
+        }
+
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {
             name.schema != DEFAULT_META_SCHEMA
                 && !rules.block_allow.allows_table(name)
+                && !rules.block_allow.is_reference_copy(name)
                 && rules.block_allow.selects_table(name)
         };
 
@@ -290,6 +300,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
         grants,
         tables,
         ghosts,
+        reference_copies,
         has_all_tables: true,
         binlogs,
         schemas,

@@ -454,6 +454,7 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
         }
     }
 
+    findings.extend(without_one_origin(subtasks, seen, &places));
     findings.extend(clashes(task.shard_mode.is_some(), task.case_sensitive, &places));
     Check::new(
         "table route check",
@@ -462,6 +463,35 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
         "Please check `routes`.",
         String::new(),
     )
+}
+
+/// The reference tables that would get no rows, or those of several tables. `places` has the source
+/// tables of each target.
+fn without_one_origin(
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    places: &BTreeMap<TableName, Vec<String>>,
+) -> Vec<Finding> {
+    let is_complete = |both: &Both| both.source.as_ref().is_ok_and(|source| source.has_all_tables);
+    let rules = subtasks.first().and_then(|subtask| subtask.rules().ok());
+    let Some(rules) = rules.filter(|_| seen.iter().all(is_complete)) else { return Vec::new() };
+
+    let mut n_origins: BTreeMap<&TableName, usize> =
+        places.iter().map(|(target, tables)| (target, tables.len())).collect();
+    for source in seen.iter().flat_map(|both| &both.source) {
+        for (_, target) in &source.reference_copies {
+            n_origins.entry(target).or_default();
+        }
+    }
+
+    let finding = |(target, n_tables): (&TableName, usize)| {
+        let rule = rules.router.reference_rule(target).filter(|_| n_tables != 1)?;
+        Some(Finding::fail(format!(
+            "[code=60633] reference table {rule}: that shard has {n_tables} tables for {target}, \
+             and needs one"
+        )))
+    };
+    n_origins.into_iter().filter_map(finding).collect()
 }
 
 /// Several tables go to one table without a shard mode, or names differ only in upper and lower

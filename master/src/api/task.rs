@@ -8,6 +8,7 @@
 mod direction;
 mod from_dm;
 pub(crate) mod lifecycle;
+mod references;
 pub(super) mod shared_tables;
 mod start_position;
 pub(crate) mod start_task;
@@ -78,6 +79,7 @@ pub(crate) async fn operate(
             Ok(PerSource::new(elements))
         }
         DesiredStage::Stopped => {
+            references::check_leaving(context, &state, &ids)?;
             Ok(PerSource::new(stop(context, leading, &ids, Unfenced::of(&request), client).await?))
         }
     }

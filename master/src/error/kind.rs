@@ -52,6 +52,7 @@ impl Error {
             | Self::TableDef { .. }
             | Self::UnlockFlags { .. }
             | Self::Table { .. }
+            | Self::ReferenceTable { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::DataLossNotAccepted => ErrorKind::InvalidArgument,

@@ -62,12 +62,15 @@ pub(crate) async fn conditions(
             not_started.push((router, allowed));
         }
         for table in stored_of(source).iter().chain(unseen.get(source).into_iter().flatten()) {
-            elsewhere.extend(router.route_table(table, source).ok().map(|it| fold(&it.table)));
+            if !allowed.is_reference_copy(table) {
+                elsewhere.extend(router.route_table(table, source).ok().map(|it| fold(&it.table)));
+            }
         }
     }
 
     if shards == Shards::Any {
         tables.extend(stored_of(config.id.source.as_str()));
+        tables.retain(|table| !rules.block_allow.is_reference_copy(table));
     }
 
     let mut marks = ShardMarks::default();

@@ -369,15 +369,13 @@ pub(super) async fn has_more_than(
 }
 
 /// Where a table that another one refers to is in the target. One that is not replicated keeps its
-/// name.
+/// name, unless it is a copy of a reference table.
 fn target_of(ownership: &Ownership, table: &TableName) -> TableName {
     let rules = &ownership.rules;
     let source = ownership.context.id.source.as_str();
-    let routed = rules
-        .block_allow
-        .allows_table(table)
-        .then(|| rules.router.route_table(table, source).ok())
-        .flatten();
+    let is_routed =
+        rules.block_allow.allows_table(table) || rules.block_allow.is_reference_copy(table);
+    let routed = is_routed.then(|| rules.router.route_table(table, source).ok()).flatten();
 
     routed.map_or_else(|| table.clone(), |target| target.table)
 }

@@ -87,7 +87,10 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(config: Arc<Config>, stored: Metadata, merged: Vec<MergedTable>) -> Self {
+    pub fn new(config: Arc<Config>, stored: Metadata, mut merged: Vec<MergedTable>) -> Self {
+        // A table may have been merged before it was declared a reference table.
+        merged.retain(|table| config.router.reference_rule(&table.target).is_none());
+
         let mut coordinator = Self {
             config,
             rows: BTreeMap::new(),

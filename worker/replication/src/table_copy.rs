@@ -155,7 +155,9 @@ impl DueTable {
         let mut marks = ShardMarks::default();
         let mut in_this_source = self.is_merged;
 
-        for shard in known.iter().chain([table]) {
+        // The origin replaces whatever the copies of a reference table have written earlier.
+        let shards = known.iter().filter(|shard| !config.block_allow.is_reference_copy(shard));
+        for shard in shards.chain([table]) {
             let routed = config.router.route_table(shard, config.source.as_str());
             let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else {
                 continue;

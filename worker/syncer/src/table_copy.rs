@@ -7,6 +7,7 @@
 
 mod planning;
 mod recreate;
+mod reference;
 mod replay;
 mod target;
 
@@ -82,6 +83,8 @@ struct TableCopyPlan {
     method: Method,
     /// The tables whose foreign keys would not fit this one after an automatic copy.
     stale_children: Vec<TableName>,
+    /// The table is the new origin of a reference table, whose target it replaces.
+    takes_over: bool,
 }
 
 impl TableCopyPlan {
@@ -179,6 +182,7 @@ impl CopyJob {
         }
 
         let point = Box::pin(self.read_to_snapshot(plans, main, view.position.clone())).await?;
+        Box::pin(self.replace_references(plans, &view)).await?;
         Box::pin(self.recreate_targets(plans, &view, &point)).await?;
         for plan in plans {
             Box::pin(self.prepare_target(plan, &view, &point)).await?;

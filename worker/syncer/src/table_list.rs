@@ -30,7 +30,8 @@ pub(super) async fn complete(
     begin: &mut EngineStart,
     config: &mut Config,
 ) -> Result<(), EarlyEnd> {
-    let is_needed = !ownership.config.routes.is_empty();
+    let is_needed =
+        !ownership.config.routes.is_empty() || !ownership.config.reference_tables.is_empty();
     config.merges.is_listed = is_needed && store(ownership, begin, config).await?;
 
     if config.merges.is_listed {

@@ -52,6 +52,11 @@ impl CopyRules {
         }
     }
 
+    /// The task's `reference-tables`.
+    pub fn reference_tables(&self) -> &[reference::Rule] {
+        &self.reference_tables
+    }
+
     /// Why a copy that was planned with these rules cannot continue as `new` says. Tables may leave
     /// it. `tables`: those of the source and those of the plan.
     pub fn conflict(

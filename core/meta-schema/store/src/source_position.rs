@@ -59,6 +59,18 @@ pub async fn has_run(target: &FenceTarget) -> Result<bool> {
     Ok(has_run)
 }
 
+/// The rules with which the subtask has last run, if it has stored any.
+pub async fn last_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+    if !has_facts(conn, target).await? {
+        return Ok(None);
+    }
+
+    match task_fact::listed_rules(conn, target).await? {
+        Some(rules) => Ok(Some(rules)),
+        None => task_fact::copy_rules(conn, target).await,
+    }
+}
+
 /// What restricts a change of the task's rules during its full copy.
 #[derive(Debug)]
 pub struct CopyPlan {

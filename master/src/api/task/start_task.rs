@@ -29,7 +29,7 @@ use tracing::info;
 use super::{
     client_seq, direction,
     from_dm::{self, StartFlags},
-    shared_tables, start_position, unfinished_copy,
+    references, shared_tables, start_position, unfinished_copy,
 };
 use crate::{
     api::{ApiError, PerSource, SourceOutcome, StateView, password, wait, wait::Goal},
@@ -179,6 +179,7 @@ pub(super) async fn start_latched(
     };
 
     if !request.remove_meta {
+        references::check_start(context, &state, &parsed.subtasks, &going_on(&new, &plans)).await?;
         unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
     }
 

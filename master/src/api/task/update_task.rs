@@ -20,6 +20,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
+    references,
     shared_tables::{SharedTables, target_of},
     start_task::{self, CheckedTask},
     table_commands, throttle,
@@ -84,6 +85,7 @@ pub(crate) async fn update(
 
     let with_verdict = |msg: &str| format!("{msg} {}", verdict.text()).trim().to_owned();
     check_routes(&pairs).await?;
+    let replaced = Box::pin(references::check_update(&pairs)).await?;
     let added = added_tables(&pairs).await?;
 
     // After `start-task -s` the subtasks have different texts.
@@ -100,6 +102,10 @@ pub(crate) async fn update(
             tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")),
         );
     }
+
+    changes.extend(replaced.iter().map(|table| {
+        format!("{table} is dropped in the target, and gets the rows of its new origin only")
+    }));
 
     let copies = Box::pin(copies_for_binary_columns(context, leading, &state, &pairs)).await?;
     changes.extend(copies.iter().map(|(id, copy)| {
@@ -123,16 +129,25 @@ pub(crate) async fn update(
         added: added.clone(),
     };
 
+    let keeps_origins = pairs.iter().all(|(old, new)| old.reference_tables == new.reference_tables);
     let keeps_tables = copies.is_empty()
+        && keeps_origins
         && pairs.iter().all(|(old, new)| old.block_allow_list == new.block_allow_list);
     let client = if keeps_tables { plain } else { with_tables };
-    let done =
-        leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command)).await?;
+    let proposal =
+        leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command));
+    let done = if keeps_origins {
+        proposal.await?
+    } else {
+        Box::pin(references::while_paused(context, leading, &ids, proposal)).await?
+    };
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
 
     let mut msg = not_running(leading, &ids, done.revision).await;
-    if let Err(error) = add_late_tables(leading, &pairs, &added).await {
+    if !(new.task.mode.has_load() && keeps_origins)
+        && let Err(error) = add_late_tables(leading, &pairs, &added).await
+    {
         msg = format!(
             "use `table copy` for tables that were created during the update ({}). {msg}",
             error.text()
@@ -146,7 +161,8 @@ pub(crate) async fn update(
 type Pair = (SubtaskConfig, SubtaskConfig);
 type Added = BTreeMap<SourceId, BTreeSet<TableName>>;
 
-/// The existing tables that only the new allow list takes in.
+/// The existing tables that only the new allow list takes in, and the new origins of reference
+/// tables.
 async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
     let mut added = Added::new();
     for (old, new) in pairs {
@@ -155,6 +171,10 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
             let before = old.rules()?.block_allow;
             tables.retain(|table| !before.allows_table(table));
             added.extend((!tables.is_empty()).then(|| (new.id.source.clone(), tables)));
+        }
+
+        for table in references::adopted(old, new).await? {
+            added.entry(new.id.source.clone()).or_default().insert(table);
         }
     }
 
@@ -393,6 +413,7 @@ fn refusal(
     let tables = [
         ("routes", old.routes != new.routes),
         ("block-allow-list", old.block_allow_list != new.block_allow_list),
+        ("reference-tables", old.reference_tables != new.reference_tables),
         ("filters", old.filters != new.filters),
         ("online-ddl and its table rules", old.online_ddl != new.online_ddl),
     ];
@@ -400,7 +421,9 @@ fn refusal(
 
     match phase {
         SubtaskPhase::Copying | SubtaskPhase::LaterRounds => changed.find_map(|key| {
-            if old.mode == TaskMode::All && matches!(key, "block-allow-list" | "filters") {
+            if old.mode == TaskMode::All
+                && matches!(key, "block-allow-list" | "reference-tables" | "filters")
+            {
                 (phase == SubtaskPhase::Copying)
                     .then_some((key, "wait until the first round of the copy has ended"))
             } else {

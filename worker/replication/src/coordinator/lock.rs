@@ -58,6 +58,10 @@ impl Coordinator {
         let mut recent: Vec<(&Table, Projection, TableDefId)> = Vec::new();
         for (table, stored) in self.table_defs.iter().filter(|(_, it)| !it.existence.is_over()) {
             let Some(target) = self.target_of(table) else { continue };
+            if self.config.router.reference_rule(&target).is_some() {
+                continue;
+            }
+
             let table_def = stored.table_def.as_deref();
             let projection = self.config.ignored_columns.of(table);
             let mut id =
@@ -123,7 +127,9 @@ impl Coordinator {
     pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {
-            if self.versions.insert(target.clone(), version) != Some(version) {
+            if self.config.router.reference_rule(&target).is_none()
+                && self.versions.insert(target.clone(), version) != Some(version)
+            {
                 // The merged table has changed, so rows that it rejected may fit now.
                 self.retries.clear();
                 changes.changed.push(target);

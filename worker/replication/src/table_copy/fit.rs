@@ -8,11 +8,10 @@
 //! `(a, c)` and the target has `(a, b, note)`, then `b` is dropped, `c` is added and `note` stays.
 
 use dm_ddl::table::{Column, ForeignKey, Index, Table};
-use dm_model::TableName;
 use dm_translate::shard_column::ShardKeys;
 
 use super::DueTable;
-use crate::{config::Config, tables::catalog::is_replicated};
+use crate::{config::Config, tables::catalog::name_in_target};
 
 /// The stored and the current definition of a source table, both translated for the target.
 #[derive(Debug)]
@@ -26,12 +25,6 @@ pub struct Fit {
 
 impl Fit {
     pub fn new(config: &Config, due: &DueTable, now: &Table) -> Self {
-        let route =
-            |table: TableName| match config.router.route_table(&table, config.source.as_str()) {
-                Ok(routed) if is_replicated(config, &table) => routed.table,
-                Ok(_) | Err(_) => table,
-            };
-
         let translate = |source: &Table| {
             let source = &*config.ignored_columns.of(&due.row.table).table(source);
             let source = &*ShardKeys::of_source(&config.router, &due.row.table).table(source);
@@ -47,7 +40,8 @@ impl Fit {
                 .retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
 
             for key in &mut table.foreign_keys {
-                key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
+                let parent = name_in_target(config, &key.parent(&due.row.table));
+                key.set_parent(&due.target.table, &parent);
             }
 
             table

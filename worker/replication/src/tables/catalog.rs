@@ -402,6 +402,16 @@ pub fn is_replicated(config: &Config, source: &TableName) -> bool {
             .is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }
 
+/// The name by which the target's foreign keys refer to a source table. One that is not replicated
+/// keeps its name, unless it is a copy of a reference table.
+pub(crate) fn name_in_target(config: &Config, source: &TableName) -> TableName {
+    let is_routed = is_replicated(config, source) || config.block_allow.is_reference_copy(source);
+    match config.router.route_table(source, config.source.as_str()) {
+        Ok(routed) if is_routed => routed.table,
+        Ok(_) | Err(_) => source.clone(),
+    }
+}
+
 /// `None` for a table that is not replicated, or has no route. That stops the run at its first
 /// change.
 pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName> {

@@ -75,6 +75,14 @@ impl CopyJob {
                     .await?;
             }
 
+            let takes_over = kind == TargetKind::Own
+                && source.is_some()
+                && self.takes_over(&mut conn, &due).await?;
+            if takes_over {
+                due.row.reason.rows = TargetRows::Partial;
+                due.stored = None;
+            }
+
             let found = CopyConditions {
                 kind,
                 source: source.as_ref(),
@@ -97,7 +105,7 @@ impl CopyJob {
                 due.stored = None;
             }
 
-            plans.push(TableCopyPlan { due, source, kind, method, stale_children });
+            plans.push(TableCopyPlan { due, source, kind, method, stale_children, takes_over });
         }
 
         let _closed = conn.disconnect().await;

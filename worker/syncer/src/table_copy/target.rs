@@ -212,7 +212,11 @@ impl CopyJob {
             .map_err(WriteRefusal::into_early_end)
     }
 
-    async fn ddl(&self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
+    pub(super) async fn ddl(
+        &self,
+        target: &TableName,
+        statement: String,
+    ) -> Result<(), WriteRefusal> {
         info!(%statement, "the target is changed for a table's copy");
         Box::pin(self.writer.lock().await.ddl(target, statement)).await
     }

@@ -29,6 +29,16 @@ impl DdlPlanner<'_> {
         // Prepare a DROP TABLE for each table, and determine whether one of them forces the target
         // database to stay.
         for (table, target) in self.existing.of_schema(schema) {
+            // The other shards still need the reference table. One of them can take it over.
+            if self.config.router.reference_rule(target).is_some() {
+                schema_stays |= target.schema == target_schema;
+                plan.warnings.push(format!(
+                    "{target} stays, but has lost its origin: name another shard in \
+                     `reference-tables`"
+                ));
+                continue;
+            }
+
             // A merged table stays, also if all its shards are in this schema.
             let is_shard = |(other, presence)| other != table && presence == Presence::Exists;
             schema_stays |=

@@ -222,6 +222,9 @@ impl DdlPlanner<'_> {
         if self.table_defs.is_followed() {
             return Ok(());
         }
+        if self.config.router.reference_role(&table).is_some() {
+            return Err(refusal("another table of its database has the same reference table"));
+        }
         if changed_tables(piece).len() > 1 {
             return Err(refusal("it moves rows or names between tables"));
         }

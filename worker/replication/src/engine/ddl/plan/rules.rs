@@ -16,7 +16,10 @@ use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 use dm_schema::changed_tables::changed_tables;
 
 use super::DdlPlanner;
-use crate::engine::{Error, read::Part};
+use crate::{
+    engine::{Error, read::Part},
+    tables::catalog::name_in_target,
+};
 
 impl DdlPlanner<'_> {
     /// The piece without the clauses that the task's filters remove; `None` if nothing is left to
@@ -170,8 +173,8 @@ impl DdlPlanner<'_> {
 
         let mut names = std::collections::BTreeMap::new();
         for table in piece.tables().map(|(_, table)| table).chain(piece.sequences()) {
-            // A table that is only referred to and not replicated keeps its name.
-            let target = self.target_of(&table)?.unwrap_or_else(|| table.clone());
+            let target =
+                self.target_of(&table)?.unwrap_or_else(|| name_in_target(self.config, &table));
             names.insert(table, target);
         }
 
