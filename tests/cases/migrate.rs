@@ -10,6 +10,7 @@ mod options;
 mod passwords;
 mod proxy;
 mod read_replica;
+mod reference_tables;
 mod refusals;
 mod shard_column;
 mod signals;
