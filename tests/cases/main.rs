@@ -41,6 +41,7 @@ mod relay;
 mod retention;
 mod rounds;
 mod servers;
+mod sharded_app;
 mod snapshot;
 mod statements;
 mod status;

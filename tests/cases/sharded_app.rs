@@ -1,0 +1,4 @@
+//! An application on several servers, with reference tables, cascades and tenants that move, which
+//! `dmctl migrate` merges.
+
+mod fixture;
