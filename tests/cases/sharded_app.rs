@@ -1,4 +1,5 @@
 //! An application on several servers, with reference tables, cascades and tenants that move, which
 //! `dmctl migrate` merges.
 
+mod cascades;
 mod fixture;

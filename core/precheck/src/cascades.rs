@@ -8,7 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
-use dm_ddl::table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad};
+use dm_ddl::{
+    copy_order::link::Link,
+    table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad},
+};
 use dm_model::TableName;
 use dm_rules::{
     OtherSources,
@@ -19,10 +22,16 @@ use dm_translate::Translator;
 
 use crate::gather::{Both, SourceTable};
 
-const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a merged table: the \
-                      source does not log them, and parent keys may repeat across shards. Identify \
-                      each shard's rows with `--shard-column shard` (task file: `shard-column` in \
-                      the route), or change the child rows in the application";
+const MERGED: &str = "a CASCADE or SET NULL foreign key of a merged table references a key that \
+                      is not unique across the shards in the target. DM does not replay these \
+                      cascades. It compares and repairs the table after each, and a cutover waits \
+                      for that. If they are frequent, use `--shard-column shard` (task file: \
+                      `shard-column` in the route)";
+
+const REFERENCE: &str = "a CASCADE or SET NULL foreign key of a merged table references a \
+                         reference table. Without a shard column, DM does not replay these \
+                         cascades. It compares and repairs the table after each, and a cutover \
+                         waits for that. If they are frequent, use `--shard-column shard`";
 
 const NO_PARENT: &str = "a CASCADE or \
                          SET NULL foreign key references a table that is not replicated, so its \
@@ -146,13 +155,19 @@ impl CascadeSource<'_> {
                 target,
                 OtherWriters { in_this_source: false, in_other_sources },
             ) {
-                problems.push((name.clone(), MERGED));
+                let links = Link::all(name, table_def);
+                let texts = links.iter().filter_map(|link| self.unproven(link, &replicated));
+                problems.extend(
+                    BTreeSet::from_iter(texts).into_iter().map(|text| (name.clone(), text)),
+                );
             }
 
             let parent = |key: &ForeignKey| {
                 replicated.get(&key.parent(name).to_string().to_lowercase()).copied()
             };
-            if keys().any(|key| parent(key).is_none()) {
+            let is_reference =
+                |key: &ForeignKey| self.router.reference_role(&key.parent(name)).is_some();
+            if keys().any(|key| parent(key).is_none() && !is_reference(key)) {
                 problems.push((name.clone(), NO_PARENT));
             }
 
@@ -199,6 +214,30 @@ impl CascadeSource<'_> {
         }
 
         problems
+    }
+
+    /// Why the parent row does not prove the shard of a merged child without a shard column.
+    fn unproven(
+        &self,
+        link: &Link,
+        replicated: &BTreeMap<String, &SourceTable>,
+    ) -> Option<&'static str> {
+        if self.router.reference_role(&link.parent).is_some() {
+            return Some(REFERENCE);
+        }
+
+        let parent = replicated.get(&link.parent.to_string().to_lowercase())?;
+        let target = parent.target.as_ref().ok()?;
+        let mut shards =
+            self.tables.iter().filter(|table| table.target.as_ref().ok() == Some(target));
+        let is_merged = self.targets_of_others.contains(target) || shards.nth(1).is_some();
+
+        let table_def = match self.existing.get(target) {
+            Some(existing) => existing.as_ref().ok(),
+            None => parent.table_def.as_ref().ok().filter(|_| parent.shard_column.is_none()),
+        };
+
+        (!is_merged || !table_def.is_some_and(|parent| link.is_unique_in(parent))).then_some(MERGED)
     }
 
     /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in

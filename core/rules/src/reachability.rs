@@ -72,7 +72,9 @@ impl Router {
     /// References to a table that the task does not replicate keep their name.
     pub fn parent_keeps_name(&self, parent: &TableName, allowed: &BlockAllowList) -> bool {
         match self.way_to(parent, allowed) {
-            Reachability::None => !allowed.allows_table(parent),
+            Reachability::None => {
+                !allowed.allows_table(parent) && !self.references.is_foreign(parent)
+            }
             Reachability::SameName => true,
             Reachability::Route => false,
         }

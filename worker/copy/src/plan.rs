@@ -216,15 +216,18 @@ impl Round<'_> {
             view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())),
         );
 
+        let mut unmarked = Vec::new();
         if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty())
         {
             let all = Vec::from_iter(view.tables.keys().cloned());
             let own = own_rows::conditions(self.ownership, all, Shards::Current, to).await?;
-            // No cascade is executed into an unmarked shard.
-            tables
-                .iter_mut()
-                .filter(|(name, _)| !own.contains_key(*name))
-                .for_each(|(_, it)| it.foreign_keys.clear());
+
+            // An unmarked shard cannot be emptied, so a cascade never restarts its copy.
+            for (name, table_def) in tables.iter_mut().filter(|(name, _)| !own.contains_key(*name))
+            {
+                unmarked.extend(dm_ddl::copy_order::link::Link::all(name, table_def));
+                table_def.foreign_keys.clear();
+            }
         }
 
         // A `table copy` is meant to bring the table to the source's current state, whatever the
@@ -236,7 +239,8 @@ impl Round<'_> {
             false => FilteredChanges::default(),
         };
 
-        Ok(CopyOrder::new(tables.iter().map(|(name, table_def)| (*name, table_def)), keys, filters))
+        let tables = tables.iter().map(|(name, table_def)| (*name, table_def));
+        Ok(CopyOrder::new(tables, keys, filters).with_parents_first(&unmarked))
     }
 
     /// Whether the table is read by one scan, at whose keys the copy cannot resume.

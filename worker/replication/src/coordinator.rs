@@ -44,7 +44,11 @@ use crate::{
     engine::{Config, Input, Reached, Status},
     name_case::Spelling,
     table_stream::{TableState, TableStream},
-    tables::{catalog::target_of, fk_group::FkGroups, table_list::History},
+    tables::{
+        catalog::target_of,
+        fk_group::{FkGroups, connects, is_unmarked},
+        table_list::History,
+    },
 };
 
 /// The committed assignment of tables to streams, and the in-memory state of their waits and
@@ -207,20 +211,23 @@ impl Coordinator {
         self.fk_groups().of(tables)
     }
 
+    /// Nothing cascades from a reference table into an unmarked shard.
     fn fk_groups(&self) -> FkGroups {
+        self.fk_groups_with(|parent| self.config.router.reference_role(parent).is_none())
+    }
+
+    /// Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays
+    /// their cascades. `ties_unmarked`: whether this parent's cascades into unmarked shards count.
+    fn fk_groups_with(&self, ties_unmarked: impl Fn(&TableName) -> bool) -> FkGroups {
         let config = &self.config;
         let merged = self.merged_targets();
 
-        // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays
-        // their cascades. In a merged table DM does so only if columns filled by the route
-        // (`extracted`) identify the shard's rows.
-        let is_connected = |(table, _): &(&TableName, &Table)| {
-            let routed = config.router.route_table(table, config.source.as_str());
-            config.parent_keys
-                || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
-        };
-
-        FkGroups::by_foreign_keys(config, self.existing().filter(is_connected))
+        FkGroups::by_keys(config, self.existing(), |child, key| {
+            connects(config, key)
+                && (config.parent_keys
+                    || !is_unmarked(config, child, &merged)
+                    || ties_unmarked(&key.parent(child)))
+        })
     }
 
     /// The rows that suspend these tables and their foreign-key groups in the state `Ready`. Tables

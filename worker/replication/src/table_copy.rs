@@ -365,7 +365,7 @@ pub fn parents(
     table_def: &Table,
     kind: TargetKind,
 ) -> Vec<TableName> {
-    // Cascades are only applied to shards whose rows have extracted columns.
+    // An unmarked shard is copied alone, and then compared with its source.
     let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
     let keys = table_def.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
     keys.map(|key| Spelling::new(config).of_table(&key.parent(child)))

@@ -71,6 +71,7 @@ impl Transaction {
     pub(crate) fn keys(&self) -> Vec<u64> {
         let mut keys = Vec::with_capacity(self.changes.len());
         self.changes.iter().for_each(|change| keys.extend_from_slice(change.keys()));
+        keys.extend(self.changes.iter().filter_map(RowChange::kinship).flat_map(|kin| &kin.keys));
         keys.extend(self.xa.as_ref().map(|stored| stored.xid().key()));
         keys.sort_unstable();
         keys.dedup();

@@ -33,6 +33,7 @@ use dm_replication::{
     coordinator::RefusalKind,
     engine::DdlOutcome,
     source::xa::StoredEvents,
+    table_check::TablesToCheck,
 };
 use dm_row::sqlgen::{Affected, Dml, spare_children};
 use dm_schema::{ObsoleteVersions, StoredTableDef};
@@ -99,6 +100,8 @@ pub(super) struct Spent {
     pub(super) parts: Vec<(TimedPart, Duration)>,
     /// Target rows that did not match what the row events expected.
     pub(super) diverged: Option<Diverged>,
+    /// The tables into which a cascade was skipped.
+    pub(super) doubts: TablesToCheck,
 }
 
 /// `is_name_in_use`: the target's error suggests that another table already has the name of a new
@@ -343,10 +346,12 @@ impl ApplierTask {
             None => written,
         };
         let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
-        statements.extend(written.into_iter().map(cascade::statement));
+        let cascades = cascade::BatchCascades::new(target, batch);
+        statements.extend(written.into_iter().map(|dml| cascades.statement(dml)));
 
         let affected =
             self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
+        self.spent.doubts = cascades.doubts();
 
         let found = affected.get(n_before..).unwrap_or_default();
         let n_rows = divergence::n_rows(&expected, found);

@@ -349,6 +349,11 @@ impl Driver {
                 .update(|view| view.counts.n_rows_diverged += diverged.n_rows);
         }
 
+        // This precedes the acknowledgement, so that no cutover sees the progress without it.
+        if !from.spent.doubts.is_empty() {
+            self.notify(StreamEvent::Doubts(from.spent.doubts));
+        }
+
         match from.answer {
             ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
             ApplierAnswer::Committed(batch) => {

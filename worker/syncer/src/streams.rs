@@ -501,6 +501,10 @@ impl Streams {
                     self.send_checks();
                 }
             }
+            StreamEvent::Doubts(tables) => {
+                self.core.add_doubts(tables);
+                self.send_checks();
+            }
             StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
             StreamEvent::Reached(reached) => self.rounds.note_pause(stream, *reached),
             StreamEvent::Ended(end) => self.running.record_end(stream, *end),

@@ -12,7 +12,11 @@ mod batch;
 pub(crate) mod blocker;
 pub(crate) mod reconcile;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_model::error::Chain;
 use dm_store::{
@@ -46,6 +50,9 @@ const ITERATION_PAUSE: Duration = Duration::from_secs(1);
 const WRITTEN: &str = " (row written)";
 /// The note of a difference whose row replication has deleted.
 const UNBLOCKED: &str = "by an operator (the row blocked replication)";
+/// The note of a repair that replication has requested for a child table. No operator has consented
+/// to it, so it deletes only rows whose parent is gone. It is a stored format.
+pub const AFTER_CASCADE: &str = "after a cascade";
 pub(crate) const REQUESTED: &[DifferenceState] = &[DifferenceState::RepairRequested];
 
 /// The result of one attempt at a difference, with a note or a reason.
@@ -167,10 +174,22 @@ impl Repairer {
         let mut current = self.store.differences(requested(ids), ids.len()).await?;
         current.sort_by_key(rank);
 
+        let needs_orphan = |stored: &StoredDifference| {
+            stored.note == AFTER_CASCADE && stored.difference.kind == DifferenceKind::Extra
+        };
+        let mut kept = BTreeSet::new();
+        if current.iter().any(needs_orphan) {
+            kept = batch.keys_with_parents(&mut checkout, subtask, &keys).await?;
+        }
+
         let mut outcomes = Vec::new();
         let mut tried = Vec::new();
         for stored in &current {
             match key_of(stored) {
+                Some(key) if needs_orphan(stored) && kept.contains(&key) => {
+                    let why = "its parent row exists, so no cascade explains it";
+                    outcomes.push((stored.id, Outcome::Refused(why.to_owned())));
+                }
                 Some(key) if keys.contains(&key) => tried.push((
                     stored.id,
                     write(&self.job, &batch, &hold, stored, &key).await,

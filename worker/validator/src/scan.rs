@@ -32,18 +32,29 @@ pub(crate) const CHUNK_ROWS: u64 = 20_000;
 const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are
-/// gone.
+/// gone. If replication has asked for the scan of a child table (`is_requested`), any shard also
+/// looks for extra rows, which a skipped cascade leaves.
 pub(crate) async fn run(
     job: Job,
     entry: Arc<Entry>,
     cursor: Option<(usize, Option<RowKey>)>,
     open: Vec<StoredDifference>,
+    is_requested: bool,
 ) -> Result<()> {
     let table = entry.shard.name.clone();
-    let mut comparisons = Vec::new();
+    let mut comparisons: Vec<Arc<Comparison>> = Vec::new();
     for scope in
-        [entry.own_scope()].into_iter().chain(entry.leads_group().then_some(Scope::AllShards))
+        [entry.own_scope()].into_iter().chain(entry.is_merged().then_some(Scope::AllShards))
     {
+        let is_doubted = is_requested
+            && comparisons
+                .iter()
+                .flat_map(|own| &own.plan.sources)
+                .any(|reader| reader.side.table_def.has_cascades());
+        if scope == Scope::AllShards && !entry.leads_group() && !is_doubted {
+            break;
+        }
+
         match settled_plan(&job, &entry, scope).await? {
             Ok(comparison) => comparisons.push(comparison),
             Err(state) => {

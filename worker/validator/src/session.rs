@@ -373,9 +373,9 @@ impl<'a> Session<'a> {
         (self.status.waiting, self.status.error) = (self.obstacle(), None);
 
         self.status.replicated = self.follows().then(|| {
-            let Applied { location, detached, prepared } =
+            let Applied { location, detached, n_unchecked, prepared } =
                 self.inbox.progress.borrow().applied.clone();
-            Replicated { location, n_detached: detached.len(), prepared }
+            Replicated { location, n_detached: detached.len() + n_unchecked, prepared }
         });
 
         // This counter alone is not worth a write.

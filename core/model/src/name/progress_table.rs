@@ -8,7 +8,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 18] = [
+const OURS: [&str; 19] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -21,6 +21,7 @@ const OURS: [&str; 18] = [
     "dm_table_check",
     "dm_copy_incident",
     "dm_kept_rows",
+    "dm_row_owner",
     "dm_deferred_index",
     "dm_prepared_transaction",
     "dm_synced_object",

@@ -148,6 +148,30 @@ impl CopyOrder {
         order
     }
 
+    /// Makes each link's parent a prerequisite of its child, if both are copied. A child without a
+    /// shard column needs this, because only the parent row proves its shard (ADR 139).
+    pub fn with_parents_first(mut self, links: &[Link]) -> Self {
+        let mut parents = self.ancestors.clone();
+        for link in links.iter().filter(|link| self.ancestors.contains_key(&link.parent)) {
+            parents.entry(link.child.clone()).or_default().insert(link.parent.clone());
+        }
+
+        for (name, ancestors) in &mut self.ancestors {
+            ancestors.clear();
+            let mut next = vec![name];
+            while let Some(child) = next.pop() {
+                let above = parents.get(child).into_iter().flatten();
+                next.extend(above.filter(|parent| ancestors.insert((*parent).clone())));
+            }
+
+            if self.filtered.contains_key(name) {
+                self.first_view.extend(ancestors.iter().cloned());
+            }
+        }
+
+        self
+    }
+
     /// `None` if a round may end inside the table.
     pub fn one_view(&self, table: &TableName) -> Option<OneView> {
         self.one_view.get(table).copied()

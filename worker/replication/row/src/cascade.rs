@@ -9,6 +9,7 @@
 //!
 //! An *action* is the DELETE or UPDATE that a cascade passes down.
 
+mod replay;
 mod sql;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,13 @@ use std::{
     sync::Arc,
 };
 
-pub use dm_ddl::copy_order::link::{CascadeAction, Link, Literal};
+pub use dm_ddl::copy_order::link::{CascadeAction, ChildRows, Link, Literal};
 use dm_model::TableName;
 
-pub use self::walk::{CascadeStep, Walk};
+pub use self::{
+    replay::{CascadeReplay, CascadeRequest},
+    walk::{CascadeStep, Walk, WalkPurpose},
+};
 
 /// The foreign keys of the source that change rows, by parent table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -98,6 +102,41 @@ impl Cascades {
         action: &'a CascadeAction,
     ) -> impl Iterator<Item = (&'a Arc<Link>, CascadeAction)> + use<'a> {
         self.links(parent).iter().filter_map(move |link| Some((link, link.action(action)?)))
+    }
+
+    /// The foreign keys that `action` on rows of `parent` triggers, directly or through others.
+    pub fn reached(&self, parent: &TableName, action: &CascadeAction) -> Vec<&Arc<Link>> {
+        let mut reached = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut next = vec![(parent.clone(), action.clone())];
+
+        while let Some((parent, action)) = next.pop() {
+            for link in self.links(&parent) {
+                let Some(action) = link.action(&action) else { continue };
+                reached.push(link);
+                if seen.insert((&link.child, action.clone())) {
+                    next.push((link.child.clone(), action));
+                }
+            }
+        }
+
+        reached
+    }
+
+    /// The foreign keys that reference `parent` or one of its descendants.
+    pub fn below(&self, parent: &TableName) -> Vec<&Arc<Link>> {
+        let mut below = Vec::new();
+        let mut seen = BTreeSet::from([parent]);
+        let mut next = Vec::from_iter(self.links(parent));
+
+        while let Some(link) = next.pop() {
+            below.push(link);
+            if seen.insert(&link.child) {
+                next.extend(self.links(&link.child));
+            }
+        }
+
+        below
     }
 
     /// Which tables change when this happens to a row of `parent`.

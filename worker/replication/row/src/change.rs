@@ -3,6 +3,7 @@
 //!
 //! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
+pub mod kinship;
 pub mod undecided;
 
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use dm_binlog::Value;
 use dm_model::TableName;
 use smallvec::SmallVec;
 
-use self::undecided::Undecided;
+use self::{kinship::Kinship, undecided::Undecided};
 pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
 use crate::{
     cascade::Walk,
@@ -33,6 +34,7 @@ pub struct RowChange {
     pub(crate) keys: SmallVec<[u64; 2]>,
     pub(crate) children: Option<Box<Children>>,
     pub(crate) undecided: Option<Box<Undecided>>,
+    kinship: Option<Box<Kinship>>,
 }
 
 /// The foreign key cascade that a parent row's change triggers.
@@ -59,6 +61,7 @@ impl Mapping {
             keys: SmallVec::from_slice(&keys),
             children: None,
             undecided: None,
+            kinship: None,
         })
     }
 }
@@ -72,6 +75,15 @@ impl RowChange {
     /// Attaches the conditions under which its images are applied.
     pub fn with_conditions(self, undecided: Option<Box<Undecided>>) -> Self {
         Self { undecided, ..self }
+    }
+
+    /// Attaches what cascades into unmarked shards demand of this change.
+    pub fn with_kinship(self, kinship: Option<Box<Kinship>>) -> Self {
+        Self { kinship, ..self }
+    }
+
+    pub fn kinship(&self) -> Option<&Kinship> {
+        self.kinship.as_deref()
     }
 
     pub fn children(&self) -> Option<&Children> {
@@ -120,6 +132,8 @@ impl RowChange {
         let children = self.children().map_or(0, |children| children.walk.n_bytes());
         let conditions: usize =
             self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();
-        size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions
+        let kinship = self.kinship().map_or(0, Kinship::n_bytes);
+
+        size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions + kinship
     }
 }

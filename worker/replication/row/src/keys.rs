@@ -15,8 +15,13 @@ pub mod collation;
 mod hash;
 mod map;
 
+use std::sync::Arc;
+
 use dm_binlog::Value;
-use dm_ddl::table::{Column, DataType};
+use dm_ddl::{
+    copy_order::link::Link,
+    table::{Column, DataType},
+};
 use dm_model::TableName;
 
 pub use self::map::KeyMap;
@@ -100,6 +105,23 @@ impl RowKeys {
         }
 
         Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: spec.parent_keys }
+    }
+
+    /// Keys whose hash is the same for a parent row and for its children.
+    pub(crate) fn of_links(spec: &Spec<'_>, links: &[Arc<Link>]) -> Self {
+        let mut keys = Vec::new();
+        for link in links {
+            let of_child = Vec::from_iter(link.key.columns.iter().map(String::as_str));
+            let of_parent = Vec::from_iter(link.key.parent_columns.iter().map(String::as_str));
+
+            for (table, own) in [(&link.child, &of_child), (&link.parent, &of_parent)] {
+                if table == spec.source {
+                    keys.push(key(spec, &link.parent, own, &of_parent, std::iter::repeat(None)));
+                }
+            }
+        }
+
+        Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: true }
     }
 
     pub(crate) fn scope(&self) -> Option<u64> {

@@ -9,7 +9,7 @@ use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
-    change::RowChange,
+    change::{RowChange, kinship::owner_walks},
     sqlgen::{self, Dml, WriteMode},
     undecided,
 };
@@ -78,13 +78,24 @@ impl Run {
 
         for changes in self.changes.chunk_by(stand_together) {
             let children = changes.first().and_then(RowChange::children);
+            let [before, after] = owner_walks(changes);
+            statements.extend(before.iter().flat_map(sqlgen::of_walk));
+
             // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is
             // written.
             if !children.is_some_and(|children| children.only) {
                 statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
             }
-            statements
-                .extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
+
+            if let Some(children) = children {
+                let mut cascade = sqlgen::of_walk(&children.walk);
+                for walk in cascade.iter_mut().flat_map(|dml| &mut dml.walk) {
+                    walk.follows_parent = !children.only && !mode.safe;
+                }
+                statements.extend(cascade);
+            }
+
+            statements.extend(after.iter().flat_map(sqlgen::of_walk));
         }
 
         statements

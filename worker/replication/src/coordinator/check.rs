@@ -5,21 +5,26 @@
 //! differently in the target. A table that differs is repaired by a new copy, or suspended for an
 //! operator. Only the need for a check is persisted, so a new owner of the subtask compares again.
 //!
+//! A merged child table is also compared if a cascade into it was skipped (ADR 139).
+//!
 //! A table is compared only while the main stream applies it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{
     Location, Pauses, TableName, UnixMillis,
     error::{Report, Retry},
 };
+use dm_rules::reachability::Reachability;
 
 use super::Coordinator;
 use crate::{
+    name_case::Spelling,
     table_check::TablesToCheck,
     table_copy::{Error, unrepaired},
     table_stream::TableState,
+    tables::fk_group::is_unmarked,
 };
 
 const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -39,6 +44,8 @@ pub struct Comparison {
     pub table: TableName,
     /// Whether it is a shard, which is repaired row by row instead of from a snapshot.
     pub is_merged: bool,
+    /// Whether cascades reach it, so that it may also have missing or extra rows.
+    pub is_child: bool,
     version: Version,
 }
 
@@ -114,6 +121,45 @@ impl Coordinator {
                 self.checks.insert(table, Check::new(ddl));
             }
         }
+    }
+
+    /// Registers the rows of `dm_table_check` that skipped cascades have written. They make earlier
+    /// results void, but do not delay the next comparison, which frequent ones would do for ever.
+    pub fn add_doubts(&mut self, tables: TablesToCheck) {
+        for (table, transaction) in tables {
+            self.checks.entry(table).or_insert_with(|| Check::new(transaction)).ddl = transaction;
+        }
+    }
+
+    /// The unmarked children that may miss cascades because `copied` are copied without the rest of
+    /// their foreign-key group.
+    pub fn doubts_after_copy(&self, copied: &[TableName]) -> TablesToCheck {
+        let merged = self.merged_targets();
+        let doubtful = self.existing().filter(|(table, _)| {
+            let ancestors = self.ancestors(table);
+            !ancestors.is_empty()
+                && copied.iter().any(|copied| copied == *table || ancestors.contains(copied))
+                && is_unmarked(&self.config, table, &merged)
+        });
+
+        doubtful.map(|(table, _)| (table.clone(), SequenceNumber(0))).collect()
+    }
+
+    /// The tables from which replayed cascades reach this one.
+    pub fn ancestors(&self, table: &TableName) -> BTreeSet<TableName> {
+        let mut ancestors = BTreeSet::new();
+        let mut next = Vec::from_iter(self.config.cascades.then(|| table.clone()));
+
+        while let Some(child) = next.pop() {
+            let table_def = self.table_defs.get(&child).and_then(|row| row.table_def.as_deref());
+            let keys = table_def.into_iter().flat_map(|table_def| &table_def.foreign_keys);
+            for key in keys.filter(|key| key.changes_rows()) {
+                let parent = Spelling::new(&self.config).of_table(&key.parent(&child));
+                next.extend(ancestors.insert(parent.clone()).then_some(parent));
+            }
+        }
+
+        ancestors
     }
 
     pub fn tables_to_check(&self) -> TablesToCheck {
@@ -212,8 +258,25 @@ impl Coordinator {
                     return Some(CheckStep::Suspend(table, state));
                 }
                 _ if running.is_none() => {
-                    let is_merged = self.merged_targets().contains(&target);
-                    return Some(CheckStep::Compare(Comparison { table, is_merged, version }));
+                    // A repair deletes a child row only if its parent is gone from the target.
+                    let ancestors = self.ancestors(&table);
+                    if ancestors.iter().any(|ancestor| {
+                        self.checks.contains_key(ancestor)
+                            && !self.ancestors(ancestor).contains(&table)
+                    }) {
+                        continue;
+                    }
+
+                    let is_child = !ancestors.is_empty();
+                    let is_merged = self.merged_targets().contains(&target)
+                        || (is_child
+                            && self.config.merges.others.way_to(&target) != Reachability::None);
+                    return Some(CheckStep::Compare(Comparison {
+                        table,
+                        is_merged,
+                        is_child,
+                        version,
+                    }));
                 }
                 _ => {}
             }

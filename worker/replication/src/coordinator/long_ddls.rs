@@ -122,7 +122,7 @@ impl Coordinator {
     /// The tables and schemas to suspend together with `tables`. Every foreign key counts, because
     /// the target may reject a parent's DDL that overtakes a DDL of its child.
     fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
-        let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_| true).of(tables);
+        let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_, _| true).of(tables);
         let schemas = self.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
         tied.extend(
             schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned(),

@@ -449,7 +449,7 @@ pub fn build(
         .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
 }
 
-fn spec<'a>(
+pub(crate) fn spec<'a>(
     config: &'a Config,
     routed: &'a Routed,
     source: &'a Table,

@@ -30,17 +30,18 @@ impl FkGroups {
         config: &Config,
         tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
     ) -> Self {
-        Self::by_keys(config, tables, |key| connects(config, key))
+        Self::by_keys(config, tables, |_, key| connects(config, key))
     }
 
     /// Replicated tables that some of their foreign keys connect.
     pub(crate) fn by_keys<'a>(
         config: &Config,
         tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
-        counts: impl Fn(&ForeignKey) -> bool,
+        counts: impl Fn(&TableName, &ForeignKey) -> bool,
     ) -> Self {
+        let counts = &counts;
         let pairs = tables.flat_map(|(child, table_def)| {
-            let keys = table_def.foreign_keys.iter().filter(|key| counts(key));
+            let keys = table_def.foreign_keys.iter().filter(move |key| counts(child, key));
             keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))
         });
         Self::new(pairs.filter(|(child, parent)| {
@@ -77,4 +78,14 @@ impl FkGroups {
 /// Whether the target checks the key, or replication applies its cascades.
 pub(crate) fn connects(config: &Config, key: &ForeignKey) -> bool {
     config.parent_keys || (config.cascades && key.changes_rows())
+}
+
+/// Whether the table goes into one of the `merged` targets, and no column identifies its rows.
+pub(crate) fn is_unmarked(
+    config: &Config,
+    table: &TableName,
+    merged: &BTreeSet<TableName>,
+) -> bool {
+    let routed = config.router.route_table(table, config.source.as_str());
+    routed.is_ok_and(|to| to.extracted.is_empty() && merged.contains(&to.table))
 }

@@ -2,27 +2,34 @@
 //! events for the child rows that `ON DELETE CASCADE` removes, so DM reads and changes them in the
 //! target itself.
 //!
-//! A `Walk` yields the steps. A step may first read the affected child rows, from which the walk
-//! derives the steps for their own children, and then writes. The applier calls `next_statement`
-//! with the previous statement's result until it returns `None`.
+//! A `CascadeReplay` decides each statement from the previous one's result. This module renders it
+//! as SQL, and collects the tables that have to be compared.
 
 use std::sync::Arc;
 
+use dm_fence::SequenceNumber;
 use dm_model::{TableName, TaskName, shell_word};
 use dm_mysql::script::{LiteralRows, Script};
+use dm_replication::{apply::batch::Batch, table_check::TablesToCheck};
 use dm_row::{
-    cascade::{CascadeStep, Walk},
+    cascade::{CascadeReplay, CascadeRequest},
     sqlgen::Dml,
 };
-use dm_store::fence::SqlWrite;
+use dm_store::fence::{FenceTarget, SqlWrite, row_owner, table_check};
+use parking_lot::Mutex;
+
+/// What the cascades of one batch share.
+#[derive(Debug)]
+pub(super) struct BatchCascades {
+    target: Arc<FenceTarget>,
+    transaction: SequenceNumber,
+    doubts: Mutex<TablesToCheck>,
+}
 
 #[derive(Debug, Clone)]
 struct Cascade {
-    walk: Walk,
-    /// The step whose check is running.
-    checking: Option<CascadeStep>,
-    /// The step whose rows are being read.
-    reading: Option<CascadeStep>,
+    replay: CascadeReplay,
+    batch: Arc<BatchCascades>,
 }
 
 /// The workaround if a step's check has found a row.
@@ -35,12 +42,28 @@ pub(super) fn workaround_of_check(task: &TaskName, parent: &TableName) -> String
     )
 }
 
-/// What an applier executes for a statement of a batch.
-pub(super) fn statement(dml: Dml) -> SqlWrite {
-    let script = dml.walk.map(|walk| {
-        Arc::new(Cascade { walk: *walk, checking: None, reading: None }) as Arc<dyn Script>
-    });
-    SqlWrite { sql: dml.sql, script }
+impl BatchCascades {
+    pub(super) fn new(target: &Arc<FenceTarget>, batch: &Batch) -> Arc<Self> {
+        Arc::new(Self {
+            target: Arc::clone(target),
+            transaction: batch.progress.transactions.last().copied().unwrap_or(SequenceNumber(0)),
+            doubts: Mutex::default(),
+        })
+    }
+
+    /// What an applier executes for a statement of the batch.
+    pub(super) fn statement(self: &Arc<Self>, dml: Dml) -> SqlWrite {
+        let script = dml.walk.map(|walk| {
+            let replay = CascadeReplay::new(*walk);
+            Arc::new(Cascade { replay, batch: Arc::clone(self) }) as Arc<dyn Script>
+        });
+        SqlWrite { sql: dml.sql, script }
+    }
+
+    /// The rows of `dm_table_check` that any try has written, even one whose answer was lost.
+    pub(super) fn doubts(&self) -> TablesToCheck {
+        self.doubts.lock().clone()
+    }
 }
 
 impl Script for Cascade {
@@ -49,21 +72,27 @@ impl Script for Cascade {
     }
 
     fn next_statement(&mut self, rows: LiteralRows) -> Option<Vec<u8>> {
-        if let Some(step) = self.reading.take().filter(|_| !rows.is_empty()) {
-            self.walk.found(&step, &rows);
-            return Some(step.write_sql());
-        }
+        let BatchCascades { target, transaction, doubts } = &*self.batch;
 
-        if self.checking.is_none()
-            && let Some(check) = self.checking.insert(self.walk.take_step()?).check_sql()
-        {
-            return Some(check);
-        }
-
-        let step = self.checking.take()?;
-        let Some(read) = step.read_sql() else { return Some(step.write_sql()) };
-        self.reading = Some(step);
-
-        Some(read)
+        Some(match self.replay.next_request(&rows)? {
+            CascadeRequest::RowCount => b"SELECT ROW_COUNT()".to_vec(),
+            CascadeRequest::CheckCollation(sql) => sql,
+            CascadeRequest::Read(step) => step.read_sql()?,
+            CascadeRequest::Write(step) => step.write_sql(),
+            CascadeRequest::WriteOnly(step, hashes) => step.write_sql_of(&hashes),
+            CascadeRequest::ReadOwners(shard, hashes) => {
+                row_owner::query(target, &shard, &hashes).into_bytes()
+            }
+            CascadeRequest::Record(shard, hashes) => {
+                row_owner::put(target, &shard, &hashes).into_bytes()
+            }
+            CascadeRequest::Forget(shard, hashes) => {
+                row_owner::remove(target, &shard, &hashes).into_bytes()
+            }
+            CascadeRequest::Doubt(table) => {
+                doubts.lock().insert(table.clone(), *transaction);
+                table_check::put(target, &table, *transaction).sql
+            }
+        })
     }
 }

@@ -33,6 +33,8 @@ pub(super) enum Request {
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),
+    /// A committed batch has skipped cascades into these tables.
+    Doubts(dm_replication::table_check::TablesToCheck),
     Status {
         status: Box<Status>,
         waits: TargetWaits,

@@ -1,7 +1,8 @@
 //! Has the validator compare a table after an ALTER TABLE that may have given its rows different
 //! values in the target. One table is compared at a time, while replication continues.
 //!
-//! An example is `ADD id INT AUTO_INCREMENT UNIQUE`.
+//! An example is `ADD id INT AUTO_INCREMENT UNIQUE`. A cascade that was skipped in a merged table
+//! is another reason.
 
 use std::sync::Arc;
 
@@ -25,10 +26,15 @@ use dm_validation::{
     ledger::MAX_DIFFERENCES,
     record::{self, DifferenceKind, DifferenceState},
 };
+use dm_validator::AFTER_CASCADE;
 use tokio::{task::JoinSet, time::sleep};
 use tracing::{Instrument, info, warn};
 
 use super::{BUG, LONG_STEP, Streams};
+
+/// How often a child table is compared and repaired in a row. One repair takes a limited number of
+/// rows, and one level of a table that references itself.
+const MAX_REPAIRS: usize = 100;
 
 /// Dropping it discards the result.
 pub(super) struct RunningCheck {
@@ -73,7 +79,7 @@ impl Streams {
             Some(CheckStep::Compare(comparison)) => {
                 let mut task = JoinSet::new();
                 task.spawn(
-                    Box::pin(compare(Arc::clone(&self.ownership), comparison.clone()))
+                    Box::pin(check(Arc::clone(&self.ownership), comparison.clone()))
                         .in_current_span(),
                 );
                 self.check = Some(RunningCheck { comparison, task });
@@ -123,6 +129,8 @@ impl Streams {
         self.core.end_check(table, ddl);
         self.check.take_if(|check| check.comparison.table == *table);
         self.send_checks();
+        self.tell_validator();
+
         Ok(())
     }
 
@@ -133,26 +141,39 @@ impl Streams {
     }
 }
 
+async fn check(ownership: Arc<Ownership>, comparison: Comparison) -> Result<CheckResult, Report> {
+    for _ in 0..MAX_REPAIRS {
+        if let Some(result) = compare(&ownership, comparison.clone()).await? {
+            return Ok(result);
+        }
+    }
+
+    Ok(CheckResult::Different)
+}
+
 /// Compares one table. For a shard of a merged table (`is_merged`), differing rows are repaired
-/// here, and the rest is left to the validation report (`Reported`).
+/// here, and the rest is left to the validation report (`Reported`). `None`: the repair has made
+/// progress, and another one may complete it.
 async fn compare(
-    ownership: Arc<Ownership>,
-    Comparison { table, is_merged, .. }: Comparison,
-) -> Result<CheckResult, Report> {
+    ownership: &Ownership,
+    Comparison { table, is_merged, is_child, .. }: Comparison,
+) -> Result<Option<CheckResult>, Report> {
     let state = ownership.validator.compare(table.clone()).await;
     let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
     let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
     let is_cut_over = store.settings().await.map_err(failed)?.is_cut_over;
 
+    let is_partial = matches!(state, Ok(Some(record::TableState::Different(_))));
     match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
-        None => return Ok(CheckResult::NotInSource),
+        None => return Ok(Some(CheckResult::NotInSource)),
         // A repair or a new copy would destroy the application's writes to the target.
-        Some(_) if is_cut_over => return Ok(CheckResult::Reported),
+        Some(_) if is_cut_over => return Ok(Some(CheckResult::Reported)),
         Some(record::TableState::Compared) => {}
         // Shards have different columns while a DDL is rolled out. The common ones were compared.
         Some(record::TableState::NotCompared(_)) if is_merged => {}
+        Some(record::TableState::Different(_)) if is_merged && is_child => {}
         // A table that is not proven equal needs a repair or an operator.
-        Some(_) => return Ok(CheckResult::Different),
+        Some(_) => return Ok(Some(CheckResult::Different)),
     }
 
     // The validator has the source's spelling of the name.
@@ -170,31 +191,35 @@ async fn compare(
     };
 
     if is_merged {
-        return repair_rows(&mut store, open).await.map(|()| CheckResult::Reported).map_err(failed);
+        // After a DDL, missing and extra rows are left to an operator.
+        let found = store.differences(open, 2 * MAX_DIFFERENCES).await.map_err(failed)?;
+        let wanted =
+            found.iter().filter(|it| is_child || it.difference.kind == DifferenceKind::Changed);
+        let ids = Vec::from_iter(wanted.map(|stored| stored.id));
+        let note = if is_child { AFTER_CASCADE } else { "after a DDL" };
+
+        let selection = Selection { ids: Some(&ids), ..open };
+        repair_rows(&mut store, selection, note).await.map_err(failed)?;
+
+        let n_left = store.differences(selection, ids.len()).await.map_err(failed)?.len();
+        let goes_on = is_child && n_left < ids.len() && (is_partial || n_left > 0);
+        return Ok((!goes_on).then_some(CheckResult::Reported));
     }
 
     let is_equal = store.differences(open, 1).await.map_err(failed)?.is_empty();
-    Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
+    Ok(Some(if is_equal { CheckResult::Equal } else { CheckResult::Different }))
 }
 
-/// Asks the validator to repair rows whose values differ, and waits for it. Missing and extra rows
-/// are left to an operator.
-async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mysql::Result<()> {
-    let found = store.differences(open, 2 * MAX_DIFFERENCES).await?;
-    let ids: Vec<u64> = found
-        .iter()
-        .filter(|it| it.difference.kind == DifferenceKind::Changed)
-        .map(|it| it.id)
-        .collect();
-    store
-        .mark(
-            Selection { ids: Some(&ids), ..open },
-            DifferenceState::RepairRequested,
-            "after a DDL",
-        )
-        .await?;
+/// Asks the validator to repair these rows, and waits for it.
+async fn repair_rows(
+    store: &mut ValidationStore,
+    open: Selection<'_>,
+    note: &str,
+) -> dm_mysql::Result<()> {
+    store.mark(open, DifferenceState::RepairRequested, note).await?;
 
-    let requested = Selection { states: Some(&[DifferenceState::RepairRequested]), ..open };
+    let requested =
+        Selection { states: Some(&[DifferenceState::RepairRequested]), ids: None, ..open };
     while !store.differences(requested, 1).await?.is_empty() {
         sleep(LONG_STEP).await;
     }
@@ -210,5 +235,5 @@ fn log_result(table: &TableName, result: &CheckResult) {
         CheckResult::NotInSource => ("not-in-source", None),
         CheckResult::Failed(report) => ("failed", Some(report.to_string())),
     };
-    info!(%table, result, error, "an altered table was compared with its source");
+    info!(%table, result, error, "a table was compared with its source");
 }

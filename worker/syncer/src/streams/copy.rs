@@ -21,7 +21,7 @@ use dm_replication::{
     table_stream::{TableState, TableStream, TargetRows},
 };
 use dm_runtime::clock;
-use dm_store::fence::{SqlWrite, chunk, stream};
+use dm_store::fence::{SqlWrite, chunk, stream, table_check};
 use dm_subtask::{
     end::{EarlyEnd, UnitEnd},
     log_field,
@@ -267,6 +267,13 @@ impl Streams {
                 {
                     self.end_check(&table, ddl).await?;
                 }
+
+                let doubts = self.core.doubts_after_copy(&fk_group);
+                for (table, number) in &doubts {
+                    let put = table_check::put(&self.ownership.target, table, *number);
+                    self.control.write(&[put]).await?;
+                }
+                self.core.add_checks(doubts);
             }
             // The source has dropped or renamed the table that the copy was to repair, so it
             // resumes without one.

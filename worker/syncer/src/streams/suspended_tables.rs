@@ -99,6 +99,11 @@ impl SuspendedTables<'_> {
     /// from their source.
     fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
+            let cause = if self.core.ancestors(table).is_empty() {
+                "the target has computed values for an ALTER TABLE"
+            } else {
+                "a cascade was not replayed, or the target has computed values for an ALTER TABLE"
+            };
             let next = match error {
                 None => "it is compared with its source when replication has caught up".to_owned(),
                 Some(error) => format!("the comparison with its source has failed: {error}"),
@@ -108,7 +113,7 @@ impl SuspendedTables<'_> {
                 table: table.clone(),
                 target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
                 state: DetachedState::CatchingUp,
-                reason: format!("the target has computed values for an ALTER TABLE; {next}"),
+                reason: format!("{cause}; {next}"),
                 since: since.unwrap_or_else(clock::wall),
                 position: main.reached.location.position.clone(),
                 ddls: Vec::new(),

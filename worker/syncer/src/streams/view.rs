@@ -84,6 +84,7 @@ impl Streams {
         self.ownership.validator.set_applied(dm_validator::Applied {
             location,
             detached,
+            n_unchecked: self.core.open_checks().count(),
             prepared,
         });
     }

@@ -105,7 +105,9 @@ impl CopyJob {
             tokio::select! {
                 biased;
                 Some((_, event)) = events.recv() => match event {
-                    StreamEvent::Committed(_) | StreamEvent::Reached(_) => {}
+                    StreamEvent::Committed(_)
+                    | StreamEvent::Doubts(_)
+                    | StreamEvent::Reached(_) => {}
                     StreamEvent::Status { status, .. } => {
                         let read = &status.read.position;
                         let end = &limit.snapshot.location.position;

@@ -19,6 +19,8 @@ pub struct Applied {
     /// Source tables that are behind the main stream or are being copied. An empty table name
     /// stands for a database.
     pub detached: BTreeSet<TableName>,
+    /// How many other tables await a comparison. A cutover waits for them as for detached ones.
+    pub n_unchecked: usize,
     /// The XIDs of the first few XA transactions that are prepared, but neither committed nor
     /// rolled back.
     pub prepared: Vec<String>,

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::SubtaskConfig;
 use dm_copy_plan::copy::{Copy, Verb};
+use dm_model::quoting::quote_identifier;
 use dm_row::mapping::Spec;
 use dm_store::fence::SqlWrite;
 use dm_validation::{
@@ -177,6 +178,60 @@ impl<'a> Batch<'a> {
             .filter(|key| found.remove(*key).unwrap_or_default() == self.seen[*key].source)
             .cloned()
             .collect())
+    }
+
+    /// The keys of the target's rows for which no cascading foreign key lacks its parent row there.
+    pub(super) async fn keys_with_parents(
+        &self,
+        checkout: &mut Checkout<'_>,
+        subtask: &Subtask,
+        keys: &[Key],
+    ) -> Result<BTreeSet<Key>> {
+        let is_orphan = self.orphan_condition(subtask)?;
+        let mut found = BTreeSet::new();
+        let take = |row: &Row, selected: &[Option<&[u8]>]| {
+            if !matches!(selected, [Some(b"1")]) {
+                found.insert(row.key().to_vec());
+            }
+        };
+
+        let reader = &self.comparison.plan.target;
+        checkout.servers.target.look_up_with(reader, (is_orphan.as_str(), 1), keys, take).await?;
+
+        Ok(found)
+    }
+
+    fn orphan_condition(&self, subtask: &Subtask) -> Result<String> {
+        let Comparison { entry, shards, plan } = self.comparison;
+        let rules = subtask.config.rules()?;
+        let own = shards.iter().zip(&plan.sources).filter(|(shard, _)| **shard == entry.shard);
+        let foreign_keys = own.flat_map(|(_, reader)| &reader.side.table_def.foreign_keys);
+        let mut conditions = vec!["0".to_owned()];
+
+        for key in foreign_keys.filter(|key| key.changes_rows()) {
+            let parent = key.parent(&entry.shard.name);
+            let is_migrated = rules.block_allow.allows_table(&parent)
+                || rules.block_allow.is_reference_copy(&parent);
+            let routed = rules.router.route_table(&parent, subtask.config.id.source.as_str());
+            let Some(routed) = routed.ok().filter(|_| is_migrated) else { continue };
+
+            let mut present = Vec::new();
+            let mut equal = Vec::new();
+            for (column, referenced) in key.columns.iter().zip(&key.parent_columns) {
+                let column = format!("{}.{}", entry.shard.target, quote_identifier(column));
+                present.push(format!("{column} IS NOT NULL"));
+                equal.push(format!("dm_parent.{} = {column}", quote_identifier(referenced)));
+            }
+
+            conditions.push(format!(
+                "({} AND NOT EXISTS (SELECT 1 FROM {} AS dm_parent WHERE {}))",
+                present.join(" AND "),
+                routed.table,
+                equal.join(" AND ")
+            ));
+        }
+
+        Ok(conditions.join(" OR "))
     }
 
     async fn read_target(&mut self, checkout: &mut Checkout<'_>, keys: &[Key]) -> Result<()> {

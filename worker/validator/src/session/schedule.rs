@@ -284,8 +284,9 @@ impl Session<'_> {
                 )
                 .await?;
             let cursor = self.begin_scan(&table);
+            let is_requested = self.inbox.unanswered.contains_key(&table);
             self.jobs.spawn(JobKind::Scan { table, pass: self.status.pass }, |job| {
-                scan::run(job, entry, cursor, open)
+                scan::run(job, entry, cursor, open, is_requested)
             });
         }
 

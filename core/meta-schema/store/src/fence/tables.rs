@@ -24,6 +24,7 @@ pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
 pub const COPY_INCIDENT: &str = "dm_copy_incident";
 pub const KEPT_ROWS: &str = "dm_kept_rows";
+pub const ROW_OWNER: &str = "dm_row_owner";
 pub const VALIDATION: &str = "dm_validation";
 pub const VALIDATION_TABLE: &str = "dm_validation_table";
 pub const DIFFERENCE: &str = "dm_validation_difference";
@@ -31,7 +32,7 @@ pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
 /// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target
 /// tables.
-pub const ALL: [&str; 16] = [
+pub const ALL: [&str; 17] = [
     PROGRESS,
     SESSION,
     INTENT,
@@ -45,12 +46,13 @@ pub const ALL: [&str; 16] = [
     TABLE_CHECK,
     COPY_INCIDENT,
     KEPT_ROWS,
+    ROW_OWNER,
     VALIDATION,
     VALIDATION_TABLE,
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 17] = [
+const COLUMNS: [(&str, &str); 18] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -166,6 +168,12 @@ const COLUMNS: [(&str, &str); 17] = [
         KEPT_ROWS,
         "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
   PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        ROW_OWNER,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  row_hash CHAR(32),
+  PRIMARY KEY (task, row_hash, source, src_schema, src_table)",
     ),
     (
         DEFERRED_INDEX,

@@ -17,6 +17,17 @@ pub enum CascadeAction {
     Set(Vec<(String, Literal)>),
 }
 
+/// Whose rows a foreign key's value selects in the child's target table (ADR 139).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChildRows {
+    /// The child's own: the target is not merged, or extracted columns mark each shard's rows.
+    Own,
+    /// Those of the shard that has the parent row, if the merged parent's key is unique.
+    OfParentShard,
+    /// Those of any shard, because the parents are not merged as their children are.
+    OfAnyShard,
+}
+
 /// A foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its
 /// replicated child table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +41,7 @@ pub struct Link {
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
     pub shard: Vec<(String, String)>,
+    pub rows: ChildRows,
     /// For each key column: its collation in the source and the target's nearest one, if `=` may
     /// compare differently.
     pub comparisons: Vec<Option<(String, String)>>,
@@ -55,12 +67,49 @@ impl Link {
             table_def: Arc::clone(&table_def),
             target: child.clone(),
             shard: Vec::new(),
+            rows: ChildRows::Own,
             comparisons: Vec::new(),
             deletes: true,
             updates: true,
         };
 
         table_def.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
+    }
+
+    /// Whether the child is merged, and no column identifies its rows.
+    pub fn is_unmarked(&self) -> bool {
+        self.rows != ChildRows::Own
+    }
+
+    /// The columns of the child's first unique key without NULL.
+    pub fn row_key(&self) -> Option<Vec<String>> {
+        let usable = |on: &IndexOn| {
+            let IndexOn::Column(name) = on else { return None };
+            let (_, column) = self.table_def.column(name)?;
+            (!column.nullable && !column.is_generated_invisible_key()).then(|| name.clone())
+        };
+
+        self.table_def
+            .unique_keys()
+            .find_map(|index| index.parts.iter().map(|part| usable(&part.on)).collect())
+    }
+
+    /// The columns by which the shard of a child row is recorded. Without a row key, one record
+    /// stands for all children of a parent.
+    pub fn recorded_columns(&self) -> Vec<String> {
+        self.row_key().unwrap_or_else(|| self.key.columns.clone())
+    }
+
+    /// Whether at most one row of `parent` can have the referenced values.
+    pub fn is_unique_in(&self, parent: &Table) -> bool {
+        let is_referenced = |on: &IndexOn| match on {
+            IndexOn::Column(name) => {
+                self.key.parent_columns.iter().any(|column| column.eq_ignore_ascii_case(name))
+            }
+            IndexOn::Expression(_) => false,
+        };
+
+        parent.unique_keys().any(|index| index.parts.iter().all(|part| is_referenced(&part.on)))
     }
 
     /// The action on child rows that `of_parent` causes; `None` if there is none, or if an event

@@ -5,7 +5,7 @@
 //! transaction. The walk stops where no rows are found, so it also handles self-referencing tables
 //! and cycles. Memory use is proportional to the rows of one read.
 //!
-//! The worker replays cascades in the target because most sources do not log them. It calls
+//! The worker replays cascades in the target because most sources do not log them. A replay calls
 //! `take_step`, executes the step, and passes the rows that it read to `found`, until no step is
 //! left.
 
@@ -33,6 +33,17 @@ pub struct CascadeStep {
     n_update_levels: usize,
 }
 
+/// What happens to the rows that a walk finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WalkPurpose {
+    Cascade,
+    /// The source has written the rows, or removed their parent, without foreign key checks. This
+    /// shard is recorded as an owner. A needless record only makes others spare the row.
+    Record,
+    /// The rows are about to be deleted, and so are their records.
+    Forget,
+}
+
 /// The steps that are still to be done. Clone it before the first step if the transaction may be
 /// repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +52,11 @@ pub struct Walk {
     left_alone: BTreeSet<TableName>,
     /// The next step is the last one.
     stack: Vec<CascadeStep>,
+    pub purpose: WalkPurpose,
+    /// Source tables that the cascade should change but does not. They have to be compared.
+    pub doubts: BTreeSet<TableName>,
+    /// The statement before the walk changes the parent row, and not in safe mode.
+    pub follows_parent: bool,
 }
 
 impl Walk {
@@ -54,9 +70,46 @@ impl Walk {
         row: Vec<(String, Literal)>,
     ) -> Self {
         let (columns, values): (Vec<String>, Vec<Literal>) = row.into_iter().unzip();
-        let mut walk = Self { cascades, left_alone, stack: Vec::new() };
+        let mut walk = Self { cascades, left_alone, ..Self::in_doubt(BTreeSet::new()) };
         walk.follow(parent, action, &columns, &[values], 0);
         walk
+    }
+
+    /// A walk that changes nothing, and only has these tables compared.
+    pub fn in_doubt(doubts: BTreeSet<TableName>) -> Self {
+        Self {
+            cascades: Arc::default(),
+            left_alone: BTreeSet::new(),
+            stack: Vec::new(),
+            purpose: WalkPurpose::Cascade,
+            doubts,
+            follows_parent: true,
+        }
+    }
+
+    /// A walk to the child rows that have `keys` in their [`Link::recorded_columns`].
+    pub fn to_rows(link: &Link, keys: &[Vec<Vec<u8>>], purpose: WalkPurpose) -> Self {
+        let mut link = link.clone();
+        link.key.columns = link.recorded_columns();
+        link.comparisons.clear();
+
+        let link = Arc::new(link);
+        let stack = Vec::from_iter(keys.chunks(MAX_PARENTS).map(|keys| CascadeStep {
+            link: Arc::clone(&link),
+            parents: keys.to_vec(),
+            action: CascadeAction::Delete,
+            reads: Vec::new(),
+            n_update_levels: 0,
+        }));
+
+        Self { stack, purpose, ..Self::in_doubt(BTreeSet::new()) }
+    }
+
+    /// The source tables that `step` and the steps after it may change.
+    pub(super) fn tables_from(&self, step: &CascadeStep) -> Vec<TableName> {
+        let links = self.cascades.reached(&step.link.child, &step.action);
+        let tables = links.into_iter().chain([&step.link]).map(|link| &link.child);
+        tables.filter(|table| !self.left_alone.contains(*table)).cloned().collect()
     }
 
     /// The steps that are known now, in order.

@@ -5,14 +5,18 @@
 //! A step of a `Walk` has `reads` if it must select the keys for the next level first.
 
 use super::{Affected, Dml};
-use crate::cascade::Walk;
+use crate::cascade::{Walk, WalkPurpose};
 
 /// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet
 /// with other statements.
 pub fn of_walk(walk: &Walk) -> Vec<Dml> {
     let write = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
-    match walk.steps().find(|step| !step.reads.is_empty()) {
+    match walk.steps().find(|step| !step.reads.is_empty() || step.link.is_unmarked()) {
         Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step.write_sql()) }],
+        None if walk.purpose != WalkPurpose::Cascade => Vec::new(),
+        None if !walk.doubts.is_empty() => {
+            vec![Dml { walk: Some(Box::new(walk.clone())), ..write(b"/* cascade */".to_vec()) }]
+        }
         None => walk
             .steps()
             .flat_map(|step| step.check_sql().into_iter().chain([step.write_sql()]))

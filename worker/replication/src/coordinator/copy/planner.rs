@@ -290,17 +290,27 @@ impl<'a> CopyPlanner<'a> {
     /// The tables to copy together with `table`: its foreign-key group, and tables that wait for it
     /// at a multi-table DDL, which they could never pass after the copy.
     pub(super) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
+        // An unmarked child cannot be copied over its rows. It is compared afterwards instead.
+        let by_keys = self.coordinator.fk_groups_with(|_| false);
+        let by_all_keys = self.coordinator.fk_groups();
+        let only_waits = &|row: &TableStream, partner: &TableName| {
+            matches!(row.reason.state, TableState::Copy { is_added: false, .. })
+                && by_all_keys.neighbours(&row.table).contains(partner)
+                && !by_keys.neighbours(&row.table).contains(partner)
+        };
+
         let binds = |row: &&TableStream| {
             row.is_to_copy() || row.reason.state == TableState::AtMultiTableDdl
         };
         let pairs = self.coordinator.rows().filter(binds).flat_map(|row| {
-            row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone()))
+            let bound = row.reason.partners.iter().filter(move |partner| !only_waits(row, partner));
+            bound.map(move |partner| (row.table.clone(), partner.clone()))
         });
 
         let partners = FkGroups::new(
             pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)),
         );
-        let by_keys = self.coordinator.fk_groups();
+
         let mut fk_group = BTreeSet::from([table.clone()]);
 
         // Extend the set by partners and by foreign keys in turn, until it stops growing.

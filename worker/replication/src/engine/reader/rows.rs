@@ -13,8 +13,9 @@
 
 mod cascades;
 mod mapper;
+mod reference_copy;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::{Rows, RowsKind, Value};
 use dm_copy_plan::coverage::{Locator, Placement};
@@ -22,12 +23,12 @@ use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
-    cascade::HeldRows,
-    change::Children,
+    cascade::{HeldRows, WalkPurpose},
+    change::{Children, kinship::KinshipPlan},
     expression_filter::{RowFilter, RowFilters},
     undecided::Undecided,
 };
-use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_rules::{EventName, event_filter::FilterDecision, reachability::Reachability};
 
 use self::{
     cascades::{CascadePlanner, Parent},
@@ -84,6 +85,7 @@ struct RowsPlan {
     way: RowConversion,
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
+    kinship: Option<Arc<KinshipPlan>>,
     /// Set if the target holds only some ranges of the table.
     locator: Option<Arc<Locator>>,
 }
@@ -195,6 +197,10 @@ impl RowsHandler<'_> {
         source: &TableName,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), Interrupt> {
+        if self.cascade_from_copy(rows, table, source, src_ts)? {
+            return Ok(());
+        }
+
         // Skip the rows if another stream applies the table, or has already committed every slice
         // that they span.
         let is_elsewhere = |number| !self.detached.applies(source, number);
@@ -316,7 +322,17 @@ impl RowsHandler<'_> {
         }
 
         let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
-        let parent = admitted.is_parent.then(|| self.cascades().parent(routed)).transpose()?;
+        let purpose =
+            if is_checked(event.rows) { WalkPurpose::Cascade } else { WalkPurpose::Record };
+        let parent =
+            admitted.is_parent.then(|| self.cascades().parent(routed, purpose)).transpose()?;
+
+        // Postponed rows have no conflict keys, so a child could overtake its parent.
+        let kinship = self.foreign_keys.kinship(self.schemas, routed);
+        if kinship.is_some() && matches!(way, RowConversion::Later(_)) {
+            return Err(Blocked::Ddl(routed.target.clone()).into());
+        }
+
         let locator = self.unfinished.locator(&routed.source, &self.schemas.table_defs);
 
         Ok(RowsPlan {
@@ -324,6 +340,7 @@ impl RowsHandler<'_> {
             way,
             filter,
             parent,
+            kinship,
             locator: locator.map_err(|error| self.cursor.error(&error))?,
         })
     }
@@ -364,7 +381,7 @@ impl RowsHandler<'_> {
             after.truncate(plan.way.n_source_columns());
 
             match self.select(event, plan, &before, &after)? {
-                Some(row) => self.collect(event, &plan.way, row, row_at)?,
+                Some(row) => self.collect(event, plan, row, row_at)?,
                 None => self.counters.n_rows_filtered += 1,
             }
         }
@@ -400,7 +417,9 @@ impl RowsHandler<'_> {
 
         // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
-            (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
+            (Some(parent), Some(old)) => {
+                self.cascades().walk(parent, old, new, &BTreeSet::new())?
+            }
             (None, _) | (_, None) => None,
         };
 
@@ -453,18 +472,28 @@ impl RowsHandler<'_> {
     fn collect(
         &mut self,
         RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
-        way: &RowConversion,
+        plan: &RowsPlan,
         SelectedRow { old, new, children, undecided, safe }: SelectedRow<'_>,
         row_at: (usize, usize),
     ) -> Result<(), RunError> {
-        match way {
+        match &plan.way {
             RowConversion::Now(mapping) => {
                 let change = mapping.change(old, new);
                 let change = change.map_err(|source| {
                     self.cursor.error(&Error::Map { table: routed.source.clone(), source })
                 })?;
+
+                let kinship = plan.kinship.as_ref().map(|plan| plan.of(old, new, is_checked(rows)));
+                let kinship = kinship.transpose().map_err(|cause| {
+                    let table = routed.source.clone();
+                    self.cursor.error(&Error::NoTableDef { table, why: cause.to_string() })
+                })?;
+
                 self.cursor.intake.push(
-                    change.with_children(children).with_conditions(undecided),
+                    change
+                        .with_kinship(kinship.map(Box::new))
+                        .with_children(children)
+                        .with_conditions(undecided),
                     routed.uses,
                     safe,
                 );
@@ -557,14 +586,26 @@ impl RowsHandler<'_> {
         Ok(sizes.len() as u64)
     }
 
-    /// Whether these row changes may cascade through foreign keys.
+    /// Whether these row changes may cascade through foreign keys, or leave orphans in an unmarked
+    /// shard. Updates the cascades, which any change of a merged table needs for its kinship.
     fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed) -> Result<bool, Interrupt> {
-        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
-        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
+        let merges = &self.config.merges;
+        let has_old_rows = rows.kind != RowsKind::Insert;
+        let needs_cascades = (has_old_rows && is_checked(rows))
+            || self.foreign_keys.has_unmarked()
+            || (self.foreign_keys.children().next().is_some()
+                && (merges.may_be_merged(&routed.target)
+                    || self.schemas.catalog.shards_of(&routed.target).nth(1).is_some()
+                    || merges.others.way_to(&routed.target) != Reachability::None));
+        if !self.config.cascades || !needs_cascades {
             return Ok(false);
         }
+
         self.foreign_key_resolver().refresh_cascades()?;
-        Ok(self.cascades().may_cascade(routed))
+
+        Ok(has_old_rows
+            && (is_checked(rows) || self.foreign_keys.has_unmarked())
+            && self.cascades().may_cascade(routed))
     }
 
     fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
@@ -584,6 +625,7 @@ impl RowsHandler<'_> {
             detached: self.detached,
             foreign_keys: self.foreign_keys,
             unfinished: self.unfinished,
+            pending: &self.sequencer.pending,
             cursor: self.cursor,
             schemas: self.schemas,
         }
@@ -598,4 +640,9 @@ impl RowsHandler<'_> {
             schemas: self.schemas,
         }
     }
+}
+
+/// Whether the source's session had `foreign_key_checks` on.
+fn is_checked(rows: &Rows<'_>) -> bool {
+    rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0
 }

@@ -15,7 +15,10 @@ use dm_ddl::{
     table::{ForeignKey, IndexOn, Table},
 };
 use dm_model::TableName;
-use dm_row::cascade::{Cascades, Link};
+use dm_row::{
+    cascade::{Cascades, ChildRows, Link},
+    change::kinship::KinshipPlan,
+};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
@@ -39,7 +42,7 @@ use crate::{
     engine::{Blocked, Config, Error, RunError, interrupt::Interrupt},
     name_case::Spelling,
     tables::{
-        catalog::{Routed, TargetKnowledge},
+        catalog::{Routed, TargetKnowledge, is_replicated, spec},
         fk_group::FkGroups,
         sharing::TargetObject,
     },
@@ -67,6 +70,10 @@ pub(in crate::engine) struct ForeignKeys {
     cascades: Arc<Cascades>,
     /// The tables that `cascades` connects.
     fk_groups: FkGroups,
+    /// The links to unmarked shards, under the names of both the child and the parent.
+    unmarked: BTreeMap<TableName, Vec<Arc<Link>>>,
+    /// Compiled from `unmarked`, each for one version of the table definitions.
+    kinships: BTreeMap<TableName, (u64, Arc<KinshipPlan>)>,
 }
 
 impl ForeignKeys {
@@ -82,6 +89,8 @@ impl ForeignKeys {
             basis: None,
             cascades: Arc::default(),
             fk_groups: FkGroups::default(),
+            unmarked: BTreeMap::new(),
+            kinships: BTreeMap::new(),
         }
     }
 
@@ -93,6 +102,36 @@ impl ForeignKeys {
     /// As of the last [`ForeignKeyResolver::refresh_cascades`].
     pub(in crate::engine) fn fk_groups(&self) -> &FkGroups {
         &self.fk_groups
+    }
+
+    /// Whether a cascade leads into a merged table in which no column identifies the shard.
+    pub(in crate::engine) fn has_unmarked(&self) -> bool {
+        !self.unmarked.is_empty()
+    }
+
+    /// `None` unless the table is the parent or the child in such a cascade. The cascades must be
+    /// up to date, and the table's definition known.
+    pub(in crate::engine) fn kinship(
+        &mut self,
+        schemas: &Schemas,
+        routed: &Routed,
+    ) -> Option<Arc<KinshipPlan>> {
+        let links = self.unmarked.get(&routed.source)?;
+        let version = schemas.table_defs.version();
+        if let Some((_, plan)) = self.kinships.get(&routed.source).filter(|(of, _)| *of == version)
+        {
+            return Some(Arc::clone(plan));
+        }
+
+        let provable = links.iter().filter(|link| link.rows == ChildRows::OfParentShard);
+        let links = Some(Vec::from_iter(provable.cloned())).filter(|links| !links.is_empty())?;
+        let table_def = schemas.table_defs.table(&routed.source)?;
+        let spec = spec(&self.config, routed, table_def, table_def);
+
+        let plan = Arc::new(KinshipPlan::new(&spec, &links));
+        self.kinships.insert(routed.source.clone(), (version, Arc::clone(&plan)));
+
+        Some(plan)
     }
 
     pub(in crate::engine) fn children(&self) -> impl Iterator<Item = &TableName> {
@@ -426,14 +465,29 @@ impl ForeignKeyResolver<'_> {
         let needs_no_lookup = keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
         let basis = needs_no_lookup.then(|| CascadeBasis::of(&links)).flatten();
 
-        let links = self.without_unmarked_shards(links)?;
-        let acting = links
-            .iter()
-            .filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
+        let links = self.with_child_rows(links)?;
+        self.foreign_keys.kinships.clear();
+        self.foreign_keys.unmarked.clear();
+        for link in links.iter().filter(|link| link.is_unmarked()).cloned().map(Arc::new) {
+            for table in BTreeSet::from([&link.child, &link.parent]) {
+                self.foreign_keys
+                    .unmarked
+                    .entry(table.clone())
+                    .or_default()
+                    .push(Arc::clone(&link));
+            }
+        }
+
+        // Nothing cascades from a reference table into an unmarked shard.
+        let acting = links.iter().filter(|link| {
+            is_replicated(self.config, &link.parent)
+                && !(link.is_unmarked()
+                    && self.config.router.reference_role(&link.parent).is_some())
+        });
         self.foreign_keys.fk_groups =
             FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
         self.foreign_keys.cascades = Arc::new(Cascades::new(links));
-        self.foreign_keys.basis = basis;
+        self.foreign_keys.basis = basis.filter(|_| !self.foreign_keys.has_unmarked());
 
         Ok(())
     }
@@ -571,10 +625,10 @@ impl ForeignKeyResolver<'_> {
         key.parts.iter().map(|part| name(&part.on)).collect()
     }
 
-    /// Removes the links whose cascade could reach another shard's rows: the child shares its
+    /// Finds the links whose cascade could reach another shard's rows: the child shares its
     /// target table, and no extracted column (a source, schema or table name added by the route)
     /// distinguishes its rows.
-    fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
+    fn with_child_rows(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
 
         // Collect each child's extracted columns, and ask whether other sources write to its
@@ -614,7 +668,16 @@ impl ForeignKeyResolver<'_> {
             }
         }
 
-        links.retain(|link| {
+        // For each foreign key of a target table: the parents in this source, by their targets.
+        let mut parents: BTreeMap<_, BTreeMap<_, BTreeSet<_>>> = BTreeMap::new();
+        let foreign_key = |link: &Link| (link.target.clone(), link.key.columns.clone());
+        for link in &links {
+            let by_target = parents.entry(foreign_key(link)).or_default();
+            let target = self.schemas.target_name(&link.parent);
+            by_target.entry(target).or_default().insert(link.parent.clone());
+        }
+
+        for link in &mut links {
             let others = OtherWriters {
                 in_this_source: merges.was_merged_at_start(&link.target)
                     || shards[&link.target].iter().any(|table| **table != link.child),
@@ -624,14 +687,43 @@ impl ForeignKeyResolver<'_> {
                     .with_others(&merges.others, &TargetObject::Table(link.target.clone()))
                     .then_some(&merges.others),
             };
-            marks.distinguish(&self.config.router, &link.child, &link.target, others)
-        });
+            if marks.distinguish(&self.config.router, &link.child, &link.target, others) {
+                continue;
+            }
+
+            link.rows = match Vec::from_iter(&parents[&foreign_key(link)])[..] {
+                [(Some(parent), shards)] if is_merged_alike(self.config, link, parent, shards) => {
+                    ChildRows::OfParentShard
+                }
+                _ => ChildRows::OfAnyShard,
+            };
+        }
 
         // The next DDL has to ask again.
         self.schemas.sharing.forget();
 
         Ok(links)
     }
+}
+
+/// Whether the target table `parent` gets the parent rows of every source that writes the link's
+/// children. `shards` are its tables in this source.
+fn is_merged_alike(
+    config: &Config,
+    link: &Link,
+    parent: &TableName,
+    shards: &BTreeSet<TableName>,
+) -> bool {
+    let merges = &config.merges;
+    let is_merged = shards.len() > 1
+        || merges.was_merged_at_start(parent)
+        || merges.others.way_to(parent) != Reachability::None;
+    let others_follow = merges.others.rules().iter().all(|other| {
+        other.router.way_to(parent, &other.allowed)
+            >= other.router.way_to(&link.target, &other.allowed)
+    });
+
+    is_merged && others_follow && config.router.reference_role(&link.parent).is_none()
 }
 
 /// If a key column has another collation in the target, cascades must still compare as the source

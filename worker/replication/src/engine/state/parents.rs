@@ -35,8 +35,11 @@ pub(super) fn source_of<'a>(
     // A target may store names in lower case.
     let lower = |name: &TableName| Spelling::with_case(false).of_table(name);
 
-    // A key keeps the name of a parent that is not replicated.
-    let leads_there = |name: &TableName| match is_replicated(config, name) {
+    // A key keeps the name of a parent that is not replicated, unless it is a reference table.
+    let is_routed = |name: &TableName| {
+        is_replicated(config, name) || config.block_allow.is_reference_copy(name)
+    };
+    let leads_there = |name: &TableName| match is_routed(name) {
         true => {
             config.router.route_table(name, "").is_ok_and(|to| lower(&to.table) == lower(parent))
         }

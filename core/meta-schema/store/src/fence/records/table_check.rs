@@ -1,5 +1,5 @@
-//! The tables that have to be compared with their source (`dm_table_check`), each with the DDL that
-//! has made it necessary.
+//! The tables that have to be compared with their source (`dm_table_check`), each with the DDL or
+//! the skipped cascade that has made it necessary.
 //!
 //! The list is stored in the target, so that a pending comparison survives a restart.
 
@@ -12,7 +12,7 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables::TABLE_CHECK};
 
-/// Belongs into the transaction that completes the DDL.
+/// Belongs into the transaction that completes the DDL, or that skips the cascade.
 pub fn put(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, sequence_number) VALUES ({}, \
@@ -24,7 +24,7 @@ pub fn put(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlW
     ))
 }
 
-/// The row stays if another DDL has written it meanwhile.
+/// The row stays if another transaction has written it meanwhile.
 pub fn remove(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} \

@@ -4,22 +4,27 @@
 //! The *replay* is the part of the binlog that the original DM may have applied before this task
 //! took over from it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::Value;
 use dm_copy_plan::ChunkKey;
+use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
-    cascade::{CascadeAction, CascadeStep, HeldRows, Link, Literal, Reach, Undecidable, Walk},
+    cascade::{
+        CascadeAction, CascadeStep, ChildRows, HeldRows, Link, Literal, Reach, Undecidable, Walk,
+        WalkPurpose,
+    },
     literal::LiteralPlan,
     mapping,
 };
 
 use crate::{
     engine::{
-        Config, Error, RunError,
-        state::{Cursor, DetachedTables, ForeignKeys, Schemas, UnfinishedTables},
+        Blocked, Config, Error, RunError,
+        interrupt::Interrupt,
+        state::{Cursor, DetachedTables, ForeignKeys, PendingWork, Schemas, UnfinishedTables},
     },
     tables::catalog::Routed,
 };
@@ -28,6 +33,9 @@ use crate::{
 pub(super) struct Parent {
     table: TableName,
     referred: Vec<Referred>,
+    /// The links below it along which a cascade could change another shard's rows.
+    unproven: Vec<Arc<Link>>,
+    purpose: WalkPurpose,
 }
 
 /// A column to which a foreign key refers.
@@ -50,6 +58,7 @@ pub(super) struct CascadePlanner<'a> {
     pub(super) detached: &'a DetachedTables,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) unfinished: &'a UnfinishedTables,
+    pub(super) pending: &'a PendingWork,
     pub(super) cursor: &'a mut Cursor,
     pub(super) schemas: &'a mut Schemas,
 }
@@ -60,31 +69,94 @@ impl CascadePlanner<'_> {
     pub(super) fn may_cascade(&self, routed: &Routed) -> bool {
         let may_act = |link: &Arc<Link>| {
             // A child without rows may have descendants with rows. Then `walk` reports the error.
-            let reaches_rows =
-                |it| !self.reach(&link.child, &it).is_ok_and(|it| it.targets.is_empty());
+            let reaches_rows = |it| {
+                !self
+                    .reach(&link.child, &it, &BTreeSet::new())
+                    .is_ok_and(|it| it.targets.is_empty())
+            };
             self.held(link) != HeldRows::None || link.possible_actions().any(reaches_rows)
         };
         self.foreign_keys.cascades().links(&routed.source).iter().any(may_act)
     }
 
     /// Resolves the columns that foreign keys reference. The table's definition must be known.
-    pub(super) fn parent(&self, routed: &Routed) -> Result<Parent, RunError> {
+    pub(super) fn parent(
+        &mut self,
+        routed: &Routed,
+        purpose: WalkPurpose,
+    ) -> Result<Parent, Interrupt> {
         let table = &routed.source;
 
         // Some tables lag behind the others. A cascade is correct only if all tables connected by
         // foreign keys are at the same position, so this binlog reader must apply them all.
-        if self.detached.is_in_use() {
+        // Unmarked shards are copied one by one, so there `doubts` has the child compared instead.
+        if self.detached.is_in_use() && !self.foreign_keys.has_unmarked() {
             let mut fk_group = self.foreign_keys.fk_groups().of([table]).into_iter();
             if let Some(other) = fk_group.find(|it| !self.detached.has_table(it)) {
                 return Err(self
                     .cursor
-                    .error(&Error::FkGroupSplit { table: table.clone(), other }));
+                    .error(&Error::FkGroupSplit { table: table.clone(), other })
+                    .into());
             }
         }
 
+        let unproven = self.unproven(table)?;
+        let referred = self.referred(table, self.schemas.table_defs.table(table))?;
+
+        Ok(Parent { table: table.clone(), referred, unproven, purpose })
+    }
+
+    /// As [`parent`](Self::parent), for a copy of a reference table. `None` if `table_def` lacks a
+    /// referenced column.
+    pub(super) fn reference_copy(
+        &mut self,
+        table: &TableName,
+        table_def: Option<&Table>,
+    ) -> Result<Option<Parent>, Blocked> {
+        let unproven = self.unproven(table)?;
+        let Ok(referred) = self.referred(table, table_def) else { return Ok(None) };
+
+        Ok(Some(Parent { table: table.clone(), referred, unproven, purpose: WalkPurpose::Cascade }))
+    }
+
+    /// The links below `table` for which a parent row does not prove the shard of its children.
+    fn unproven(&mut self, table: &TableName) -> Result<Vec<Arc<Link>>, Blocked> {
+        let mut unproven = Vec::new();
+        if self.foreign_keys.has_unmarked() {
+            let cascades = Arc::clone(self.foreign_keys.cascades());
+            for link in cascades.below(table) {
+                if link.is_unmarked() && !self.proves_shard(link)? {
+                    unproven.push(Arc::clone(link));
+                }
+            }
+        }
+
+        Ok(unproven)
+    }
+
+    /// Whether the target has all parent rows of this shard, and refuses their keys to the others.
+    fn proves_shard(&mut self, link: &Link) -> Result<bool, Blocked> {
+        let is_complete = link.rows == ChildRows::OfParentShard
+            && self.unfinished.held(&link.parent) == HeldRows::All
+            && !self.config.filters_rows_of(&link.parent);
+        let Some(target) = self.schemas.target_name(&link.parent).filter(|_| is_complete) else {
+            return Ok(false);
+        };
+
+        if self.pending.changes_any(&self.schemas.catalog.uses(&target)) {
+            return Err(Blocked::Ddl(target));
+        }
+
+        Ok(self.schemas.target_table_def(&target)?.is_some_and(|parent| link.is_unique_in(&parent)))
+    }
+
+    fn referred(
+        &self,
+        table: &TableName,
+        table_def: Option<&Table>,
+    ) -> Result<Vec<Referred>, RunError> {
         let referred = |name: &str| {
-            let found =
-                self.schemas.table_defs.table(table).and_then(|it| Some((it, it.column(name)?)));
+            let found = table_def.and_then(|it| Some((it, it.column(name)?)));
             let Some((table_def, (index, column))) = found else {
                 let why = format!("a foreign key refers to `{name}`, which is none of its columns");
                 return Err(self.cursor.error(&Error::NoTableDef { table: table.clone(), why }));
@@ -97,24 +169,18 @@ impl CascadePlanner<'_> {
             })
         };
 
-        let referred = self
-            .foreign_keys
-            .cascades()
-            .referred(table)
-            .into_iter()
-            .map(referred)
-            .collect::<Result<_, _>>()?;
-
-        Ok(Parent { table: table.clone(), referred })
+        self.foreign_keys.cascades().referred(table).into_iter().map(referred).collect()
     }
 
     /// The cascades of one row change. The keys of the child rows are unknown, so the transaction
-    /// conflicts with all others on the child tables.
+    /// conflicts with all others on the child tables. Another stream runs the cascades into the
+    /// tables that are `elsewhere`.
     pub(super) fn walk(
         &mut self,
         parent: &Parent,
         old: &[Value<'_>],
         new: Option<&[Value<'_>]>,
+        elsewhere: &BTreeSet<TableName>,
     ) -> Result<Option<Walk>, RunError> {
         let action = match new {
             None => CascadeAction::Delete,
@@ -128,31 +194,81 @@ impl CascadePlanner<'_> {
 
         let cascades = Arc::clone(self.foreign_keys.cascades());
 
-        // The copy is optimistic about cycles and about chunk keys that cascade. This error
-        // restarts the table (ADR 102).
-        let reach = self.reach(&parent.table, &action).map_err(|Undecidable(table)| {
-            self.cursor.error(&Error::FkGroupApart { table: table.clone() }).about([table])
-        })?;
-        if reach.targets.is_empty() {
+        let mut reached = Vec::new();
+        if self.foreign_keys.has_unmarked() {
+            reached = cascades.reached(&parent.table, &action);
+            reached.retain(|link| {
+                !elsewhere.contains(&link.child) && self.held(link) != HeldRows::None
+            });
+        }
+
+        let is_unmarked = reached.iter().any(|link| link.is_unmarked());
+        if parent.purpose == WalkPurpose::Record && !is_unmarked {
             return Ok(None);
         }
 
-        for target in &reach.targets {
-            self.cursor.intake.use_whole([
-                self.schemas.catalog.schema_resource(&target.schema),
-                self.schemas.catalog.table_resource(target),
-            ]);
-        }
+        let doubts = self.doubts(parent, &reached);
+        self.use_whole(reached.iter().map(|link| &link.target));
+
+        // The copy is optimistic about cycles and about chunk keys that cascade. The error restarts
+        // the table (ADR 102), which is impossible for an unmarked shard.
+        let reach = match self.reach(&parent.table, &action, &(&doubts | elsewhere)) {
+            Ok(reach) if reach.targets.is_empty() && doubts.is_empty() => return Ok(None),
+            Ok(reach) => reach,
+            Err(_) if is_unmarked => {
+                let all = reached.iter().map(|link| link.child.clone());
+                return Ok(Some(Walk::in_doubt(all.collect())));
+            }
+            Err(Undecidable(table)) => {
+                let error = Error::FkGroupApart { table: table.clone() };
+                return Err(self.cursor.error(&error).about([table]));
+            }
+        };
+        self.use_whole(reach.targets.iter());
 
         let row = self.literals(parent, old, |_| true)?;
-        let walk = Walk::new(cascades, reach.skipped, &parent.table, &action, row);
-        if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
+        let mut walk = Walk::new(Arc::clone(&cascades), reach.skipped, &parent.table, &action, row);
+        walk.doubts = doubts;
+        walk.purpose = parent.purpose;
+
+        // A walk that only records shards changes no row.
+        if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step))
+            && walk.purpose == WalkPurpose::Cascade
+        {
             return Err(self
                 .cursor
                 .error(&Error::CascadeReplay { table: step.link.target.clone() }));
         }
 
         Ok(Some(walk))
+    }
+
+    /// The children of `reached` that the cascade must not change, and those below them.
+    fn doubts(&self, parent: &Parent, reached: &[&Arc<Link>]) -> BTreeSet<TableName> {
+        let mut doubts = BTreeSet::new();
+        for link in reached {
+            if parent.unproven.iter().any(|unproven| Arc::ptr_eq(unproven, link))
+                || !self.detached.applies(&link.child, self.cursor.number())
+                || (link.is_unmarked()
+                    && !matches!(self.cursor.written_by_dm(self.config, &link.child), Written::No))
+            {
+                let below = self.foreign_keys.cascades().below(&link.child);
+                doubts.extend(below.into_iter().chain([*link]).map(|link| link.child.clone()));
+            }
+        }
+
+        doubts.retain(|table| reached.iter().any(|link| link.child == *table));
+        doubts
+    }
+
+    /// Orders the transaction against all others on these target tables.
+    pub(super) fn use_whole<'t>(&mut self, targets: impl Iterator<Item = &'t TableName>) {
+        for target in targets {
+            self.cursor.intake.use_whole([
+                self.schemas.catalog.schema_resource(&target.schema),
+                self.schemas.catalog.table_resource(target),
+            ]);
+        }
     }
 
     /// Whether the step may change rows that the original DM wrote later, and that the replay does
@@ -170,7 +286,12 @@ impl CascadePlanner<'_> {
         }
     }
 
-    fn reach(&self, parent: &TableName, action: &CascadeAction) -> Result<Reach, Undecidable> {
+    fn reach(
+        &self,
+        parent: &TableName,
+        action: &CascadeAction,
+        spared: &BTreeSet<TableName>,
+    ) -> Result<Reach, Undecidable> {
         let is_chunk_key = |link: &Link, name: &str| {
             // The link's own definition lacks the indexes on ignored columns.
             let table_def = self.schemas.table_defs.table(&link.child).unwrap_or(&link.table_def);
@@ -178,7 +299,11 @@ impl CascadePlanner<'_> {
                 .zip(table_def.column(name))
                 .is_none_or(|(key, (at, _))| key.columns.contains(&at))
         };
-        self.foreign_keys.cascades().reach(parent, action, |link| self.held(link), is_chunk_key)
+        let held = |link: &Link| {
+            if spared.contains(&link.child) { HeldRows::None } else { self.held(link) }
+        };
+
+        self.foreign_keys.cascades().reach(parent, action, held, is_chunk_key)
     }
 
     /// Which rows of the child the target holds. In another stream, its copy may have advanced.

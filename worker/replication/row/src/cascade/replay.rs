@@ -1,0 +1,178 @@
+//! Decides the statements of a [`Walk`], each from the result of the one before.
+//!
+//! A cascade must never change another shard's rows. In an unmarked child, it therefore changes a
+//! row only if the parent's change has really changed a row, and no other shard is recorded as the
+//! row's owner. A table in which it leaves rows is compared and repaired later (ADR 139).
+
+use std::collections::{BTreeSet, VecDeque};
+
+use dm_model::TableName;
+
+use super::{CascadeAction, CascadeStep, Literal, Walk, WalkPurpose};
+
+/// The hashes in one statement. Even as records they stay below every `max_allowed_packet` default.
+const MAX_HASHES: usize = 5_000;
+
+/// One statement in the target. Table names are those of the source, and strings are the SQL
+/// literals of row hashes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CascadeRequest {
+    /// Selects how many rows the previous statement has changed.
+    RowCount,
+    /// The text of [`CascadeStep::check_sql`].
+    CheckCollation(Vec<u8>),
+    Read(CascadeStep),
+    Write(CascadeStep),
+    WriteOnly(CascadeStep, Vec<String>),
+    /// Selects the records of these rows: the hash, and 1 if the owner is this table or else 0.
+    ReadOwners(TableName, Vec<String>),
+    Record(TableName, Vec<String>),
+    Forget(TableName, Vec<String>),
+    /// Stores that the table has to be compared.
+    Doubt(TableName),
+}
+
+/// The state of a walk within one try of a transaction.
+#[derive(Debug, Clone)]
+pub struct CascadeReplay {
+    walk: Walk,
+    queue: VecDeque<(CascadeRequest, Awaited)>,
+    awaited: Awaited,
+    is_parent_changed: bool,
+}
+
+/// What the result of a request means.
+#[derive(Debug, Clone)]
+enum Awaited {
+    Nothing,
+    RowCount,
+    Children(CascadeStep),
+    /// With the child rows whose owners were asked for.
+    Owners(CascadeStep, Vec<Vec<Literal>>),
+}
+
+impl CascadeReplay {
+    pub fn new(walk: Walk) -> Self {
+        let cascades = walk.purpose == WalkPurpose::Cascade;
+        let needs_proof = cascades && walk.steps().any(|step| step.link.is_unmarked());
+
+        let mut queue = VecDeque::new();
+        if needs_proof && walk.follows_parent {
+            queue.push_back((CascadeRequest::RowCount, Awaited::RowCount));
+        }
+
+        let is_parent_changed = walk.follows_parent;
+        Self { walk, queue, awaited: Awaited::Nothing, is_parent_changed }
+    }
+
+    /// The next statement, or `None` at the end. `rows` is the result of the one before.
+    pub fn next_request(&mut self, rows: &[Vec<Literal>]) -> Option<CascadeRequest> {
+        match std::mem::replace(&mut self.awaited, Awaited::Nothing) {
+            Awaited::Nothing => {}
+            Awaited::RowCount => self.is_parent_changed = rows.iter().any(|row| last(row) == "1"),
+            Awaited::Children(step) => self.on_children(step, rows),
+            Awaited::Owners(step, children) => self.on_owners(step, children, rows),
+        }
+
+        while self.queue.is_empty() {
+            let Some(step) = self.walk.take_step() else {
+                let doubt = self.walk.doubts.pop_first().map(CascadeRequest::Doubt);
+                return doubt.filter(|_| self.walk.purpose == WalkPurpose::Cascade);
+            };
+            self.begin(step);
+        }
+
+        let (request, awaited) = self.queue.pop_front()?;
+        self.awaited = awaited;
+
+        Some(request)
+    }
+
+    fn begin(&mut self, step: CascadeStep) {
+        let is_unmarked = step.link.is_unmarked();
+        let cascades = self.walk.purpose == WalkPurpose::Cascade;
+        if cascades && is_unmarked && !self.is_parent_changed {
+            self.doubt(&step);
+            return;
+        }
+
+        if let Some(check) = step.check_sql().filter(|_| cascades) {
+            self.send(CascadeRequest::CheckCollation(check));
+        }
+
+        if is_unmarked || (cascades && !step.reads.is_empty()) {
+            self.queue.push_back((CascadeRequest::Read(step.clone()), Awaited::Children(step)));
+        } else if cascades {
+            self.send(CascadeRequest::Write(step));
+        }
+    }
+
+    fn on_children(&mut self, step: CascadeStep, children: &[Vec<Literal>]) {
+        if !step.link.is_unmarked() && !children.is_empty() {
+            self.walk.found(&step, children);
+            self.send(CascadeRequest::Write(step));
+            return;
+        }
+
+        for children in children.chunks(MAX_HASHES) {
+            let table = step.link.child.clone();
+            match self.walk.purpose {
+                WalkPurpose::Record => self.send(CascadeRequest::Record(table, hashes(children))),
+                WalkPurpose::Forget => self.send(CascadeRequest::Forget(table, hashes(children))),
+                WalkPurpose::Cascade => self.queue.push_back((
+                    CascadeRequest::ReadOwners(table, hashes(children)),
+                    Awaited::Owners(step.clone(), children.to_vec()),
+                )),
+            }
+        }
+    }
+
+    fn on_owners(
+        &mut self,
+        step: CascadeStep,
+        mut children: Vec<Vec<Literal>>,
+        records: &[Vec<Literal>],
+    ) {
+        let of_others = records.iter().filter(|record| last(record) != "1");
+        let spared = BTreeSet::from_iter(of_others.map(|record| text(record.first())));
+        children.retain(|child| !spared.contains(&last(child)));
+
+        // A record may have outlived its row, for example after a repair.
+        if !spared.is_empty() {
+            self.doubt(&step);
+        }
+        if children.is_empty() {
+            return;
+        }
+
+        let table = step.link.child.clone();
+        if step.action == CascadeAction::Delete && !records.is_empty() {
+            self.send(CascadeRequest::Forget(table, hashes(&children)));
+        }
+
+        // The write names its rows, because another shard may have inserted one since the read.
+        self.walk.found(&step, &children);
+        self.send(CascadeRequest::WriteOnly(step, hashes(&children)));
+    }
+
+    fn doubt(&mut self, step: &CascadeStep) {
+        let tables = self.walk.tables_from(step);
+        self.walk.doubts.extend(tables);
+    }
+
+    fn send(&mut self, request: CascadeRequest) {
+        self.queue.push_back((request, Awaited::Nothing));
+    }
+}
+
+fn hashes(children: &[Vec<Literal>]) -> Vec<String> {
+    children.iter().map(|child| last(child)).collect()
+}
+
+fn last(row: &[Literal]) -> String {
+    text(row.last())
+}
+
+fn text(value: Option<&Literal>) -> String {
+    String::from_utf8_lossy(value.and_then(Option::as_deref).unwrap_or(b"NULL")).into_owned()
+}

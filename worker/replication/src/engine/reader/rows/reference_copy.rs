@@ -1,0 +1,151 @@
+//! Replays the cascades of a shard's own copy of a reference table, whose rows are not replicated.
+//!
+//! The copy belongs to no stream, so each stream runs the cascades into the children that it
+//! applies. The copy's DDL is not tracked either. If its rows cannot be decoded, the children are
+//! compared instead.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_binlog::{MappedTable, Rows, RowsKind, Value};
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
+use dm_model::{TableName, UnixMillis};
+use dm_row::{
+    cascade::{Link, Walk},
+    change::Children,
+    mapping::{Mapping, Spec},
+};
+use dm_rules::{EventName, event_filter::FilterDecision};
+
+use super::{RowsHandler, is_checked, slices_of};
+use crate::{
+    engine::{Blocked, Error, RunError, interrupt::Interrupt},
+    tables::catalog::spec,
+};
+
+impl RowsHandler<'_> {
+    /// Returns false, and has counted no row, unless the event cascades from such a copy.
+    pub(super) fn cascade_from_copy(
+        &mut self,
+        rows: &Rows<'_>,
+        map: &Arc<MappedTable>,
+        copy: &TableName,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<bool, Interrupt> {
+        if !self.is_cascading_copy(rows, map, copy) {
+            return Ok(false);
+        }
+
+        self.foreign_key_resolver().refresh_cascades()?;
+        let cascades = Arc::clone(self.foreign_keys.cascades());
+        let links = cascades.below(copy);
+        links.iter().for_each(|link| self.detached.pass(&link.child));
+        let Some(first) = links.iter().find(|link| self.detached.has_table(&link.child)) else {
+            return Ok(false);
+        };
+
+        let table_def = self.table_def_of_copy(map, copy)?;
+        let parent = self.cascades().reference_copy(copy, table_def.as_deref())?;
+        let readable = parent.as_ref().and_then(|parent| {
+            let reader = rows.reader_without(&map.plan, |column| !parent.is_referred(column));
+            Some((parent, reader.ok()?))
+        });
+
+        let Some((parent, mut reader)) = readable else {
+            self.counters.n_rows_filtered += self.count_only(rows, map, src_ts)?;
+            self.cascades().use_whole(links.iter().map(|link| &link.target));
+            let children = links.iter().map(|link| link.child.clone());
+            self.push_walk(first, Walk::in_doubt(children.collect()))?;
+            return Ok(true);
+        };
+
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let mut n_left = reader.remaining_bytes();
+
+        while reader
+            .next(&mut before, &mut after)
+            .map_err(|cause| self.cursor.error(&Error::Decode(cause)))?
+        {
+            self.count_one(n_left.saturating_sub(reader.remaining_bytes()) as u64, src_ts)?;
+            self.counters.n_rows_filtered += 1;
+            n_left = reader.remaining_bytes();
+
+            let children = links.iter().map(|link| &link.child);
+            let done = children.filter(|child| self.is_done(child, self.cursor.number()));
+            let done = BTreeSet::from_iter(done.cloned());
+            let new = (rows.kind == RowsKind::Update).then_some(after.as_slice());
+            if let Some(walk) = self.cascades().walk(parent, &before, new, &done)? {
+                self.push_walk(first, walk)?;
+            }
+        }
+
+        Ok(true)
+    }
+
+    fn is_cascading_copy(
+        &self,
+        rows: &Rows<'_>,
+        map: &Arc<MappedTable>,
+        table: &TableName,
+    ) -> bool {
+        let event = match rows.kind {
+            RowsKind::Insert => return false,
+            RowsKind::Update => EventName::Update,
+            RowsKind::Delete => EventName::Delete,
+        };
+        let is_known = |number| self.cursor.numbering.is_known(number);
+
+        self.config.cascades
+            && is_checked(rows)
+            && self.config.block_allow.is_reference_copy(table)
+            && self.config.event_filter.evaluate_dml(table, event) != FilterDecision::Drop
+            && !(is_known(self.cursor.number()) && slices_of(self.cursor, rows, map).all(is_known))
+    }
+
+    /// The definition holds for one table map, because a DDL gives the table a new id. `None` if a
+    /// later DDL hides it.
+    fn table_def_of_copy(
+        &mut self,
+        map: &Arc<MappedTable>,
+        copy: &TableName,
+    ) -> Result<Option<Arc<Table>>, Blocked> {
+        if let Some(table_def) = self.schemas.catalog.table_def(copy, map) {
+            return Ok(Some(Arc::clone(table_def)).filter(|known| !known.columns.is_empty()));
+        }
+
+        let from = self.cursor.stream.transaction_location();
+        let answer = self.schemas.answer_from(self.cursor, copy, from)?;
+        self.schemas.table_defs.forget_answer(copy);
+
+        let table_def = answer.table_def(copy, map, None, self.config.history_settings()).ok();
+        let kept = table_def.clone().unwrap_or_default();
+        self.schemas.catalog.keep_table_def(copy, kept, Arc::clone(map));
+
+        Ok(table_def)
+    }
+
+    /// Adds a cascade to the transaction. It is attached to a placeholder change of the link's
+    /// child, which is never written.
+    fn push_walk(&mut self, link: &Link, walk: Walk) -> Result<(), RunError> {
+        let routed = self.schemas.replicated(self.cursor, &link.child)?;
+        let is_known = self.cursor.numbering.is_known(self.cursor.number());
+        let Some(routed) = routed.filter(|_| !is_known) else { return Ok(()) };
+
+        let (_, _, table_def) = parse_create("CREATE TABLE t (_dm INT KEY)", SqlMode::default())
+            .expect("invariant: the statement is valid");
+        let spec = Spec { extracted: &[], ..spec(self.config, &routed, &table_def, &table_def) };
+        let change = Mapping::build(&spec)
+            .and_then(|mapping| mapping.change(Some(&[Value::Int { value: 0, width: 4 }]), None))
+            .map_err(|source| {
+                self.cursor.error(&Error::Map { table: link.child.clone(), source })
+            })?;
+
+        let children = Box::new(Children { walk, only: true });
+        self.cursor.intake.push(change.with_children(Some(children)), routed.uses, false);
+
+        Ok(())
+    }
+}
