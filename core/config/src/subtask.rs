@@ -7,7 +7,7 @@
 pub mod copy_rules;
 mod unsupported;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::copy_order::filters::FilteredChanges;
 use dm_expression::FilteredChange;
@@ -43,6 +43,9 @@ pub struct SubtaskConfig {
     pub strict_optimistic_shard_mode: bool,
     pub on_refused_row: OnRefused,
     pub on_refused_ddl: OnRefused,
+    /// Set if rows may move between shards: how long a wait for a key needs no operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_move_time: Option<Duration>,
     /// `auto-table-copy: false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_auto_copy: bool,
@@ -149,6 +152,7 @@ impl SubtaskConfig {
             strict_optimistic_shard_mode: task.strict_optimistic_shard_mode,
             on_refused_row: task.on_refused_row,
             on_refused_ddl: task.on_refused_ddl,
+            max_move_time: task.max_move_time,
             forbids_auto_copy: task.forbids_auto_copy,
             ignore_checking_items: task.ignore_checking_items.clone(),
             meta_schema: task.meta_schema.clone(),

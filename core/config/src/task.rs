@@ -15,7 +15,7 @@ mod check;
 mod instance;
 mod no_effect;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_model::{SourceId, TaskName};
 use dm_rules::{
@@ -42,6 +42,9 @@ pub struct TaskConfig {
     pub strict_optimistic_shard_mode: bool,
     pub on_refused_row: OnRefused,
     pub on_refused_ddl: OnRefused,
+    /// Set if rows may move between shards: how long a wait for a key needs no operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_move_time: Option<Duration>,
     /// `auto-table-copy: false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_auto_copy: bool,
@@ -226,6 +229,7 @@ impl TaskConfig {
             strict_optimistic_shard_mode: strict,
             on_refused_row: check::on_refused("on-refused-row", raw.on_refused_row)?,
             on_refused_ddl: check::on_refused("on-refused-ddl", raw.on_refused_ddl)?,
+            max_move_time: check::max_move_time(raw.max_move_time, shard_mode, &instances)?,
             forbids_auto_copy: raw.auto_table_copy == Some(false),
             ignore_checking_items,
             meta_schema: unit::non_empty(raw.meta_schema)

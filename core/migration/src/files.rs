@@ -137,6 +137,12 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         text += "# Shards may be altered one after the other; a shard waits only if its rows \
                  no longer fit.\n\
                  shard-mode: optimistic\n\n";
+
+        if !migration.copy_only && migration.selection.shard_column.is_none() {
+            text += "# A row that moves between shards waits for its key. A longer wait than this \
+                     is reported.\n\
+                     max-move-time: 5m\n\n";
+        }
     }
 
     if !migration.reference_tables.is_empty() {

@@ -135,6 +135,8 @@ pub(super) struct CopyRound {
     pub(super) ddl_guard: DdlGuard,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
+    /// Tables that wait for a key of another shard.
+    pub(super) collisions: Mutex<BTreeMap<TableName, Report>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
     pub(super) cell: StatusCell,
 }
@@ -601,6 +603,7 @@ async fn write_chunk(
 
     let mut stop = pin!(stop);
     let mut fallback = None;
+    let mut is_postponed = false;
     loop {
         let batch = tokio::select! {
             biased;
@@ -614,6 +617,14 @@ async fn write_chunk(
         };
 
         let Some(mut batch) = batch else { return WriteEnd::Cut };
+
+        // The reader finishes the chunk, because the other tables still need its connection.
+        match (is_postponed, batch.is_last) {
+            (true, true) => return WriteEnd::Complete,
+            (true, false) => continue,
+            (false, _) => {}
+        }
+
         let _writing = round.cell.copy_activity().begin(Activity::Writing);
         let mut turn = pin!(round.write_limit.turn(pair));
         let turn = loop {
@@ -636,6 +647,21 @@ async fn write_chunk(
                     return WriteEnd::Drained;
                 }
                 WriteRefusal::EarlyEnd(early_end) => early_end,
+                WriteRefusal::Data { number, message }
+                    if error_number::is_duplicate_key(number) =>
+                {
+                    let target = copy.mapping().target().clone();
+                    let error = Error::Collision { table: row.table.clone(), target, message };
+                    let report = refused(round, copy, &batch.statements, writer, error).await;
+                    info!(reason = report.message, "the table waits for a later round");
+                    round.collisions.lock().insert(row.table, report);
+
+                    if batch.is_last {
+                        return WriteEnd::Complete;
+                    }
+                    is_postponed = true;
+                    continue;
+                }
                 WriteRefusal::Data { number, message } => {
                     let error =
                         Error::Refused { table: row.table, chunk: row.chunk, number, message };
@@ -653,7 +679,7 @@ async fn write_chunk(
                         return WriteEnd::TooLarge(error);
                     }
 
-                    refused(round, copy, &batch.statements, writer, error).await
+                    refused(round, copy, &batch.statements, writer, error).await.into()
                 }
             });
         }
@@ -680,7 +706,7 @@ async fn write_chunk(
 
 /// Commits the INSERT statements of a batch with the chunk checkpoint `row`, to which it adds the
 /// batch's duplicates. `fallback` keeps the result of [`DuplicateRules::verb`] for the rest of the
-/// chunk.
+/// chunk. A duplicate key is returned as [`WriteRefusal::Data`] only if the table waits for it.
 async fn write_batch(
     round: &CopyRound,
     copy: &Copy,
@@ -699,7 +725,9 @@ async fn write_batch(
     statements.extend(checkpoints(row));
 
     let message = match writer.write(statements).await {
-        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
+        Err(WriteRefusal::Data { number, message })
+            if error_number::is_duplicate_key(number) && !round.duplicates.waits(&row.table) =>
+        {
             message
         }
         written => return written.map(drop),
@@ -725,7 +753,7 @@ async fn write_batch(
             // snapshot position.
             writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
             return Err(WriteRefusal::EarlyEnd(
-                refused(round, copy, statements, writer, error).await,
+                refused(round, copy, statements, writer, error).await.into(),
             ));
         }
         Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
@@ -755,7 +783,7 @@ async fn write_batch(
                 message,
             };
             return Err(WriteRefusal::EarlyEnd(
-                refused(round, copy, statements, writer, error).await,
+                refused(round, copy, statements, writer, error).await.into(),
             ));
         }
         written => written?,
@@ -774,15 +802,14 @@ async fn write_batch(
     Ok(())
 }
 
-/// Ends the copy with `error`, and keeps the row of `statements` that caused it for
-/// `show-refused-row`.
+/// Reports `error`, and keeps the row of `statements` that caused it for `show-refused-row`.
 async fn refused(
     round: &CopyRound,
     copy: &Copy,
     statements: &[SqlWrite],
     writer: &mut Writer,
     error: Error,
-) -> EarlyEnd {
+) -> Report {
     let mut report = Report::of(&error, error.retry());
     if matches!(error, Error::Collision { .. }) {
         report.workaround = copy.mapping().with_collation_hint(&report.workaround);
@@ -794,5 +821,5 @@ async fn refused(
             refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
     }
 
-    report.into()
+    report
 }

@@ -75,6 +75,7 @@ pub const COLLISION: Code = Code::new(
     Scope::Downstream,
     Level::High,
     "To keep both rows, drop or extend this key in the target, then `resume-task`. \
+     If all shards have the same rows, repeat `migrate` with the table in `--reference-tables`. \
      If shards use the same values, run `stop-task`, drop the target tables, and migrate again \
      with `--shard-column shard --start-over` (task file: `shard-column: shard` in the route; \
      wizard: \"Add the shard's name to the keys\"). If one row may be lost, run `stop-task`, \

@@ -189,6 +189,11 @@ impl Round<'_> {
             if has_rows && (self.follows_binlog || self.ledger().is_complete()) {
                 break;
             }
+
+            // A wait for a key is no failure. Later rounds retry it, beside replication.
+            if !self.copier.key_waits().is_empty() {
+                break;
+            }
             if n_failures == MAX_FAILED_ROUNDS {
                 // Without an error, the source's tables keep changing while they are copied.
                 return Err(Report::of(&error.unwrap_or(Error::ListMoves), Retry::Backoff).into());

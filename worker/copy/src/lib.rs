@@ -88,6 +88,7 @@ pub struct Copier {
     indexes: Arc<PendingIndexes>,
     /// The error that ended the last round.
     interruption: Mutex<Option<String>>,
+    key_waits: Mutex<BTreeMap<TableName, KeyWait>>,
     /// How often the target has refused a transaction as too large. Later rounds then write smaller
     /// ones.
     n_shrinks: AtomicU32,
@@ -95,6 +96,15 @@ pub struct Copier {
     builders: Mutex<JoinSet<()>>,
     reporter: Mutex<JoinSet<()>>,
     cell: StatusCell,
+}
+
+/// A table whose copy has stopped at a key that another shard holds. Each round tries again.
+#[derive(Debug, Clone)]
+pub struct KeyWait {
+    pub report: Report,
+    pub since: Instant,
+    /// The table's copied rows. The wait is over when their number changes.
+    n_written: u64,
 }
 
 /// Which copy a round belongs to.
@@ -156,6 +166,7 @@ impl Copier {
             estimated: Arc::default(),
             indexes: Arc::new(PendingIndexes::new(ownership)),
             interruption: Mutex::default(),
+            key_waits: Mutex::default(),
             n_shrinks: AtomicU32::new(0),
             write_limit: Arc::new(WriteLimit::new(options::n_writers(&ownership.config))),
             builders: Mutex::default(),
@@ -181,6 +192,26 @@ impl Copier {
             n_copied,
             self.estimated.lock().tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied),
         )
+    }
+
+    /// The tables that have not advanced since they have met a key of another shard.
+    pub fn key_waits(&self) -> BTreeMap<TableName, KeyWait> {
+        let ledger = self.ledger.lock();
+        let mut waits = self.key_waits.lock();
+        waits.retain(|table, wait| {
+            !ledger.is_done(table) && ledger.n_written(table) == wait.n_written
+        });
+
+        waits.clone()
+    }
+
+    fn note_collisions(&self, collisions: BTreeMap<TableName, Report>) {
+        let earlier = self.key_waits();
+        for (table, report) in collisions {
+            let since = earlier.get(&table).map_or_else(Instant::now, |wait| wait.since);
+            let n_written = self.ledger.lock().n_written(&table);
+            self.key_waits.lock().insert(table, KeyWait { report, since, n_written });
+        }
     }
 
     /// Stops reporting the progress of the full copy, and publishes its final counts.

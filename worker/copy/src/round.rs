@@ -90,7 +90,15 @@ impl<'a> Round<'a> {
 
             let before = self.ledger().clone();
             let end = Box::pin(self.run(view, tables)).await?;
-            match (end, *self.ledger() != before) {
+
+            // A new plan is no progress for a table that waits for a key.
+            let has_advanced = if self.copier.key_waits().is_empty() {
+                *self.ledger() != before
+            } else {
+                self.ledger().counts().n_bytes != before.counts().n_bytes
+            };
+
+            match (end, has_advanced) {
                 (RoundEnd::Again(Some(error)), false) => {
                     Err(Report::of(&error, Retry::Backoff).into())
                 }
@@ -364,8 +372,11 @@ impl<'a> Round<'a> {
                 has_collided: collided.contains(&routed.target.table),
             };
 
+            let may_wait = self.follows_binlog && self.ownership.config.max_move_time.is_some();
+
             let action = match self.options.on_duplicate {
                 _ if self.kind == RoundKind::Repair => DuplicateAction::Replace,
+                _ if may_wait && !routed.is_alone => DuplicateAction::Wait,
                 _ if self.kind == RoundKind::TableCopy || overwrites => DuplicateAction::Stop,
                 OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
                 // A row from an earlier snapshot may be outdated, and is replaced even if the user
@@ -461,6 +472,7 @@ impl<'a> Round<'a> {
             write_limit: Arc::clone(&self.copier.write_limit),
             ending: CancellationToken::new(),
             changed: Mutex::new(BTreeSet::new()),
+            collisions: Mutex::default(),
             ledger: Arc::clone(&self.copier.ledger),
             cell: self.ownership.context.cell.clone(),
         })
@@ -506,6 +518,8 @@ impl<'a> Round<'a> {
         if self.kind != RoundKind::Repair {
             show_duplicates(&round.cell, &round.ledger);
         }
+
+        self.copier.note_collisions(std::mem::take(&mut *round.collisions.lock()));
 
         if let Some(early_end) = left {
             return Err(early_end);

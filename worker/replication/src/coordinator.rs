@@ -36,7 +36,7 @@ pub use self::{
     copy::{CopyPlanner, CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
-    refusal::{Reaction, RefusalKind, StreamFailure},
+    refusal::{KeyWait, Reaction, RefusalKind, StreamFailure},
 };
 use self::{check::Check, copy::Attempts, refusal::Retries};
 use crate::{

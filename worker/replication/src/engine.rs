@@ -147,7 +147,7 @@ impl Engine {
 
             // A stream that `combines` all changes into one batch sends nothing while it can still
             // read more.
-            if !(self.combines && self.wants_events()) {
+            if !(self.combines && (self.wants_events() || self.awaits_lookup())) {
                 self.committer.dispatch(now, self.idle_progress());
             }
 
@@ -330,6 +330,16 @@ impl Engine {
         }
 
         self.committer.limit_reached(self.reader.n_bytes())
+    }
+
+    /// Whether reading continues as soon as a server has answered, even if nothing is committed.
+    fn awaits_lookup(&self) -> bool {
+        self.ending == Ending::Running
+            && self.limit_reached().is_none()
+            && matches!(
+                self.reader.blocked_on(),
+                Some(Blocked::SourceTableDef(_) | Blocked::TargetTableDef(_) | Blocked::Rollbacks)
+            )
     }
 
     /// When to write a progress row without replicated rows. A stop or a failover waits for that

@@ -313,6 +313,10 @@ impl ApplierTask {
                     error = %report_of(&outcome),
                     "the target refused a batch: trying it row by row"
                 );
+
+                if matches!(outcome, ApplierOutcome::Data { number: DUPLICATE_KEY, .. }) {
+                    batch.remove_transient_rows();
+                }
                 Box::pin(row_by_row::write(self, &batch)).await?;
             }
             done => done.map_err(|failure| failure.into_end_of(&batch, &self.shared))?,
@@ -673,8 +677,11 @@ impl NotCommitted {
             );
         }
 
-        let kind =
-            if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
+        let kind = if *number == DUPLICATE_KEY {
+            RefusalKind::DuplicateKey(SequenceNumber(change.transaction))
+        } else {
+            RefusalKind::Row
+        };
         ApplierEnd::Refused { batch: batch.id, report, table, kind }
     }
 

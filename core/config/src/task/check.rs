@@ -2,6 +2,8 @@
 //! written; an `Instance` is one entry of `mysql-instances`, with the rules and settings for one
 //! source.
 
+use std::time::Duration;
+
 use dm_expression::{Expression, Filter};
 use dm_model::error::Chain;
 use dm_projection::IgnoredColumns;
@@ -16,8 +18,8 @@ use dm_rules::{
 };
 
 use super::{
-    CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdlPatterns, ShardMode, TaskConfig,
-    TaskMode, raw, unit,
+    CHECKING_ITEMS, ImportMode, Instance, OnDuplicate, OnRefused, OnlineDdlPatterns, ShardMode,
+    TaskConfig, TaskMode, raw, unit,
 };
 use crate::{Error, Warning, db::DbConfig};
 
@@ -52,6 +54,33 @@ pub(super) fn shard_mode(
 pub(super) fn on_refused(key: &'static str, text: Option<String>) -> Result<OnRefused, Error> {
     let Some(text) = unit::non_empty(text) else { return Ok(OnRefused::Stop) };
     OnRefused::parse(&text).ok_or(Error::Value { key, text, expected: "`stop` or `suspend`" })
+}
+
+/// Refuses the settings under which a moving row would replace another shard's, or be discarded.
+/// The other shard's DELETE would then remove the only copy.
+pub(super) fn max_move_time(
+    text: Option<String>,
+    shard_mode: Option<ShardMode>,
+    instances: &[Instance],
+) -> Result<Option<Duration>, Error> {
+    let Some(text) = unit::non_empty(text) else { return Ok(None) };
+    let loses_rows = |Instance { sync, load, .. }: &Instance| {
+        sync.safe_mode
+            || !sync.safe_mode_duration.is_zero()
+            || matches!(load.on_duplicate_logical, OnDuplicate::Replace | OnDuplicate::Ignore)
+    };
+
+    let expected = match unit::positive_duration(&text) {
+        None => "a positive duration such as \"5m\"",
+        Some(_) if shard_mode.is_none() => "allowed without `shard-mode`",
+        Some(_) if instances.iter().any(loses_rows) => {
+            "allowed with safe mode or with `on-duplicate-logical: replace` or `ignore`, because \
+             they lose rows that move between shards"
+        }
+        Some(limit) => return Ok(Some(limit)),
+    };
+
+    Err(Error::Value { key: "max-move-time", text, expected })
 }
 
 pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, Error> {

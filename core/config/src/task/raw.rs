@@ -36,6 +36,9 @@ pub struct Task {
     /// When the target rejects a DDL, `stop` pauses the subtask, and `suspend` only its table.
     /// Default: `stop`.
     pub on_refused_ddl: Option<String>,
+    /// Lets rows move between shards: a table waits for a key that another shard holds, and is
+    /// reported as suspended after this time. Needs `shard-mode`. Default: none.
+    pub max_move_time: Option<String>,
     /// When the target has no equivalent of an ALTER TABLE, DM drops the target table and copies it
     /// again. With `false`, `on-refused-ddl` applies. Default: `true`.
     pub auto_table_copy: Option<bool>,

@@ -32,6 +32,21 @@ fn instance(keys: &str) -> String {
 }
 
 #[test]
+fn moves_exclude_the_settings_that_overwrite_rows() {
+    let moving = |keys| instance(keys) + "shard-mode: optimistic\nmax-move-time: 1m";
+    assert_eq!(parse(&moving("syncer: {batch: 9}")).max_move_time, Some(Duration::from_secs(60)));
+
+    for keys in [
+        "syncer: {safe-mode: true}",
+        "syncer: {safe-mode-duration: 1s}",
+        "loader: {on-duplicate-logical: replace}",
+        "loader: {on-duplicate-logical: ignore}",
+    ] {
+        assert_eq!(code(&moving(keys)), 60013, "{keys}");
+    }
+}
+
+#[test]
 fn the_minimal_file_gets_its_defaults() {
     let (task, warnings) = TaskConfig::parse(MINIMAL).unwrap();
     assert_eq!(warnings, []);
@@ -192,6 +207,7 @@ fn every_bad_top_level_value_has_its_code() {
         ("timezone: SYSTEM", 20008),
         ("shard-mode: both", 20033),
         ("on-refused-row: skip", 60013),
+        ("max-move-time: soon", 60013),
         ("shadow-table-rules: ['_(.+)_(x)']", 20048),
         ("trash-table-rules: ['(']", 20048),
         ("collation_compatible: tight", 20052),

@@ -345,7 +345,7 @@ fn default_history_growth() -> u64 {
     1_000_000
 }
 
-fn positive_duration(text: &str) -> Option<Duration> {
+pub(super) fn positive_duration(text: &str) -> Option<Duration> {
     GoDuration::parse(text).map(Duration::from).filter(|it| !it.is_zero())
 }
 

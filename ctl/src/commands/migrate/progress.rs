@@ -10,7 +10,10 @@ use dm_migration::start::Start;
 use dm_model::{human, shell_word};
 use dm_proto::{
     insight::Risk,
-    pb::{LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus, sub_task_status::Status},
+    pb::{
+        DetachedState, LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus,
+        sub_task_status::Status,
+    },
     state::State,
 };
 
@@ -121,6 +124,7 @@ impl Progress {
                 phases.push(Phase::of(subtask));
                 let dmctl = format!("`{} ", self.dmctl);
                 let named = |(label, text): Line| {
+                    let text = text.replace("\ndmctl ", &format!("\n{} ", self.dmctl));
                     (label, printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))))
                 };
                 problems.extend(problems_of(subtask).into_iter().map(named));
@@ -417,11 +421,24 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     }
 
     if let Some(sync) = subtask.replication() {
+        let mut last_command = "";
         for it in &sync.detached_tables {
-            lines.push((
-                "Table",
-                format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command),
-            ));
+            let state = it.state();
+            let mut text = format!("{} is {}\n", it.table, state.as_str_name());
+
+            // The tables that wait together have the same reason and the same fix.
+            let is_repeated =
+                std::mem::replace(&mut last_command, it.command.as_str()) == it.command;
+            if is_repeated && !it.command.is_empty() {
+                lines.push(("Table", text));
+                continue;
+            }
+
+            if state == DetachedState::Suspended {
+                text += &(view::error::render(&it.reason) + "\n");
+            }
+
+            lines.push(("Table", text + &it.command));
         }
     }
 

@@ -16,6 +16,8 @@ use dm_row::mapping::index_columns;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuplicateAction {
     Stop,
+    /// Leave the rest of the table to a later round: the row may be moving between shards.
+    Wait,
     /// Stop if another shard in the source has one of the keys ([`CopiedShard::shared_keys`]), else
     /// replace.
     ReplaceUnlessShared,

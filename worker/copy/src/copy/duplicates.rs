@@ -32,6 +32,11 @@ pub(crate) struct DuplicateRules {
 }
 
 impl DuplicateRules {
+    /// Whether a collision postpones the table instead of stopping the copy.
+    pub(crate) fn waits(&self, table: &TableName) -> bool {
+        matches!(self.actions.get(table), Some((DuplicateAction::Wait, _)))
+    }
+
     /// The verb with which the refused batches of a chunk are written again. `message` is the
     /// target's refusal.
     ///
@@ -45,7 +50,7 @@ impl DuplicateRules {
     ) -> Result<Verb, Error> {
         let mapping = copy.mapping();
         let message = match self.actions.get(mapping.source()) {
-            None | Some((DuplicateAction::Stop, _)) => message,
+            None | Some((DuplicateAction::Stop | DuplicateAction::Wait, _)) => message,
             // INSERT IGNORE cannot distinguish the same key from one that is equal only in the
             // target.
             Some((DuplicateAction::Ignore, _)) if mapping.may_merge_keys() => message,

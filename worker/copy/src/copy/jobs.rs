@@ -117,7 +117,9 @@ impl CopyRound {
     /// Whether the view can be read for the table, and for each of its unfinished prerequisites.
     fn can_copy(&self, name: &TableName) -> bool {
         let is_readable = |name: &TableName| {
-            self.tables.contains_key(name) && !self.changed.lock().contains(name)
+            self.tables.contains_key(name)
+                && !self.changed.lock().contains(name)
+                && !self.collisions.lock().contains_key(name)
         };
         let is_done = |name: &TableName| self.ledger.lock().is_done(name);
 

@@ -4,6 +4,7 @@
 //! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
 pub mod kinship;
+pub mod transient;
 pub mod undecided;
 
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub enum ChangeKind {
 /// One row change, routed, rendered and hashed. Holds no borrow of the event it came from.
 #[derive(Debug, Clone)]
 pub struct RowChange {
+    /// The sequence number of its source transaction; 0 until the change is in a batch.
+    pub transaction: u64,
     pub(crate) mapping: Arc<Mapping>,
     pub(crate) edit: Edit,
     pub(crate) keys: SmallVec<[u64; 2]>,
@@ -56,6 +59,7 @@ impl Mapping {
     ) -> Result<RowChange, Error> {
         let (edit, keys) = self.edit(before, after)?;
         Ok(RowChange {
+            transaction: 0,
             mapping: Arc::clone(self),
             edit,
             keys: SmallVec::from_slice(&keys),

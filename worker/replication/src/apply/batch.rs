@@ -9,7 +9,7 @@ use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
-    change::{RowChange, kinship::owner_walks},
+    change::{RowChange, kinship::owner_walks, transient},
     sqlgen::{self, Dml, WriteMode},
     undecided,
 };
@@ -127,6 +127,18 @@ impl Batch {
             .iter()
             .flat_map(|run| run.statements(WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE }))
             .collect()
+    }
+
+    /// Removes the [transient] rows of shards, whose keys another shard may hold.
+    pub fn remove_transient_rows(&mut self) {
+        // Without compaction, the target may have the rows already, or run the cascades itself.
+        if let [run] = self.runs.as_mut_slice()
+            && run.mode.compact
+            && run.changes.iter().any(|change| change.mapping().is_shard())
+            && let Some(lasting) = transient::remove(&run.changes)
+        {
+            run.changes = lasting;
+        }
     }
 
     /// The change that produced `sql`, one of the [single statements](Self::single_statements).

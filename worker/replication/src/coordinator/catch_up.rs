@@ -27,6 +27,9 @@ pub struct CatchUp {
     /// Apply everything readable in one batch, so that a duplicate-key INSERT and the later DELETE
     /// of its row cancel out.
     pub combines: bool,
+    /// The last transaction before the one that was refused. The stream first commits everything up
+    /// to it, because another shard may be waiting for a DELETE in that prefix.
+    pub prefix: Option<SequenceNumber>,
 }
 
 /// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are
@@ -78,6 +81,7 @@ impl CatchUpPlanner<'_> {
                 start,
                 rows: vec![oldest.clone().with_state(TableState::NeedsCopy(why))],
                 combines: false,
+                prefix: None,
             });
         }
 
@@ -93,12 +97,16 @@ impl CatchUpPlanner<'_> {
             )
         };
 
+        let mut retried =
+            ready.iter().filter(|row| matches!(row.reason.state, TableState::DuplicateKey(_)));
+        let refused =
+            retried.clone().filter_map(|row| self.coordinator.retries.get(&row.table)?.refused);
+
         Some(CatchUp {
             start,
             rows: ready.iter().map(applied).collect(),
-            combines: ready
-                .iter()
-                .any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
+            combines: retried.next().is_some(),
+            prefix: refused.min().map(|number| SequenceNumber(number.0.saturating_sub(1))),
         })
     }
 

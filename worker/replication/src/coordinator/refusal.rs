@@ -27,13 +27,13 @@ const DUPLICATE_KEY_PATIENCE_MS: i64 = 10_000;
 /// The errors that a copy resolves: the target has no equivalent of a DDL, or another table of the
 /// DDL was copied later.
 const RESOLVED_BY_COPY: [u32; 2] = [dm_translate::Unsupported::CODE, 60701];
-const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(15));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalKind {
     Row,
-    /// A row whose key is in the target already.
-    DuplicateKey,
+    /// A row whose key is in the target already, and its source transaction.
+    DuplicateKey(SequenceNumber),
     Ddl,
     /// A DDL whose constraint may have a name that another table has.
     NameInUse,
@@ -67,6 +67,17 @@ pub struct StreamFailure<'a> {
     pub suspends_at_row: bool,
     /// The task has `on-refused-ddl: suspend`.
     pub suspends_at_ddl: bool,
+    /// The task has a `max-move-time`.
+    pub expects_moves: bool,
+}
+
+/// A shard's wait for a key that another shard holds.
+#[derive(Debug)]
+pub struct KeyWait {
+    pub report: Report,
+    /// The furthest transaction that was refused, and when it was first refused.
+    pub transaction: SequenceNumber,
+    pub since: UnixMillis,
 }
 
 /// The tries for one table since it was last in the main stream, or since its target has changed.
@@ -79,12 +90,29 @@ pub(super) struct Retries {
     /// The transaction at which the last try began, and since when nothing has advanced that could
     /// free the key.
     stuck: (Option<SequenceNumber>, UnixMillis),
+    key_wait: Option<KeyWait>,
+    /// The transaction at which the last try has met a duplicate key.
+    pub(super) refused: Option<SequenceNumber>,
 }
 
 impl Retries {
     /// A clock that was set back ends the wait.
     pub(super) fn is_due(&self, now: UnixMillis) -> bool {
         !(self.wait.0..self.wait.1).contains(&now)
+    }
+
+    /// Records a duplicate key, and schedules the next try.
+    fn wait_for_key(&mut self, transaction: SequenceNumber, report: &Report, now: UnixMillis) {
+        if self.key_wait.as_ref().is_none_or(|wait| wait.transaction < transaction) {
+            self.key_wait = Some(KeyWait { report: report.clone(), transaction, since: now });
+            self.pauses.reset();
+        }
+
+        // The try has failed before the end of its prefix. A shorter prefix may succeed at once.
+        let is_earlier = self.refused.replace(transaction) > Some(transaction);
+        let pause = if is_earlier { Duration::ZERO } else { self.pauses.after_failure() };
+        let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
+        self.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
     }
 }
 
@@ -101,7 +129,14 @@ impl Coordinator {
     /// retried because the row may be moving from another shard, whose DELETE has not been applied
     /// yet.
     pub fn on_failure(&mut self, failure: StreamFailure<'_>, now: UnixMillis) -> Reaction {
-        let StreamFailure { stream, report, refused, suspends_at_row, suspends_at_ddl } = failure;
+        let StreamFailure {
+            stream,
+            report,
+            refused,
+            suspends_at_row,
+            suspends_at_ddl,
+            expects_moves,
+        } = failure;
         let suspend = |tables| Reaction::Suspend {
             tables,
             state: TableState::Refused(Box::new(report.clone())),
@@ -147,18 +182,19 @@ impl Coordinator {
             tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
 
         match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
-            (RefusalKind::DuplicateKey, Some(retries)) => {
+            (RefusalKind::DuplicateKey(transaction), Some(retries)) => {
                 if may_be_freed || next.is_none() || retries.stuck.0 != next {
                     retries.stuck = (next, now);
                 }
 
-                if !suspends_at_row && now.0 - retries.stuck.1.0 >= DUPLICATE_KEY_PATIENCE_MS {
+                if !suspends_at_row
+                    && !expects_moves
+                    && now.0 - retries.stuck.1.0 >= DUPLICATE_KEY_PATIENCE_MS
+                {
                     return Reaction::Fail;
                 }
 
-                let pause_ms =
-                    i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
-                retries.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
+                retries.wait_for_key(transaction, report, now);
 
                 Reaction::Suspend {
                     tables,
@@ -169,16 +205,24 @@ impl Coordinator {
                 retries.n_restarts += 1;
                 Reaction::Restart
             }
-            (RefusalKind::Row | RefusalKind::DuplicateKey, _) if suspends_at_row => suspend(tables),
+            (RefusalKind::Row | RefusalKind::DuplicateKey(_), _) if suspends_at_row => {
+                suspend(tables)
+            }
             (RefusalKind::Ddl | RefusalKind::NameInUse, _) if suspends_at_ddl => suspend(tables),
             (
                 RefusalKind::Row
-                | RefusalKind::DuplicateKey
+                | RefusalKind::DuplicateKey(_)
                 | RefusalKind::Ddl
                 | RefusalKind::NameInUse,
                 _,
             ) => Reaction::Fail,
         }
+    }
+
+    /// The table's latest wait for a key since it has left the main stream. It is over once the
+    /// table has passed the wait's transaction.
+    pub fn key_wait(&self, table: &TableName) -> Option<&KeyWait> {
+        self.retries.get(table)?.key_wait.as_ref()
     }
 
     fn is_other_shard_catching_up(&self, stream: StreamId, table: &TableName) -> bool {
@@ -213,6 +257,8 @@ impl Coordinator {
             pauses: PAUSES,
             wait: (now, now),
             stuck: (None, now),
+            key_wait: None,
+            refused: None,
         }))
     }
 }

@@ -18,6 +18,7 @@ use crate::{
     table_stream::{AutoCopy, ShardDdl, TargetRows},
 };
 
+const DUPLICATE: RefusalKind = RefusalKind::DuplicateKey(SequenceNumber(9));
 const NOW: UnixMillis = UnixMillis(1_000);
 const TO_COPY: TableState =
     TableState::Copy { can_resume: true, is_added: false, is_repair: false };
@@ -76,6 +77,7 @@ fn failure<'a>(report: &'a Report, table: &str, kind: RefusalKind) -> StreamFail
         refused,
         suspends_at_row: false,
         suspends_at_ddl: false,
+        expects_moves: false,
     }
 }
 
@@ -85,7 +87,7 @@ fn the_task_says_whether_a_refusal_suspends_its_table() {
     let report = report();
     let suspended = Reaction::Suspend { tables: vec![name("a")], state: refused() };
 
-    for kind in [RefusalKind::Row, RefusalKind::DuplicateKey, RefusalKind::Ddl] {
+    for kind in [RefusalKind::Row, DUPLICATE, RefusalKind::Ddl] {
         for (suspends_at_row, suspends_at_ddl) in [(true, false), (false, true)] {
             let failure =
                 StreamFailure { suspends_at_row, suspends_at_ddl, ..failure(&report, "a", kind) };
@@ -150,13 +152,32 @@ fn a_row_of_a_shard_is_tried_again() {
     }
 
     let state = TableState::DuplicateKey(Box::new(report.clone()));
-    let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
+    let reaction = core.on_failure(failure(&report, "m1", DUPLICATE), NOW);
     assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
 
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("m1", state, &[])] });
     let goes_on = [NOW, UnixMillis(60_000)]
         .map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
     assert_eq!(goes_on, [false, true]);
+}
+
+#[test]
+fn each_try_of_a_move_first_commits_the_prefix_before_the_last_refusal() {
+    let report = report();
+    let state = TableState::DuplicateKey(Box::new(report.clone()));
+    let mut core = coordinator(vec![row("m1", state, &[])]);
+
+    for (refused, now, due, since) in
+        [(9, 0, 500, 0), (5, 600, 600, 0), (9, 90_000, 91_000, 0), (12, 99_000, 99_500, 99_000)]
+    {
+        let kind = RefusalKind::DuplicateKey(SequenceNumber(refused));
+        let failure = StreamFailure { expects_moves: true, ..failure(&report, "m1", kind) };
+        assert_ne!(core.on_failure(failure, UnixMillis(now)), Reaction::Fail);
+
+        let next = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], UnixMillis(due));
+        assert_eq!(next.unwrap().prefix, Some(SequenceNumber(refused - 1)));
+        assert_eq!(core.key_wait(&name("m1")).unwrap().since, UnixMillis(since));
+    }
 }
 
 #[test]
@@ -172,11 +193,8 @@ fn a_duplicate_key_that_stays_is_a_refused_row() {
         ];
         let mut core = coordinator(rows);
         let fails = [0, 9_000, 10_000].map(|now| {
-            let failure = StreamFailure {
-                stream,
-                suspends_at_row,
-                ..failure(&report, "m1", RefusalKind::DuplicateKey)
-            };
+            let failure =
+                StreamFailure { stream, suspends_at_row, ..failure(&report, "m1", DUPLICATE) };
             core.on_failure(failure, UnixMillis(now)) == Reaction::Fail
         });
         assert_eq!(fails, [false, false, stops]);

@@ -15,7 +15,9 @@ const BETWEEN_SHARDS: &str = "The target has a row with this key, which may be a
                               shard's and must stay: drop the key in the target, or extend \
                               it by a column in which the rows differ, then `resume-task`. \
                               Delete the row only if no source has it. For a new task, \
-                              `dmctl migrate --shard-column shard` adds such a column.";
+                              `dmctl migrate --shard-column shard` adds such a column. If \
+                              all shards have the same rows, repeat `dmctl migrate` with the \
+                              table in `--reference-tables`.";
 
 const WITHIN_SHARD: &str = "The target has a row of this shard with this key, \
                             perhaps from a dropped table of the same name. \

@@ -29,6 +29,8 @@ const LONGEST_HOLD: Duration = Duration::from_secs(5);
 pub(super) struct Lap {
     number: u32,
     since: Instant,
+    /// Ends the lap early; see [`CatchUp::prefix`](dm_replication::coordinator::CatchUp::prefix).
+    prefix: Option<SequenceNumber>,
     held: oneshot::Receiver<ReaderPause>,
 }
 
@@ -42,7 +44,7 @@ impl Streams {
             // The tables are already assigned to this stream, which was stopped, for example by a
             // restart.
             (false, true) => {
-                self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?
+                self.open_catch_up(StreamRole { stream, ..StreamRole::default() }, None).await?
             }
             // The stream is free: assign it suspended tables that can resume. With `combines` it
             // applies their backlog as one batch, so that a duplicate-key INSERT and the later
@@ -62,11 +64,10 @@ impl Streams {
 
                 let reset = self.reset(stream, &catch_up.start).await?;
                 self.commit(catch_up.rows, reset).await?;
-                self.open_catch_up(StreamRole {
-                    stream,
-                    combines: catch_up.combines,
-                    ..StreamRole::default()
-                })
+                self.open_catch_up(
+                    StreamRole { stream, combines: catch_up.combines, ..StreamRole::default() },
+                    catch_up.prefix,
+                )
                 .await?;
             }
         }
@@ -96,15 +97,24 @@ impl Streams {
         ))
     }
 
-    async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
+    async fn open_catch_up(
+        &mut self,
+        role: StreamRole,
+        prefix: Option<SequenceNumber>,
+    ) -> Result<(), EarlyEnd> {
         let stream = role.stream;
         let stored = self.control.load_stream(role.stream).await?;
         self.open(role, stored);
-        self.begin_lap(stream, 0);
+        self.begin_lap_within(stream, 0, prefix);
         Ok(())
     }
 
     pub(super) fn begin_lap(&mut self, stream: StreamId, number: u32) {
+        let prefix = self.laps.get(&stream).and_then(|lap| lap.prefix);
+        self.begin_lap_within(stream, number, prefix);
+    }
+
+    fn begin_lap_within(&mut self, stream: StreamId, number: u32, prefix: Option<SequenceNumber>) {
         if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
             // A view may lie behind events that have no number, such as a rotation.
             let stops_earlier = self
@@ -112,9 +122,10 @@ impl Streams {
                 .stop_at(stream)
                 .is_some_and(|it| main.status.read.has_reached(&it.location));
             let limit = if stops_earlier { SequenceNumber(u64::MAX) } else { main.last_read() };
+            let limit = prefix.map_or(limit, |last| last.min(limit));
             self.laps.insert(
                 stream,
-                Lap { number, since: Instant::now(), held: handle.read_until(limit) },
+                Lap { number, prefix, since: Instant::now(), held: handle.read_until(limit) },
             );
         }
     }
@@ -130,9 +141,10 @@ impl Streams {
     async fn next_lap(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let Some(lap) = self.laps.get_mut(&stream) else { return Ok(()) };
         let Ok(held) = lap.held.try_recv() else { return Ok(()) };
+        let was_prefix = lap.prefix.take_if(|last| *last <= held.point.number).is_some();
         let number = lap.number;
         let hold = (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD);
-        let is_near = lap.since.elapsed() <= hold;
+        let is_near = !was_prefix && lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
 
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main

@@ -1,6 +1,8 @@
 //! Explains for `query-status` why each table outside the main stream waits, and which command ends
 //! the wait.
 
+mod key_wait;
+
 use dm_feed::log_end::SourceEnd;
 use dm_model::{BinlogPosition, TableName, error::Retry, shell_word};
 use dm_replication::{
@@ -32,6 +34,7 @@ impl SuspendedTables<'_> {
         let held = self.core.catch_up_planner().held_back(clock::wall());
         let rows = self.core.rows().filter(|row| row.is_detached());
         rows.map(|row| self.describe(row, held.get(&row.table), source))
+            .chain(self.describe_waiting_copies(main))
             .chain(self.describe_checks(main))
             .collect()
     }
@@ -154,6 +157,10 @@ impl SuspendedTables<'_> {
 
     /// The state, the reason, and what an operator can type.
     fn explain(&self, row: &TableStream) -> (DetachedState, String, String) {
+        if let Some(explained) = self.explain_key_wait(row) {
+            return explained;
+        }
+
         let id = &self.ownership.context.id;
         let command = |verb| self.command(verb, &row.table);
         match &row.reason.state {

@@ -52,7 +52,9 @@ impl Streams {
         };
 
         let config = &self.ownership.config;
+        let expects_moves = config.max_move_time.is_some();
         let failed = StreamFailure {
+            expects_moves,
             stream,
             report: &failure.report,
             refused: end.refused,
@@ -68,6 +70,12 @@ impl Streams {
                     "the merged target may have changed: the stream begins again"
                 );
                 return self.close_stream(stream).await.map(drop);
+            }
+            // A move is no error, and must not raise the alert for repeated errors.
+            Reaction::Suspend { tables, state: state @ TableState::DuplicateKey(_) }
+                if expects_moves =>
+            {
+                (tables, state, Vec::new())
             }
             Reaction::Suspend { tables, state } => {
                 let resumable =

@@ -225,7 +225,7 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     match (plans.iter().find(is_meant), kind) {
         // No replayed table caused the error, so the main stream has to deal with that event.
         (None, _) => not_now(format!("the main stream has to pass this first: {why}")),
-        (Some(_), Some(RefusalKind::DuplicateKey)) => {
+        (Some(_), Some(RefusalKind::DuplicateKey(_))) => {
             not_now(format!("another shard has one of its keys: {why}"))
         }
         // Another shard's DDL may have altered the merged table meanwhile, so a retry may succeed.

@@ -106,7 +106,7 @@ impl Walk {
     }
 
     /// The source tables that `step` and the steps after it may change.
-    pub(super) fn tables_from(&self, step: &CascadeStep) -> Vec<TableName> {
+    pub(crate) fn tables_from(&self, step: &CascadeStep) -> Vec<TableName> {
         let links = self.cascades.reached(&step.link.child, &step.action);
         let tables = links.into_iter().chain([&step.link]).map(|link| &link.child);
         tables.filter(|table| !self.left_alone.contains(*table)).cloned().collect()

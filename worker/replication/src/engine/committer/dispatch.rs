@@ -264,7 +264,8 @@ impl Committer {
         // Row events have the values of ignored columns. If they are not stored, a reader finds
         // them in the binlog.
         let stores_events = self.config.ignored_columns.is_empty();
-        for (_, transaction) in transactions {
+        for (number, mut transaction) in transactions {
+            transaction.changes.iter_mut().for_each(|change| change.transaction = number.0);
             archived.extend(transaction.archived.filter(|_| stores_events).map(|events| *events));
             if let Some(metadata) = transaction.metadata {
                 self.unsaved.extend(metadata.table_defs);
