@@ -3,3 +3,4 @@
 
 mod cascades;
 mod fixture;
+mod tenant_moves;
