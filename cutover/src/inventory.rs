@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_cutover_rules::writes::Scope;
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
@@ -16,6 +17,8 @@ use crate::{Migration, Result, Source};
 pub struct Inventory {
     /// By name, in lower case if the target ignores case.
     pub tables: BTreeMap<TableName, TargetTable>,
+    /// The copies of reference tables other than their origins, each after its target table.
+    pub copies: Vec<(TableName, InventoryTable)>,
     /// Tables in the same schemas of the target that have no source table.
     pub foreign_tables: Vec<TableName>,
     /// Sequences that both sides have.
@@ -99,7 +102,7 @@ impl Inventory {
         server: &mut Inspector,
     ) -> Result<()> {
         for entry in server.table_names().await? {
-            if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
+            if !entry.is_table() || !source.has_table(&entry.name) {
                 continue;
             }
             if source.kind(&entry.name) != TableKind::Real {
@@ -119,15 +122,16 @@ impl Inventory {
             }
 
             let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
+            let shard =
+                InventoryTable { source_idx, name: entry.name, create_sql, extracted, projection };
+            if source.rules.block_allow.is_reference_copy(&shard.name) {
+                self.copies.push((name, shard));
+                continue;
+            }
+
             let table = self.tables.entry(self.key(&name));
             let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
-            table.shards.push(InventoryTable {
-                source_idx,
-                name: entry.name,
-                create_sql,
-                extracted,
-                projection,
-            });
+            table.shards.push(shard);
         }
 
         Ok(())
@@ -156,6 +160,13 @@ impl Inventory {
         }
 
         Ok(())
+    }
+
+    /// All tables that the application leaves, each after its target table: shards and copies.
+    pub fn source_tables(&self) -> Vec<(&TableName, &InventoryTable)> {
+        let tables = self.tables.values();
+        let shards = tables.flat_map(|table| table.shards.iter().map(|shard| (&table.name, shard)));
+        shards.chain(self.copies.iter().map(|(target, copy)| (target, copy))).collect()
     }
 
     pub fn key(&self, name: &TableName) -> TableName {

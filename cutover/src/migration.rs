@@ -176,7 +176,8 @@ impl writes::Scope for Source {
     }
 
     fn has_table(&self, table: &TableName) -> bool {
-        self.rules.block_allow.allows_table(table)
+        let list = &self.rules.block_allow;
+        list.allows_table(table) || list.is_reference_copy(table)
     }
 
     fn is_replicated(&self) -> bool {

@@ -4,9 +4,10 @@
 //! Each source has a *validator* in its worker, which compares rows and stores its results in the
 //! target. In mode `full` it scans all tables (a *pass*), compares every changed row, and reads the
 //! target's binlog for other writers. A cutover makes it *urgent*: it then runs in that mode
-//! without a load limit, and reports promptly. This module reads those results, and no rows. An
-//! *idle* subtask is paused or finished; a worker compares it on request.
+//! without a load limit, and reports promptly. This module reads those results, and the rows of
+//! reference tables. An *idle* subtask is paused or finished; a worker compares it on request.
 
+mod copies;
 pub(crate) mod counters;
 mod data;
 mod drain;
@@ -25,6 +26,7 @@ pub use self::{
     data::{Data, Effort, check},
     drain::Drain,
     lag::wait_until_applied,
+    problem::{loses_rows, outlasts_validation},
     urgency::{keep_urgent, request_pass},
 };
 use crate::{Failure, Result, Source};

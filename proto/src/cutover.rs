@@ -103,11 +103,11 @@ impl pb::CutoverItem {
         ItemState::parse(&self.state)
     }
 
-    /// The ids of the listed findings that block until they are accepted.
+    /// The ids of the listed findings that block until they are accepted, and lose no rows.
     pub fn open_ids(&self) -> Vec<&str> {
         let open =
             self.findings.iter().filter(|finding| finding.blocks() && !finding.id.is_empty());
-        open.map(|finding| finding.id.as_str()).collect()
+        open.filter(|finding| !finding.loses_rows).map(|finding| finding.id.as_str()).collect()
     }
 }
 

@@ -6,6 +6,7 @@
 //! and the [`rule`] decides whether that is lag or a difference. The [`ledger`] tracks which tables
 //! need a scan, and [`record`] defines the stored results.
 
+pub mod copies;
 pub mod digest;
 mod json;
 pub mod ledger;

@@ -139,7 +139,11 @@ impl Page {
         }
 
         if let n_open @ 2.. = item.open_ids().len() {
-            lines.push(format!("    To accept these {n_open} findings:"));
+            lines.push(if item.findings.iter().any(|finding| finding.loses_rows) {
+                format!("    To accept the {n_open} findings that lose no data:")
+            } else {
+                format!("    To accept these {n_open} findings:")
+            });
             lines.extend(self.commands(6, &item.accept_command));
         }
 
@@ -147,7 +151,8 @@ impl Page {
     }
 
     fn finding(&self, indent: usize, finding: &CutoverFinding) -> String {
-        let CutoverFinding { severity, code, msg, fix, command, id, accept_command } = finding;
+        let CutoverFinding { severity, code, msg, fix, command, id, accept_command, loses_rows } =
+            finding;
         let severity = one_line(severity);
         let inner = indent + 2;
 
@@ -163,7 +168,8 @@ impl Page {
         lines.extend(self.commands(inner + 2, command));
 
         if !accept_command.is_empty() {
-            lines.push(format!("{:inner$}Or accept it:", ""));
+            let what = if *loses_rows { "the loss" } else { "it" };
+            lines.push(format!("{:inner$}Or accept {what}:", ""));
             lines.extend(self.commands(inner + 2, accept_command));
         }
 

@@ -151,13 +151,10 @@ impl Fingerprint {
             }
 
             // The inventory is older. A table that it lacks was not checked, and must count as new.
-            let shards = inventory
-                .tables
-                .values()
-                .flat_map(|it| &it.shards)
-                .filter(|it| it.source_idx == source_idx);
+            let mut shards = inventory.source_tables();
+            shards.retain(|(_, shard)| shard.source_idx == source_idx);
 
-            let known: BTreeSet<&TableName> = shards.map(|it| &it.name).collect();
+            let known: BTreeSet<&TableName> = shards.iter().map(|(_, shard)| &shard.name).collect();
             let sql = format!(
                 "SELECT table_schema, table_name FROM information_schema.tables \
                  WHERE table_schema IN ({schemas}) AND table_type = 'BASE TABLE'"

@@ -5,7 +5,10 @@ mod exposure;
 mod problem;
 mod remainder;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use dm_cutover_machine::{
     Options,
@@ -137,7 +140,8 @@ fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item 
         single.iter().flat_map(|table| table.shards.iter().map(|shard| (&shard.name, &table.name)));
     let renamed = routes.filter(|(from, to)| inventory.key(from) != inventory.key(to));
     let renamed = short_list(renamed.map(|(from, to)| format!("{from} to {to}")));
-    let merged = short_list(merged.iter().map(|it| &it.name));
+    let copied = inventory.copies.iter().map(|(target, _)| target);
+    let merged = short_list(BTreeSet::from_iter(merged.iter().map(|it| &it.name).chain(copied)));
 
     [
         (migration.sources.len() > 1).then_some(ProxyProblem::SeveralSources),

@@ -20,6 +20,7 @@ use crate::{
     Inventory, Migration, Result, Source,
     proof::{
         TaskStatus,
+        copies::Copies,
         goal::{Goal, Proof, not_validated},
         lag,
         problem::{ProofProblem, list},
@@ -132,6 +133,18 @@ pub async fn check(
         );
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
+    }
+
+    let mut copies = Box::pin(Copies::connect(migration, inventory)).await?;
+    migration.say("the comparison of the reference tables' copies");
+    let began = Instant::now();
+    findings.extend(Box::pin(copies.compare(migration)).await?);
+    if copies.n_compared() > 0 {
+        summary += &format!(
+            ". Comparing {} of reference tables took {}, and is repeated in the outage",
+            human::inflected(copies.n_compared(), "other copy", "other copies"),
+            human::duration(began.elapsed())
+        );
     }
 
     let mut item = Item::new(Topic::Data, summary + ".", findings);

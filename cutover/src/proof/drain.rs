@@ -1,7 +1,7 @@
 //! Brings the last changes to the target in the outage, and proves that it then equals the sources.
 //!
 //! Whatever depends on the size of the data, or costs a round trip per table, is done by
-//! [`Drain::prepare`] while the application still writes.
+//! [`Drain::prepare`] while the application still writes. Only reference tables are read again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,6 +15,7 @@ use crate::{
     Failure, Inventory, Migration, Result,
     proof::{
         TaskStatus,
+        copies::Copies,
         counters::Counters,
         goal::{Goal, Proof, not_validated},
         lag,
@@ -35,6 +36,7 @@ const MAX_SETBACKS: u32 = 10;
 pub struct Drain {
     proof: Proof,
     counters: Counters,
+    copies: Copies,
 }
 
 impl Drain {
@@ -69,6 +71,7 @@ impl Drain {
         catch_up(&mut proof, migration, cluster).await?;
         counters.raise_in_advance(migration, target).await?;
 
+        let copies = Box::pin(Copies::connect(migration, inventory)).await?;
         let mut shortest = Duration::MAX;
         let mut n_setbacks = 0;
         while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
@@ -80,7 +83,7 @@ impl Drain {
 
         require_equal(&mut proof, migration, inventory).await?;
 
-        Ok(Self { proof, counters })
+        Ok(Self { proof, counters, copies })
     }
 
     /// Waits until everything up to `ends` is applied and validated, and finishes the counters
@@ -88,7 +91,7 @@ impl Drain {
     /// after the last write. The wait has no limit.
     ///
     /// # Errors
-    /// Tables differ, the task is paused and lacks changes, or a server fails.
+    /// Tables or copies differ, the task is paused and lacks changes, or a server fails.
     pub async fn run(
         &mut self,
         migration: &Migration,
@@ -107,12 +110,24 @@ impl Drain {
         }
 
         let proof = &mut self.proof;
+        let has_copies = self.copies.n_compared() > 0;
         let validated = async {
             require_none(&proof.wait(migration, cluster, &ordered, Goal::Drained).await?)?;
             complete_idle(proof, migration, cluster, &ordered).await?;
-            require_equal(proof, migration, inventory).await
+            require_equal(proof, migration, inventory).await?;
+            if has_copies {
+                migration.say("the comparison of the reference tables' copies");
+            }
+            Result::Ok(())
         };
-        tokio::try_join!(Box::pin(validated), Box::pin(self.counters.read_sources()))?;
+
+        let (mut findings, ..) = tokio::try_join!(
+            Box::pin(self.copies.compare(migration)),
+            Box::pin(validated),
+            Box::pin(self.counters.read_sources())
+        )?;
+        findings.retain(|finding| !finding.is_among(&migration.options.accepted));
+        Failure::unless_empty(findings)?;
 
         self.counters.finish(migration, target).await
     }

@@ -4,12 +4,16 @@ use std::fmt::Display;
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
+    TableName,
     error::{Class, Code, Coded, Level, Scope},
     human::short_list,
 };
 use jiff::SignedDuration;
 
 use crate::Side;
+
+const COPY_DIFFERS: u32 = 61527;
+const ONLY_IN_COPY: u32 = 61528;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProofProblem {
@@ -49,6 +53,10 @@ pub(crate) enum ProofProblem {
     ToolTables { tables: String },
     #[error("target tables keep rows that a DROP or TRUNCATE has removed from a source: {tables}")]
     KeptRows { tables: String },
+    #[error("reference table {table} in {copies} lacks, or has other values for, {rows}")]
+    CopyDiffers { table: TableName, copies: String, rows: String },
+    #[error("data of reference table {table} in {copies} would be lost: {what}")]
+    OnlyInCopy { table: TableName, copies: String, what: String },
 }
 
 impl ProofProblem {
@@ -118,10 +126,30 @@ impl Coded for ProofProblem {
                  If the application must not see them, run the table's statement, \
                  add `--recompare`, and repair the differences.",
             ),
+            Self::CopyDiffers { .. } => (
+                COPY_DIFFERS,
+                "The target has the origin's rows. Make the copies equal in the sources, \
+                 or accept that the application sees the origin's values.",
+            ),
+            Self::OnlyInCopy { .. } => (
+                ONLY_IN_COPY,
+                "Add it to the origin, from which DM replicates it, or remove it from the copy. \
+                 Accept this finding only if nobody needs that data.",
+            ),
         };
 
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
+}
+
+/// Whether accepting the finding gives up data, so that it is never accepted along with others.
+pub fn loses_rows(finding: &Finding) -> bool {
+    finding.code == ONLY_IN_COPY
+}
+
+/// Whether this finding of the item Data stays, however long a cutover waits for validation.
+pub fn outlasts_validation(finding: &Finding) -> bool {
+    [COPY_DIFFERS, ONLY_IN_COPY].contains(&finding.code)
 }
 
 /// The first of `items` and the number of the rest; `None` if there are none.

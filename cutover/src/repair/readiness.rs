@@ -25,6 +25,9 @@ const TRIGGERS: &str =
 /// deleted one, or a row that it has would not belong to one known table.
 pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
     let problem = match migration.sources.as_slice() {
+        [_] if !inventory.copies.is_empty() => {
+            RepairProblem::Merged { table: inventory.copies.first()?.0.clone() }
+        }
         [source] => inventory.tables.values().find_map(|table| match table.shards.as_slice() {
             [shard] if shard.extracted.is_empty() => source
                 .omits_rows(&shard.name)

@@ -85,8 +85,8 @@ pub async fn assess(
     inventory: &Inventory,
     starts_reverse: bool,
 ) -> Result<Assessment> {
-    let shards = inventory.tables.values().flat_map(|table| &table.shards);
-    let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
+    let shards = inventory.source_tables().into_iter();
+    let tables: Vec<_> = shards.map(|(_, shard)| (shard.source_idx, &shard.name)).collect();
     let mut servers = connect_all(migration).await?;
     let censuses = Census::take(migration, &mut servers, &tables).await?;
 

@@ -112,12 +112,12 @@ fn is_reader(
 ) -> bool {
     let is_same_server =
         other.id.source == *source.id() || other.from.address() == source.config.from.address();
-    let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
+    let mut shards = inventory.source_tables().into_iter();
 
     is_same_server
         && other.mode.has_sync()
         && other.rules().is_ok_and(|rules| {
-            shards.any(|shard| {
+            shards.any(|(_, shard)| {
                 shard.source_idx == source_idx && rules.block_allow.allows_table(&shard.name)
             })
         })

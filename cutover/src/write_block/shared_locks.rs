@@ -5,7 +5,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Severity},
     plan::{Account, WriteBlock},
 };
-use dm_cutover_rules::writers::Footprint;
+use dm_cutover_rules::{writers::Footprint, writes::Scope};
 use dm_model::human::short_list;
 use dm_mysql::inspector::Inspector;
 
@@ -80,9 +80,7 @@ async fn locked_writers<'a>(
     let Some(grants) = grant_tables::read(server).await? else { return Ok(accounts) };
     let tables = server.table_names().await?;
     let code = census::code(server).await?;
-    let migrated = tables
-        .iter()
-        .filter(|table| table.is_table() && source.rules.block_allow.allows_table(&table.name));
+    let migrated = tables.iter().filter(|table| table.is_table() && source.has_table(&table.name));
     let logins = grants.logins(&Footprint::new(migrated.map(|table| &table.name), &code), &[], &[]);
 
     accounts.retain(|account| {

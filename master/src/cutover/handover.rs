@@ -309,7 +309,7 @@ fn only_data_remains(checklist: &Checklist) -> bool {
         .items
         .iter_mut()
         .filter(|item| item.topic == Topic::Data)
-        .for_each(|item| item.findings.clear());
+        .for_each(|item| item.findings.retain(proof::outlasts_validation));
     others.may_start()
 }
 

@@ -215,6 +215,7 @@ pub(super) fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFin
         command,
         id,
         accept_command,
+        loses_rows: dm_cutover::proof::loses_rows(finding),
     }
 }
 

@@ -95,8 +95,10 @@ impl Catalog {
         let mut pairs = BTreeMap::new();
         let mut shards = BTreeSet::new();
 
-        for table in inventory.tables.values() {
-            for shard in table.shards.iter().filter(|it| it.source_idx == source_idx) {
+        for (target, shard) in inventory.source_tables() {
+            if shard.source_idx == source_idx
+                && let Some(table) = inventory.tables.get(&inventory.key(target))
+            {
                 let key = own.key(&shard.name);
                 routes.insert(key.clone(), table.name.clone());
                 shards.extend((table.shards.len() > 1).then(|| key.clone()));

@@ -27,6 +27,7 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
         command: format!("ALTER USER {} ACCOUNT UNLOCK;", ["'app'@'10.0.0.%'"; 4].join(", ")),
         id: "7-0123456789".into(),
         accept_command: "dmctl cutover --dry-run shop --accept 7-0123456789".into(),
+        loses_rows: false,
     };
 
     let items = vec![

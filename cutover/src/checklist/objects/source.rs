@@ -133,10 +133,9 @@ fn is_migrated(source: &Source, object: &Object) -> bool {
 
 fn routes(source_idx: usize, source: &Source, inventory: &Inventory, objects: &[Object]) -> Routes {
     let mut routes = Routes::default();
-    for table in inventory.tables.values() {
-        let shards = table.shards.iter().filter(|shard| shard.source_idx == source_idx);
-        routes.objects.extend(shards.map(|shard| (shard.name.clone(), table.name.clone())));
-    }
+    let tables = inventory.source_tables().into_iter();
+    let own = tables.filter(|(_, shard)| shard.source_idx == source_idx);
+    routes.objects.extend(own.map(|(target, shard)| (shard.name.clone(), target.clone())));
 
     // A database without a route of its own follows its tables, if they all go to the same one.
     let route = |name: &str| {

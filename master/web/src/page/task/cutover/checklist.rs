@@ -132,6 +132,8 @@ fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup 
         @if options.is_some() && !finding.id.is_empty() {
             @let (name, label) = if is_accepted {
                 ("revoke", "Revoke the acceptance, so that this finding blocks again.")
+            } else if finding.loses_rows {
+                ("accept", "Accept that this data is lost. Only this checkbox does that.")
             } else {
                 ("accept", "Accept this, although the application may break.")
             };

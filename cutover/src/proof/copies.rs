@@ -1,0 +1,286 @@
+//! Compares the other copies of each reference table with its origin (ADR 137).
+//!
+//! Validation proves that the target has the origin's rows, so this needs neither the target nor a
+//! wait for replication. Nobody follows the copies' changes, so the outage reads them again.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::{
+    TableName,
+    human::{plural, short_list},
+    quoting::quote_identifier,
+};
+use dm_mysql::inspector::Inspector;
+use dm_validation::{
+    ComparisonSide,
+    copies::{Census, Deviation, Tally},
+    reader::Reader,
+    row::Row,
+    table_plan::{Scope, TablePlan},
+};
+use futures::future::try_join_all;
+
+use crate::{Inventory, InventoryTable, Migration, Result, Source, proof::problem::ProofProblem};
+
+/// The comparisons of all copies, with their connections.
+#[derive(Default)]
+pub(crate) struct Copies {
+    /// In the order of the migration's sources; empty if there is no copy.
+    servers: Vec<Inspector>,
+    /// Copies with the same columns share the scan of their origin.
+    scans: Vec<Scan>,
+    pairs: Vec<Pair>,
+    /// About the copies whose definitions rule a comparison out.
+    incomparable: Vec<Finding>,
+}
+
+/// A query for all rows of one source table.
+#[derive(PartialEq)]
+struct Scan {
+    source_idx: usize,
+    reader: Reader,
+}
+
+/// One copy and its origin, as indexes of their scans.
+struct Pair {
+    target: TableName,
+    /// `None`: the origin's database has no such table.
+    origin_idx: Option<usize>,
+    copy_idx: usize,
+    /// The columns that only the copy has.
+    own_columns: Vec<String>,
+    /// The quoted columns of the key, as the list of an ORDER BY.
+    order: String,
+}
+
+impl Copies {
+    pub(crate) async fn connect(migration: &Migration, inventory: &Inventory) -> Result<Self> {
+        let mut copies = Self::default();
+        for (target, copy) in &inventory.copies {
+            let table = inventory.tables.get(&inventory.key(target));
+            let origin = table.and_then(|table| table.shards.first());
+            if origin.is_some() && migration.skips(target) {
+                continue;
+            }
+
+            if copies.add(target, origin, copy).is_none() {
+                let problem = ProofProblem::OnlyInCopy {
+                    table: target.clone(),
+                    copies: label(migration, copy.source_idx, &copy.name),
+                    what: "DM cannot match the columns with the origin's".to_owned(),
+                };
+                copies.incomparable.push(problem.to_finding(Severity::Blocks));
+            }
+            tokio::task::yield_now().await;
+        }
+
+        if !copies.pairs.is_empty() {
+            copies.servers = try_join_all(migration.sources.iter().map(Source::connect)).await?;
+        }
+        Ok(copies)
+    }
+
+    pub(crate) fn n_compared(&self) -> usize {
+        self.pairs.len()
+    }
+
+    /// Reads all rows. Copies that differ from the origin in the same way share their findings.
+    ///
+    /// # Errors
+    /// A source does not answer, or refuses a query.
+    pub(crate) async fn compare(&mut self, migration: &Migration) -> Result<Vec<Finding>> {
+        let tallies = self.tallies().await?;
+        let Self { servers, scans, pairs, incomparable } = self;
+
+        let mut groups: Vec<Vec<&Pair>> = Vec::new();
+        for pair in &*pairs {
+            let tally = tallies[pair.copy_idx];
+            let has_same_rows = pair.origin_idx.is_some_and(|idx| tallies[idx] == tally);
+            if has_same_rows && pair.own_columns.is_empty() {
+                continue;
+            }
+
+            let is_alike = |other: &Pair| {
+                (&other.target, other.origin_idx, &other.own_columns, tallies[other.copy_idx])
+                    == (&pair.target, pair.origin_idx, &pair.own_columns, tally)
+            };
+            match groups.iter_mut().find(|group| is_alike(group[0])) {
+                Some(group) => group.push(pair),
+                None => groups.push(vec![pair]),
+            }
+        }
+
+        let mut findings = incomparable.clone();
+        for pairs in groups {
+            let group = Group { migration, scans, tallies: &tallies, pairs };
+            findings.extend(group.findings(servers).await?);
+        }
+
+        Ok(findings)
+    }
+
+    fn add(
+        &mut self,
+        target: &TableName,
+        origin: Option<&InventoryTable>,
+        copy: &InventoryTable,
+    ) -> Option<()> {
+        let mut plan =
+            TablePlan::new(Scope::Table, &[side(copy)?], &side(origin.unwrap_or(copy))?)?;
+        let order =
+            Vec::from_iter(plan.key_columns().map(|name| quote_identifier(name))).join(", ");
+
+        let copy_idx = self.scans.len();
+        self.scans.push(Scan { source_idx: copy.source_idx, reader: plan.sources.pop()? });
+
+        let origin_idx = origin.map(|origin| {
+            let scan = Scan { source_idx: origin.source_idx, reader: plan.target };
+            self.scans.iter().position(|known| *known == scan).unwrap_or_else(|| {
+                self.scans.push(scan);
+                self.scans.len() - 1
+            })
+        });
+
+        let own_columns = plan.unmatched_columns;
+        self.pairs.push(Pair { target: target.clone(), origin_idx, copy_idx, own_columns, order });
+        Some(())
+    }
+
+    /// One for each scan. The servers are read side by side.
+    async fn tallies(&mut self) -> Result<Vec<Tally>> {
+        let mut tallies = vec![Tally::default(); self.scans.len()];
+        let mut queues = Vec::from_iter(self.servers.iter().map(|_| Vec::new()));
+        for (scan, tally) in self.scans.iter().zip(&mut tallies) {
+            queues[scan.source_idx].push((scan, tally));
+        }
+
+        let mut reads = Vec::new();
+        for (server, queue) in self.servers.iter_mut().zip(queues) {
+            reads.push(async move {
+                for (scan, tally) in queue {
+                    scan.read(server, |row| tally.add(row)).await?;
+                }
+                Result::Ok(())
+            });
+        }
+        try_join_all(reads).await?;
+
+        Ok(tallies)
+    }
+}
+
+/// Copies that equal each other, but not their origin. There is at least one.
+struct Group<'a> {
+    migration: &'a Migration,
+    scans: &'a [Scan],
+    tallies: &'a [Tally],
+    pairs: Vec<&'a Pair>,
+}
+
+impl Group<'_> {
+    /// Reads one copy and the origin again, which also passes a change that the application had not
+    /// yet made in every shard.
+    async fn findings(&self, servers: &mut [Inspector]) -> Result<Vec<Finding>> {
+        let pair = self.pairs[0];
+        let copy = &self.scans[pair.copy_idx];
+        let all = self.tallies[pair.copy_idx];
+        let Some(origin_idx) = pair.origin_idx else {
+            let what = format!("the origin lacks the table, with {}", plural(all.n_rows, "row"));
+            return Ok(vec![self.loss(what, all)]);
+        };
+
+        let origin = &self.scans[origin_idx];
+        let name = origin.label(self.migration);
+        let mut findings = Vec::new();
+        if !pair.own_columns.is_empty() {
+            let what = format!("the origin {name} lacks columns ({})", pair.own_columns.join(", "));
+            findings.push(self.loss(what, Tally::default()));
+        }
+        if self.tallies[origin_idx] == all {
+            return Ok(findings);
+        }
+
+        let mut census = Census::default();
+        origin.read(&mut servers[origin.source_idx], |row| census.add_of_origin(row)).await?;
+        copy.read(&mut servers[copy.source_idx], |row| census.add_of_copy(row)).await?;
+
+        let Some(Deviation { surplus, different }) = census.deviation() else {
+            let what = format!("the origin {name} differs, and has too many rows to find out how");
+            let checksum = all.checksum.wrapping_sub(self.tallies[origin_idx].checksum);
+            findings.push(self.loss(what, Tally { n_rows: 0, checksum }));
+            return Ok(findings);
+        };
+
+        let queries =
+            [origin, copy].map(|scan| scan.script(self.migration, &pair.order)).join("\n");
+        if surplus.n_rows > 0 {
+            let what = format!("the origin {name} lacks {}", plural(surplus.n_rows, "row"));
+            findings.push(self.loss(what, surplus).with_command(&queries));
+        }
+
+        if different.n_rows > 0 {
+            let problem = ProofProblem::CopyDiffers {
+                table: pair.target.clone(),
+                copies: short_list(self.labels()),
+                rows: format!("{} of the origin {name}", plural(different.n_rows, "row")),
+            };
+            findings.push(self.finding(&problem, different).with_command(queries));
+        }
+
+        Ok(findings)
+    }
+
+    fn loss(&self, what: String, rows: Tally) -> Finding {
+        let table = self.pairs[0].target.clone();
+        let copies = short_list(self.labels());
+        self.finding(&ProofProblem::OnlyInCopy { table, copies, what }, rows)
+    }
+
+    /// An acceptance covers exactly these rows of these copies.
+    fn finding(&self, problem: &ProofProblem, rows: Tally) -> Finding {
+        let values = [problem.to_string(), rows.checksum.to_string()];
+        problem.to_finding(Severity::Blocks).about(self.labels().into_iter().chain(values))
+    }
+
+    fn labels(&self) -> Vec<String> {
+        self.pairs.iter().map(|pair| self.scans[pair.copy_idx].label(self.migration)).collect()
+    }
+}
+
+impl Scan {
+    async fn read(&self, server: &mut Inspector, mut take: impl FnMut(&Row)) -> Result<()> {
+        let mut row = Row::default();
+        let convert = |values: &[Option<&[u8]>]| {
+            self.reader.read(values, &mut row);
+            take(&row);
+        };
+
+        server.read_rows(&self.reader.select("TRUE"), convert).await?;
+        Ok(())
+    }
+
+    fn label(&self, migration: &Migration) -> String {
+        label(migration, self.source_idx, &self.reader.side.name)
+    }
+
+    /// The query with which an operator sees the rows, which no finding may contain.
+    fn script(&self, migration: &Migration, order: &str) -> String {
+        let query = format!("SELECT * FROM {} ORDER BY {order};", self.reader.side.name);
+        migration.sources[self.source_idx].address().script([query])
+    }
+}
+
+fn label(migration: &Migration, source_idx: usize, table: &TableName) -> String {
+    format!("{}/{}", migration.sources[source_idx].address(), table.schema)
+}
+
+fn side(table: &InventoryTable) -> Option<ComparisonSide> {
+    let (.., table_def) = parse_create(&table.create_sql, SqlMode::default()).ok()?;
+    Some(ComparisonSide {
+        name: table.name.clone(),
+        table_def,
+        extracted: Vec::new(),
+        projection: table.projection.clone(),
+        is_tidb: false,
+    })
+}
