@@ -29,6 +29,8 @@ pub struct Inventory {
     pub tool_tables: Vec<TableName>,
     /// The source columns that `ignore-columns` leaves out, with their tables.
     pub ignored_columns: BTreeSet<String>,
+    /// The keys of the tables whose shard-DDL lock blocks the cutover.
+    pub(crate) locked: BTreeSet<TableName>,
     ignores_case: bool,
 }
 

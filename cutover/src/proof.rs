@@ -15,11 +15,13 @@ mod goal;
 mod lag;
 mod problem;
 mod results;
+mod rollout;
 mod spot_check;
 mod urgency;
 mod validator;
 
 use dm_proto::pb;
+use dm_shard::LockView;
 
 pub(crate) use self::results::is_proven;
 pub use self::{
@@ -35,6 +37,9 @@ use crate::{Failure, Result, Source};
 pub trait TaskStatus: Sync {
     /// The task's `query-status`. It is polled in the outage, so it must be local and cheap.
     fn status(&self) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
+
+    /// The task's shard-DDL locks. It is polled like the status.
+    fn locks(&self) -> Vec<LockView>;
 
     /// Has a worker complete the unfinished pass of an idle subtask, or else a new one.
     fn compare_idle(&self, source: &Source) -> impl Future<Output = Result<()>> + Send;

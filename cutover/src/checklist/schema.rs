@@ -69,7 +69,12 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let mut unabridged = Vec::new();
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
 
-    for table in inventory.tables.values() {
+    for (key, table) in &inventory.tables {
+        // A repair would break the lock's own DDL.
+        if inventory.locked.contains(key) {
+            continue;
+        }
+
         let Some(sql) = &table.create_sql else {
             others.extend(
                 (!migration.skips(&table.name)).then(|| format!("{} does not exist", table.name)),
@@ -155,7 +160,8 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
             .map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }),
     );
 
-    let n_compared = inventory.tables.len() - unparsed.len();
+    let n_unlocked = inventory.tables.len() - inventory.locked.len();
+    let n_compared = n_unlocked - unparsed.len();
     if !unparsed.is_empty() {
         findings.push(
             ChecklistProblem::UnparsedTables { tables: short_list(unparsed) }
@@ -183,10 +189,13 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         findings.extend(few_ids(migration, inventory));
     }
 
-    let summary = format!(
-        "Compared the columns, keys and constraints of {}.",
-        plural(inventory.tables.len(), "table")
-    );
+    let mut summary =
+        format!("Compared the columns, keys and constraints of {}.", plural(n_unlocked, "table"));
+    if !inventory.locked.is_empty() {
+        summary +=
+            &format!(" Not checked during a shard-DDL lock: {}.", short_list(&inventory.locked));
+    }
+
     let mut item = Item::new(Topic::Schema, summary, findings);
     if n_compared > 0 {
         item = item

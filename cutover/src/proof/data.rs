@@ -24,7 +24,7 @@ use crate::{
         goal::{Goal, Proof, not_validated},
         lag,
         problem::{ProofProblem, list},
-        results, spot_check,
+        results, rollout, spot_check,
     },
 };
 
@@ -52,6 +52,30 @@ pub struct Data {
     pub tables: Vec<ComparedTable>,
 }
 
+impl Data {
+    /// Gives each shard-DDL lock its finding, unless it has one. Tables whose finding is not
+    /// accepted are marked in `inventory`, so that the item Schema advises no repair.
+    pub fn add_locks(
+        &mut self,
+        migration: &Migration,
+        inventory: &mut Inventory,
+        cluster: &impl TaskStatus,
+    ) {
+        for lock in cluster.locks() {
+            let finding = rollout::finding(migration, &lock);
+            let key = inventory.key(&lock.target);
+            if !finding.is_among(&migration.options.accepted) && inventory.tables.contains_key(&key)
+            {
+                inventory.locked.insert(key);
+            }
+
+            if !self.item.findings.contains(&finding) {
+                self.item.findings.push(finding);
+            }
+        }
+    }
+}
+
 /// Evaluates the item. If the future is dropped, the comparisons that it has waited for keep their
 /// progress.
 ///
@@ -67,7 +91,15 @@ pub async fn check(
     let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
     migration.say("the stored results of validation");
 
-    let compared = results::read(migration, inventory, &mut proof.validators).await?;
+    let mut compared = results::read(migration, inventory, &mut proof.validators).await?;
+    for lock in cluster.locks() {
+        let finding = rollout::finding(migration, &lock);
+        if !finding.is_among(&migration.options.accepted) {
+            compared.pending.insert(lock.target.to_string());
+            findings.extend((!findings.contains(&finding)).then_some(finding));
+        }
+    }
+
     if findings.is_empty() {
         // The validator has not listed these tables yet, or has discarded their results a moment
         // ago.
@@ -197,6 +229,11 @@ async fn unfinished(
         }
     }
 
+    // A lock that suspends shards is the reason why replication and validation are incomplete.
+    let mut locks = cluster.locks();
+    locks.retain(|lock| rollout::severity(lock) != Severity::Blocks);
+    problems.retain(|problem| locks.is_empty() || matches!(problem, ProofProblem::Paused { .. }));
+
     let finding = |problem: &ProofProblem| {
         if let ProofProblem::Paused { .. } = problem {
             let resume = format!("dmctl resume-task {}", shell_word(migration.task.as_str()));
@@ -205,7 +242,8 @@ async fn unfinished(
         problem.to_finding(severity)
     };
 
-    Ok(problems.iter().map(finding).collect())
+    let of_locks = locks.iter().map(|lock| rollout::finding(migration, lock));
+    Ok(problems.iter().map(finding).chain(of_locks).collect())
 }
 
 /// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.

@@ -4,16 +4,18 @@
 
 use std::time::Duration;
 
+use dm_cutover_machine::checklist::Severity;
 use dm_mysql::inspector::Inspector;
 use dm_validation::record::{ChangeCounts, TargetPosition};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Blockers, Migration, Result, Source,
+    Blockers, Failure, Migration, Result, Source,
     proof::{
         TaskStatus, lag,
         problem::ProofProblem,
+        rollout,
         urgency::URGENT_FOR,
         validator::{End, Validator, missing_changes},
     },
@@ -23,6 +25,8 @@ use crate::{
 const POLLS_PER_WAIT: u32 = 50;
 const MIN_POLL: Duration = Duration::from_millis(3);
 const MAX_POLL: Duration = Duration::from_millis(200);
+/// How long a shard-DDL lock may wait for a shard that has perhaps just run the statement.
+const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Connections to all servers. The vectors are in the order of the migration's sources.
 pub(crate) struct Proof {
@@ -60,7 +64,8 @@ impl Proof {
     }
 
     /// Returns what is still missing when the wait gives up, which it does at once if an operator
-    /// has to act. The scans of idle subtasks are left to the caller.
+    /// has to act. The scans of idle subtasks are left to the caller. Unless the goal is
+    /// `Applied`, it fails if a shard-DDL lock does not end by itself.
     pub(crate) async fn wait(
         &mut self,
         migration: &Migration,
@@ -73,6 +78,7 @@ impl Proof {
         let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
         let began = Instant::now();
         let mut advanced_at = Instant::now();
+        let mut unlocked_at = Instant::now();
         let mut n_rows = 0;
         let mut undecided: Vec<lag::Undecided> =
             ends.iter().map(|_| lag::Undecided::default()).collect();
@@ -102,6 +108,10 @@ impl Proof {
                 let needs_results =
                     !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
+            }
+
+            if !problems.is_empty() && !matches!(goal, Goal::Applied(_)) {
+                require_no_stuck_lock(migration, cluster, &mut unlocked_at)?;
             }
 
             let n_scanned = self.validators.iter().map(|it| it.status.n_rows_compared).sum();
@@ -173,6 +183,24 @@ impl Proof {
             position: end.position,
         }))
     }
+}
+
+/// `unlocked_at`: when this function has last found no lock that needs an operator.
+fn require_no_stuck_lock(
+    migration: &Migration,
+    cluster: &impl TaskStatus,
+    unlocked_at: &mut Instant,
+) -> Result<()> {
+    let mut locks = cluster.locks();
+    locks.retain(|lock| rollout::severity(lock) == Severity::Fatal);
+    if locks.is_empty() {
+        *unlocked_at = Instant::now();
+    }
+
+    if unlocked_at.elapsed() < LOCK_PATIENCE {
+        return Ok(());
+    }
+    Failure::unless_empty(locks.iter().map(|lock| rollout::finding(migration, lock)).collect())
 }
 
 /// Whether the validator waits for changed rows, and not only for its scans, which no transaction

@@ -14,6 +14,7 @@ use crate::Side;
 
 const COPY_DIFFERS: u32 = 61527;
 const ONLY_IN_COPY: u32 = 61528;
+const IN_LOCK: u32 = 61529;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProofProblem {
@@ -57,6 +58,10 @@ pub(crate) enum ProofProblem {
     CopyDiffers { table: TableName, copies: String, rows: String },
     #[error("data of reference table {table} in {copies} would be lost: {what}")]
     OnlyInCopy { table: TableName, copies: String, what: String },
+    #[error("{table} is in a shard-DDL lock, because this DDL is missing for {shards}: {ddl}")]
+    Rollout { table: TableName, shards: String, ddl: String },
+    #[error("{table} is in a shard-DDL lock. {reason}")]
+    Locked { table: TableName, reason: String },
 }
 
 impl ProofProblem {
@@ -127,15 +132,23 @@ impl Coded for ProofProblem {
                  add `--recompare`, and repair the differences.",
             ),
             Self::CopyDiffers { .. } => (
-                COPY_DIFFERS,
+                61527,
                 "The target has the origin's rows. Make the copies equal in the sources, \
                  or accept that the application sees the origin's values.",
             ),
             Self::OnlyInCopy { .. } => (
-                ONLY_IN_COPY,
+                61528,
                 "Add it to the origin, from which DM replicates it, or remove it from the copy. \
                  Accept this finding only if nobody needs that data.",
             ),
+            Self::Rollout { .. } => (
+                61529,
+                "Run the statement on those shards, unless it has run there and replication is \
+                 only behind. Do not change the target: DM does that.",
+            ),
+            Self::Locked { .. } => {
+                (61529, "`dmctl shard-ddl-lock` shows what the lock waits for, and how to end it.")
+            }
         };
 
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
@@ -149,7 +162,7 @@ pub fn loses_rows(finding: &Finding) -> bool {
 
 /// Whether this finding of the item Data stays, however long a cutover waits for validation.
 pub fn outlasts_validation(finding: &Finding) -> bool {
-    [COPY_DIFFERS, ONLY_IN_COPY].contains(&finding.code)
+    [COPY_DIFFERS, ONLY_IN_COPY, IN_LOCK].contains(&finding.code)
 }
 
 /// The first of `items` and the number of the rest; `None` if there are none.

@@ -69,6 +69,12 @@ impl TaskStatus for LocalStatus<'_> {
         })
     }
 
+    fn locks(&self) -> Vec<dm_shard::LockView> {
+        let state = self.leading.cluster.local();
+        let locks = state.task(self.task).and_then(|task| task.locks.as_ref());
+        locks.map_or_else(Vec::new, |locks| locks.list())
+    }
+
     async fn compare_idle(&self, source: &dm_cutover::Source) -> Result<()> {
         let compared = Box::pin(crate::jobs::compare_idle(self.context, &source.config.id)).await?;
         compared.map_err(|report| proof::not_compared(source, report.message))
@@ -90,7 +96,7 @@ pub(super) async fn data(
 pub(super) async fn evaluate(
     status: &LocalStatus<'_>,
     migration: &Migration,
-    data: Data,
+    mut data: Data,
 ) -> Result<Evaluation> {
     migration.say("the comparison of schemas, objects, accounts and settings");
     let inventory = Box::pin(Inventory::read(migration)).await?;
@@ -140,7 +146,9 @@ pub(super) async fn evaluate(
 
     // The statements take seconds, and the review's fingerprint notices only the DDL that follows
     // it.
-    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let mut inventory = Box::pin(Inventory::read(migration)).await?;
+    data.add_locks(migration, &mut inventory, status);
+
     let mut review = Box::pin(checklist::review(
         migration,
         &inventory,

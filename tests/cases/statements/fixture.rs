@@ -108,6 +108,10 @@ impl Shop {
 }
 
 impl TaskStatus for Shop {
+    fn locks(&self) -> Vec<dm_shard::LockView> {
+        Vec::new()
+    }
+
     async fn status(&self) -> pb::QueryStatusListResponse {
         let status = match self.run.view().unit_view {
             UnitView::Sync(it) if !self.is_copying.load(Relaxed) => Status::Sync(pb::SyncStatus {

@@ -60,6 +60,7 @@ pub const LAWS: &[Law] = &[
             "dm-proto",
             "dm-rules",
             "dm-runtime",
+            "dm-shard",
             "dm-store",
             "dm-translate",
             "dm-validation",

@@ -36,6 +36,11 @@ impl LockView {
             return None;
         }
 
+        self.statements_renamed_to(table)
+    }
+
+    /// As [`statements_for`](Self::statements_for), whether or not a shard waits for them.
+    pub fn statements_renamed_to(&self, table: &TableName) -> Option<Vec<String>> {
         let renamed = |sql: &String| {
             let pieces = parse(&self.target, sql, 0).filter(|_| !sql.ends_with('…'))?;
             let is_alone =
