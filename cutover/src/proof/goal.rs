@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dm_cutover_machine::checklist::Severity;
 use dm_mysql::inspector::Inspector;
+use dm_proto::pb;
 use dm_validation::record::{ChangeCounts, TargetPosition};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
@@ -14,7 +15,7 @@ use crate::{
     Blockers, Failure, Migration, Result, Source,
     proof::{
         TaskStatus, lag,
-        problem::ProofProblem,
+        problem::{ProofProblem, list},
         rollout,
         urgency::URGENT_FOR,
         validator::{End, Validator, missing_changes},
@@ -110,6 +111,9 @@ impl Proof {
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }
 
+            if problems.is_empty() && goal == Goal::Drained {
+                problems = self.unchecked(migration, &task).await?;
+            }
             if !problems.is_empty() && !matches!(goal, Goal::Applied(_)) {
                 require_no_stuck_lock(migration, cluster, &mut unlocked_at)?;
             }
@@ -161,6 +165,25 @@ impl Proof {
 
             sleep((began.elapsed() / POLLS_PER_WAIT).clamp(MIN_POLL, MAX_POLL)).await;
         }
+    }
+
+    /// About the children of a cascade that replication could not replay, as from a reference
+    /// table. The status may be older than that cascade, but the target records it in the same
+    /// transaction. All rows of an idle subtask are compared anyway.
+    async fn unchecked(
+        &mut self,
+        migration: &Migration,
+        task: &pb::QueryStatusListResponse,
+    ) -> Result<Vec<ProofProblem>> {
+        let reads = self.validators.iter_mut().map(|validator| validator.store.unchecked_tables());
+        let tables = try_join_all(reads).await?;
+
+        let problems = migration.sources.iter().zip(tables).filter_map(|(source, tables)| {
+            let missing = format!("{} must be compared again", list(tables)?);
+            (!lag::is_idle(source, task))
+                .then(|| ProofProblem::Behind { side: source.side(), missing })
+        });
+        Ok(problems.collect())
     }
 
     /// `None` if the target has no binlog, or DM may not ask for its end.

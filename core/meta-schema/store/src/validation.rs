@@ -30,7 +30,7 @@ use crate::{
     error::StoreError,
     fence::{
         ensure_meta_tables,
-        tables::{PROGRESS, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
+        tables::{PROGRESS, TABLE_CHECK, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
     },
 };
 
@@ -155,6 +155,12 @@ impl ValidationStore {
         let texts: Vec<String> =
             self.select("status", VALIDATION_TABLE, "ORDER BY src_schema, src_table").await?;
         texts.iter().map(|text| decode(VALIDATION_TABLE, "status", text)).collect()
+    }
+
+    /// The source tables that replication has yet to compare and repair.
+    pub async fn unchecked_tables(&mut self) -> Result<Vec<TableName>> {
+        let names = self.select("src_schema, src_table", TABLE_CHECK, "").await?;
+        Ok(names.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
     }
 
     /// What the progress rows say is applied: the main stream's location, and the tables that are
