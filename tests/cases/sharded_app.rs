@@ -2,5 +2,6 @@
 //! `dmctl migrate` merges.
 
 mod cascades;
+mod cutover;
 mod fixture;
 mod tenant_moves;
