@@ -1,115 +1,214 @@
-//! Looks for AUTO_INCREMENT keys that two shards of one target table have in common.
+//! Samples the unique keys of merged tables, to find shards that collide or are copies of each
+//! other (ADR 138).
 //!
-//! The check reads only the lowest keys of each shard. That finds shards which all count from 1,
-//! and proves nothing about the other rows. The keys themselves are never shown.
+//! Every query reads a few rows through an index, and the whole sample has a time limit. It proves
+//! nothing about the other rows. Keys and values are never shown.
 
-use std::collections::BTreeMap;
+mod advice;
+mod key;
+mod later;
+mod merged;
+mod sample;
 
-use dm_config::SubtaskConfig;
-use dm_ddl::table::{IndexOn, Table};
-use dm_model::{TableName, human, quoting::quote_identifier};
-use dm_mysql::inspector::Inspector;
+use std::{collections::BTreeMap, time::Duration};
 
+use dm_config::{SubtaskConfig, db::DbConfig, task::OnDuplicate};
+use dm_model::{Flavor, error::Chain, human};
+use dm_mysql::{Result, inspector::Inspector};
+use dm_store::source_position;
+use futures::future::try_join_all;
+use tokio::time::{Instant, timeout_at};
+
+pub use self::later::LaterTables;
+use self::{
+    advice::{Suspect, Tolerance},
+    key::Key,
+    merged::{Merged, Shard},
+    sample::{Row, Sample, Tally},
+};
 use crate::{
-    gather::{Both, GatheredTarget, SourceTable},
+    Checkpoints,
+    gather::{self, Both},
     verdict::Finding,
 };
 
 pub(super) const NAME: &str = "sharding table key collision checking";
-const N_KEYS: usize = 100;
+
+/// For all tables together.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// The server ends a query after this time, in case it does not use the index.
+const QUERY_LIMIT: Duration = Duration::from_secs(10);
+/// Queries share a round trip up to this size, which is far below `max_allowed_packet`.
+const PACKET_BYTES: usize = 256 << 10;
 
 pub(super) async fn find(
     subtasks: &[SubtaskConfig],
     seen: &[Both],
-) -> dm_mysql::Result<Vec<Finding>> {
-    let mut n_shards: BTreeMap<&TableName, usize> = BTreeMap::new();
-    for table in seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables) {
-        if let Ok(at) = &table.target {
-            *n_shards.entry(at).or_default() += 1;
+    checkpoints: Checkpoints,
+) -> Result<Vec<Finding>> {
+    let tables = merged::all(seen);
+    let (suspects, unchecked) = examine(subtasks, &tables).await;
+
+    let mut findings = Vec::new();
+    if !suspects.is_empty() {
+        let tolerance = tolerance(subtasks, checkpoints).await?;
+        findings = advice::before_copy(&suspects, &tables, tolerance);
+    }
+
+    findings.extend(unchecked);
+    Ok(findings)
+}
+
+async fn tolerance(subtasks: &[SubtaskConfig], checkpoints: Checkpoints) -> Result<Tolerance> {
+    // Only a task with `shard-mode` is refused, as in the other checks of shards.
+    let may_pass = subtasks.iter().any(|subtask| {
+        matches!(subtask.load.on_duplicate_logical, OnDuplicate::Replace | OnDuplicate::Ignore)
+            || subtask.dump.row_condition().is_some()
+            || !subtask.mode.has_load()
+            || !subtask.is_sharded()
+    });
+    if may_pass {
+        return Ok(Tolerance::All);
+    }
+
+    for subtask in subtasks {
+        if checkpoints == Checkpoints::Removed
+            || !source_position::has_run(&gather::meta_tables(subtask).await?).await?
+        {
+            let waits = subtask.max_move_time.is_some();
+            return Ok(if waits { Tolerance::Moves } else { Tolerance::Nothing });
         }
     }
 
-    let mut holders = BTreeMap::new();
-    let mut collisions = BTreeMap::new();
-    for (subtask, both) in subtasks.iter().zip(seen) {
-        let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
-        let mut server = Inspector::connect(subtask.copy_from()).await?;
-        for table in &source.tables {
-            let Some((at, column)) =
-                counter(table, target).filter(|(at, _)| n_shards.get(at) > Some(&1))
-            else {
-                continue;
-            };
+    // A task that resumes must not be refused because a tenant is moving.
+    Ok(Tolerance::All)
+}
 
-            let sql = format!("SELECT {column} FROM {} ORDER BY 1 LIMIT {N_KEYS}", table.name);
-            let mut keys = Vec::new();
-            server
-                .read_rows(&sql, |row| keys.extend(row.iter().flatten().map(|key| key.to_vec())))
-                .await?;
+/// The tables whose shards share keys, and warnings about those that could not be sampled.
+async fn examine<'a>(
+    subtasks: &[SubtaskConfig],
+    tables: &'a [Merged<'a>],
+) -> (Vec<Suspect<'a>>, Vec<Finding>) {
+    let deadline = Instant::now() + TIME_LIMIT;
+    let mut sources: Vec<Source<'_>> =
+        subtasks.iter().map(|subtask| Source { db: subtask.copy_from(), idle: None }).collect();
+    let mut suspects = Vec::new();
+    let mut unchecked: BTreeMap<String, Vec<String>> = BTreeMap::new();
 
-            let shard = (&table.name, &subtask.id.source);
-            if let Some(other) = keys.into_iter().find_map(|key| holders.insert((at, key), shard)) {
-                let text = format!(
-                    "{column} of {at} in {} of {} and {} of {}",
-                    other.0, other.1, shard.0, shard.1
-                );
-                collisions
-                    .entry(at)
-                    .or_insert((advice(table, target.tables.contains_key(at)), text));
+    for table in tables {
+        let outcome = if Instant::now() < deadline {
+            timeout_at(deadline, tally_keys(&mut sources, table)).await.ok()
+        } else {
+            None
+        };
+
+        let reason = match outcome {
+            Some(Ok(tallies)) => {
+                suspects.extend(Suspect::of(table, &tallies));
+                table.lacks_key.then(|| "a unique key cannot be read through an index".to_owned())
             }
+            Some(Err(error)) => Some(Chain(&error).to_string()),
+            None => Some(format!("the sample is limited to {}", human::duration(TIME_LIMIT))),
+        };
+        if let Some(reason) = reason {
+            unchecked.entry(reason).or_default().push(table.target.to_string());
         }
     }
 
-    let mut by_advice: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (advice, text) in collisions.into_values() {
-        by_advice.entry(advice).or_default().push(text);
+    advice::rule_out_children(&mut suspects, tables);
+
+    let warnings = unchecked.into_iter().map(|(reason, names)| {
+        let names = human::short_list(names);
+        Finding::warn(format!("not checked whether the shards of {names} share keys: {reason}"))
+    });
+    (suspects, warnings.collect())
+}
+
+/// One tally for each key of the table.
+async fn tally_keys(sources: &mut [Source<'_>], table: &Merged<'_>) -> Result<Vec<Tally>> {
+    let mut tallies = Vec::new();
+    for key in &table.keys {
+        let mut sample = Sample::new(table.shards.len());
+        for clauses in key.ends(sample.n_rows_per_end()) {
+            sample.add_ends(read_all(sources, table, key, &clauses).await?);
+        }
+
+        if let Some(clauses) = key.lookup(&sample.choose_lookups()) {
+            sample.add_found(read_all(sources, table, key, &clauses).await?);
+        }
+        tallies.push(sample.tally());
     }
 
-    let finding = |(advice, keys): (String, Vec<String>)| {
-        let keys = human::short_list_of_clauses(keys);
-        Finding::fail(format!(
-            "shards have rows with the same key, and the target can keep only one of them: {keys}. \
-             To keep both, {advice}"
-        ))
+    Ok(tallies)
+}
+
+/// The rows that `clauses` select in each shard. The sources are read at the same time.
+async fn read_all(
+    sources: &mut [Source<'_>],
+    table: &Merged<'_>,
+    key: &Key,
+    clauses: &str,
+) -> Result<Vec<Vec<Row>>> {
+    let mut reads = Vec::new();
+    let mut rest = table.shards.as_slice();
+    for (source_idx, source) in sources.iter_mut().enumerate() {
+        let n_own = rest.partition_point(|shard| shard.source_idx == source_idx);
+        let (own, others) = rest.split_at(n_own);
+        reads.push(source.read(own, key, clauses));
+        rest = others;
+    }
+
+    Ok(try_join_all(reads).await?.into_iter().flatten().collect())
+}
+
+struct Source<'a> {
+    db: &'a DbConfig,
+    /// A query takes the connection, so that none is used again after an error or a cancellation.
+    idle: Option<Inspector>,
+}
+
+impl Source<'_> {
+    async fn read(
+        &mut self,
+        shards: &[Shard<'_>],
+        key: &Key,
+        clauses: &str,
+    ) -> Result<Vec<Vec<Row>>> {
+        let Some(first) = shards.first() else { return Ok(Vec::new()) };
+        let mut server = match self.idle.take() {
+            Some(server) => server,
+            None => Box::pin(connect(self.db)).await?,
+        };
+
+        let n_together = PACKET_BYTES.div_ceil(key.query(&first.table.name, clauses).len());
+        let mut all = Vec::new();
+        for shards in shards.chunks(n_together) {
+            let queries: Vec<String> =
+                shards.iter().map(|shard| key.query(&shard.table.name, clauses)).collect();
+            let mut rows: Vec<Vec<Row>> = vec![Vec::new(); shards.len()];
+
+            server
+                .read_results(&queries.join(";"), queries.len(), |query_idx, values| {
+                    rows[query_idx].extend(key.decode(values));
+                })
+                .await?;
+            all.extend(rows);
+        }
+
+        self.idle = Some(server);
+        Ok(all)
+    }
+}
+
+async fn connect(db: &DbConfig) -> Result<Inspector> {
+    let mut server = Inspector::connect(db).await?;
+    let limit = match server.facts().flavor {
+        Flavor::MariaDb => format!("SET max_statement_time = {}", QUERY_LIMIT.as_secs()),
+        Flavor::MySql => format!("SET max_execution_time = {}", QUERY_LIMIT.as_millis()),
     };
 
-    Ok(by_advice.into_iter().map(finding).collect())
-}
-
-/// The definition in whose unique keys the shard's rows meet those of the others. `None` if DM will
-/// create the target table with a shard column.
-pub(super) fn shared_keys<'a>(
-    shard: &'a SourceTable,
-    existing: Option<&'a Table>,
-) -> Option<&'a Table> {
-    existing.or(shard.table_def.as_ref().ok().filter(|_| shard.shard_column.is_none()))
-}
-
-/// What lets the target keep rows of several shards with the same key.
-pub(super) fn advice(shard: &SourceTable, target_exists: bool) -> String {
-    const OPTION: &str = "add `--shard-column shard` (wizard: \"Add the shard's name to the \
-                          keys\"; task file: `shard-column: shard` in the route)";
-    match (&shard.shard_column, target_exists) {
-        (Some(column), _) => {
-            format!(
-                "add `{column}` to the target table's unique keys, or drop it so that DM creates it"
-            )
-        }
-        (None, true) => format!("drop the target table and {OPTION}"),
-        (None, false) => OPTION.to_owned(),
+    if server.facts().is_at_least(5, 7) {
+        server.execute(&limit).await?;
     }
-}
-
-/// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key
-/// there.
-fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
-    let at = table.target.as_ref().ok()?;
-    let table_def = table.table_def.as_ref().ok()?;
-    let column = &table_def.columns.iter().find(|column| column.auto_increment)?.name;
-    let merged = shared_keys(table, target.tables.get(at).and_then(|table| table.as_ref().ok()))?;
-    let is_counter =
-        |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));
-    let is_key = merged.unique_keys().any(|key| key.parts.iter().all(|part| is_counter(&part.on)));
-
-    is_key.then(|| (at, quote_identifier(column)))
+    Ok(server)
 }

@@ -36,6 +36,8 @@ pub(super) const TABLES_PER_STEP: usize = 100;
 /// What a server has answered, or why it has not.
 pub type Seen<T> = Result<T, Unseen>;
 
+type IsWanted<'a> = &'a (dyn Fn(&TableName) -> bool + Sync);
+
 #[derive(Debug)]
 pub enum Unseen {
     Failed(Error),
@@ -116,10 +118,17 @@ pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
     with_target(subtask, source(subtask, steps).await, steps).await
 }
 
+/// As [`look`], for the tables whose target is wanted.
+pub(super) async fn look_at_some(subtask: &SubtaskConfig, is_wanted: IsWanted<'_>) -> Both {
+    let steps = Steps::default();
+    let source = limited(look_at_source(subtask, is_wanted, &steps)).await;
+    with_target(subtask, source, &steps).await
+}
+
 /// The first half of [`look`]. A source that the task does not contact has no tables.
 pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<GatheredSource> {
     if subtask.mode.has_source() {
-        return limited(look_at_source(subtask, steps)).await;
+        return limited(look_at_source(subtask, &|_: &TableName| true, steps)).await;
     }
 
     let facts = ServerFacts::offline(subtask.flavor);
@@ -192,7 +201,11 @@ async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
     }
 }
 
-async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<GatheredSource, Error> {
+async fn look_at_source(
+    subtask: &SubtaskConfig,
+    is_wanted: IsWanted<'_>,
+    steps: &Steps,
+) -> Result<GatheredSource, Error> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants::read(&mut conn, &facts).await?;
@@ -244,6 +257,10 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 }
                 false => target.map(|target| target.table).map_err(|error| error.to_string()),
             };
+
+            if target.as_ref().is_ok_and(|target| !is_wanted(target)) {
+                continue;
+            }
 
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else {
                 continue;

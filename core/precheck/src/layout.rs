@@ -8,16 +8,11 @@ use std::collections::BTreeMap;
 use dm_config::{SubtaskConfig, TaskConfig};
 use dm_ddl::table::{Column, DataType, Table, print};
 use dm_model::TableName;
-use dm_original_checkpoint::plan::keys_separate;
 
 use crate::{
-    collisions::{advice, shared_keys},
     gather::{Both, SourceTable},
     verdict::{Check, CheckState, Finding, FindingCode},
 };
-
-/// The name of the check for AUTO_INCREMENT columns in merged tables.
-pub(super) const COUNTERS: &str = "sharding table auto-increment checking";
 
 /// A source table whose definition and route are known.
 struct RoutedTableDef<'a> {
@@ -79,9 +74,6 @@ pub fn of_task(
         "check whether merged tables are alike",
         findings,
     );
-
-    let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
-    add("auto_increment_ID", COUNTERS, "check whether keys of shards can collide", findings);
 
     if task.mode.has_sync() && task.online_ddl.enabled {
         let findings = ghosts(subtasks, seen).into_iter().collect();
@@ -267,20 +259,6 @@ fn naming_each(
         problems.iter().map(|(problem, names)| format!("{problem} in {}", names.join(", "))),
     );
     (!parts.is_empty()).then(|| Finding::warn(format!("{text}: {}", parts.join("; "))))
-}
-
-fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
-    let first = shards.first()?;
-    let counter = first.table_def.columns.iter().find(|column| column.auto_increment)?;
-    let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
-
-    (!keys_separate(shared_keys(first.table, first.target)?, &extracted)).then(|| {
-        Finding::warn(format!(
-            "shards of {at} generate `{}` by AUTO_INCREMENT. If their values can collide, {}",
-            counter.name,
-            advice(first.table, first.target.is_some())
-        ))
-    })
 }
 
 /// One warning for the ghost tables of all sources.

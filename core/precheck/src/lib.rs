@@ -10,7 +10,6 @@ mod collisions;
 pub mod dry_run;
 mod filters;
 pub mod gather;
-mod key_ranges;
 pub mod layout;
 mod load;
 pub mod notices;
@@ -32,8 +31,9 @@ use tokio::time::timeout;
 
 use self::gather::{Both, Unseen};
 pub use self::{
+    collisions::LaterTables,
     load::DumpReader,
-    verdict::{Check, CheckState, Finding, FindingCode, FindingLimits, PrecheckResult},
+    verdict::{Check, CheckState, Choice, Finding, FindingCode, FindingLimits, PrecheckResult},
 };
 
 /// For everything together.
@@ -132,7 +132,6 @@ pub async fn run(
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
-    drop_suspicions(&mut checks);
 
     Ok(PrecheckResult::new(checks, limits))
 }
@@ -219,12 +218,4 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
     };
 
     Ok(Both { source, target })
-}
-
-/// Removes the warnings that keys of shards *may* collide if some do: they have the same advice,
-/// and the next precheck repeats those that still apply.
-fn drop_suspicions(checks: &mut Vec<Check>) {
-    if checks.iter().any(|it| it.name == collisions::NAME && it.state() == CheckState::Fail) {
-        checks.retain(|it| ![layout::COUNTERS, key_ranges::NAME].contains(&it.name));
-    }
 }

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use crate::{
     Checkpoints, collisions,
     gather::{Both, GatheredSource, LIMIT},
-    key_ranges, notices, read_views,
+    notices, read_views,
     verdict::{Check, CheckState, Finding},
 };
 
@@ -83,17 +83,10 @@ pub async fn of_task(
         probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
     }
 
-    let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
-    if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
+    if subtasks.iter().any(|subtask| subtask.mode.has_target() && !subtask.mode.reads_dump()) {
         let desc = "check whether shards have the same keys";
-        let check = collisions::find(subtasks, seen).boxed();
+        let check = collisions::find(subtasks, seen, checkpoints).boxed();
         probes.push((("auto_increment_ID", collisions::NAME, desc, check), String::new()));
-    }
-
-    if subtasks.iter().any(copies) {
-        let desc = "check whether the key ranges of shards overlap";
-        let check = key_ranges::find(subtasks, seen).boxed();
-        probes.push((("auto_increment_ID", key_ranges::NAME, desc, check), String::new()));
     }
 
     probes.retain(|((item, ..), _)| !is_ignored(item));
@@ -110,8 +103,14 @@ pub async fn of_task(
             }
         };
 
-        let is_notice = [notices::OBJECTS, notices::RETENTION, read_views::NAME, target_rows::NAME]
-            .contains(&name);
+        let is_notice = [
+            notices::OBJECTS,
+            notices::RETENTION,
+            read_views::NAME,
+            target_rows::NAME,
+            collisions::NAME,
+        ]
+        .contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
 

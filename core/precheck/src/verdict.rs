@@ -10,7 +10,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
     server::check::Violation,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use self::code::FindingCode;
 
@@ -47,6 +47,17 @@ pub struct Finding {
     pub other: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instruction: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<Choice>,
+}
+
+/// One way to resolve a finding, where only the user can decide.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    /// What it does and what it discards, in sentences.
+    pub effect: String,
+    /// The words to add to `dmctl migrate`.
+    pub arguments: Vec<String>,
 }
 
 impl Finding {
@@ -93,6 +104,7 @@ impl Finding {
             own: String::new(),
             other: String::new(),
             instruction: String::new(),
+            choices: Vec::new(),
         }
     }
 }

@@ -4,9 +4,11 @@
 //! keeps no progress of its own, so it may be killed at any point. It starts no task before the
 //! preflight checks have passed.
 
+mod choices;
 mod cutovers;
 mod local_cluster;
 mod login;
+mod own_command;
 mod preflight;
 mod print_config;
 mod progress;
@@ -14,7 +16,6 @@ mod proxy_command;
 mod proxy_port;
 mod proxy_token;
 mod screen;
-mod start_over;
 mod submit;
 mod validated;
 mod watch;

@@ -1,5 +1,6 @@
 //! The report of the precheck. As in DM, the findings arrive as JSON inside a message.
 
+use dm_precheck::Choice;
 use dm_proto::pb::CheckTaskResponse;
 use serde_json::{Deserializer, Value};
 
@@ -34,8 +35,7 @@ pub(crate) fn findings(report: &str) -> String {
     }
 
     let (before, rest) = report.split_once(HEADER).unwrap_or_default();
-    let (_, detail) = rest.split_once("\tdetail: ").unwrap_or_default();
-    let Some(Ok(detail)) = Deserializer::from_str(detail).into_iter::<Value>().next() else {
+    let Some(detail) = detail_of(rest) else {
         return error::render(report);
     };
 
@@ -50,6 +50,19 @@ pub(crate) fn findings(report: &str) -> String {
         list(&bad("Errors"), with("fail")),
         verdict(&detail),
     ])
+}
+
+/// The choices that the findings of a report offer.
+pub(crate) fn choices(report: &str) -> Vec<Choice> {
+    let detail = detail_of(report).unwrap_or_default();
+    let findings = items(&detail["results"]).iter().flat_map(|check| items(&check["errors"]));
+    let choices = findings.flat_map(|finding| items(&finding["choices"]));
+    choices.filter_map(|choice| serde_json::from_value(choice.clone()).ok()).collect()
+}
+
+fn detail_of(report: &str) -> Option<Value> {
+    let (_, detail) = report.split_once("\tdetail: ")?;
+    Deserializer::from_str(detail).into_iter::<Value>().next()?.ok()
 }
 
 fn notes(texts: &Value) -> String {

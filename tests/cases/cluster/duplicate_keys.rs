@@ -63,7 +63,7 @@ async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
 async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
     create_shards(&bench, "stops", "(11, 'A-2')").await?;
     let answer = start_task(&bench, "stops", "").await?;
-    ensure!(!answer.to_string().contains("overlap in"), "{answer}");
+    says(&answer["checkResult"], &["shards collide", "`number` of `stops`.`t`"])?;
 
     for _ in 0..2 {
         let error = bench.wait_error("stops").await?;
@@ -88,10 +88,7 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
             bench.dmctl().ok(&["stop-task", db]).await?;
         }
 
-        says(
-            &start_task(&bench, db, setting).await?["checkResult"],
-            &["ranges of `id` overlap in"],
-        )?;
+        says(&start_task(&bench, db, setting).await?["checkResult"], &["(2 of 4 sampled rows)"])?;
         bench.wait_stage(db, "Running", "Sync").await?;
         bench.dmctl().ok(&["stop-task", db]).await?;
         start_task(&bench, db, setting).await?;

@@ -52,10 +52,9 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     let line = format!("SRC {} DST --merge s_*.*=m.* --merge s_*.log_*=m.log", second.root_dsn());
     on(0..2, "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id").await?;
 
-    let refusal = shop.refuses(&line, "`id` of `m`.`tags`")?;
+    let refusal = shop.refuses(&line, "`id` of `m`.`log`")?;
     ensure!(
-        refusal.contains("`id` of `m`.`users`")
-            && refusal.matches("--shard-column shard` (wizard").count() == 1,
+        refusal.contains("m.orders,m.tags,m.users") && refusal.contains("--shard-column shard"),
         "{refusal}"
     );
 
@@ -66,7 +65,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     shop.target.execute(&["DROP DATABASE m"]).await?;
     let run = shop.migrate(&line)?.prints("In sync").await?.prints("no differences").await?;
     ensure!(
-        run.output().contains("(v) is left out") && !run.output().contains("--shard-column"),
+        run.output().contains("(v) is left out") && !run.output().contains("shards collide"),
         "{}",
         run.output()
     );

@@ -24,7 +24,10 @@ use dm_proto::{
 };
 use dm_runtime::token::TokenChannel;
 
-use super::screen::{Screen, printable};
+use super::{
+    choices::{self, Attempt},
+    screen::{Screen, printable},
+};
 use crate::{
     app::Globals,
     args::migrate::MigrateLimits,
@@ -138,14 +141,21 @@ pub(super) async fn create(
         screen.print("Checks", &view::precheck::findings(&response.check_result));
     }
 
+    let offered = view::precheck::choices(&response.check_result);
+    let attempt = if response.result { Attempt::Running } else { Attempt::Refused };
+    choices::print(&offered, attempt, screen);
+
     if !response.result {
         // If this fails, the next attempt removes them.
         let _left = operate_sources(globals, SourceOp::StopSource, sources).await;
         accepted(response.msg.is_empty(), &response.msg)?;
-        bail!(
-            "the precheck has failed, and nothing was copied\n\
-             Fix the problems above, then run the same command."
-        );
+
+        let next = if offered.is_empty() {
+            "Fix the problems above, then run the same command."
+        } else {
+            "Run the command of your choice."
+        };
+        bail!("the precheck has failed, and nothing was copied\n{next}");
     }
 
     if !response.msg.is_empty() {

@@ -10,16 +10,18 @@ use dm_proto::pb::{
     CutoverOp, CutoverStage, CutoverStatus, ListMemberRequest, OperateCutoverRequest,
     QueryStatusListRequest, members::Member,
 };
+use futures::StreamExt;
 use tokio::time::{sleep, timeout};
 
 use super::{
     MigrationRun,
+    choices::{self, Attempt},
     cutovers::{self, CutoverNews},
     local_cluster::LocalCluster,
+    own_command,
     progress::{Phase, Progress},
     proxy_command,
     screen::{labelled, printable},
-    start_over,
     submit::{self, Master},
     validated,
 };
@@ -57,6 +59,7 @@ impl MigrationRun {
                 .print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
         }
 
+        let mut later_tables = choices::for_later_tables(&self.migration, &self.selected, start)?;
         let mut news = CutoverNews::default();
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
@@ -126,7 +129,13 @@ impl MigrationRun {
                 }
             }
 
-            sleep(POLL_INTERVAL).await;
+            // The stream keeps its place when the timeout cancels `next`.
+            if self.is_finished() || self.cutover.as_ref().is_some_and(cutovers::is_running) {
+                sleep(POLL_INTERVAL).await;
+            } else if let Ok(Some(finding)) = timeout(POLL_INTERVAL, later_tables.next()).await {
+                self.screen.print("Warning", &printable(&finding.short_error));
+                choices::print(&finding.choices, Attempt::Running, &self.screen);
+            }
         }
     }
 
@@ -139,7 +148,8 @@ impl MigrationRun {
         if self.is_finished() {
             let is_rolled_back =
                 self.cutover.as_ref().is_some_and(|cutover| !cutover.can_roll_back);
-            let again = if is_rolled_back { start_over::advice() } else { String::new() };
+            let again =
+                if is_rolled_back { own_command::start_over_advice() } else { String::new() };
             if self.local.is_none() {
                 return Ok(Some(labelled(
                     "Finished",

@@ -1,33 +1,45 @@
-//! The command that copies again after a rollback: this process's own, with `--start-over`. It
-//! never has a password.
+//! This process's own command with other flags, for the user to paste. It never has a password.
 
 use dm_model::shell_word;
 
 use super::screen::printable;
 use crate::args::concealed;
 
-/// Empty at dmctl's prompt, where the process's arguments are not those of `migrate`.
-pub(super) fn advice() -> String {
-    let Some(line) = command(&concealed::arguments()) else { return String::new() };
+const FIRST_RUN_FLAGS: [&str; 2] = ["--start-over", "--take-over"];
+
+/// `removed` are flags without a value. `None` at dmctl's prompt, where the process's arguments are
+/// not those of `migrate`.
+pub(super) fn with(added: &[&str], removed: &[&str]) -> Option<String> {
+    command(&concealed::arguments(), added, removed)
+}
+
+/// How to copy again after a rollback. Empty at dmctl's prompt.
+pub(super) fn start_over_advice() -> String {
+    let Some(line) = with(&["--start-over"], &[]) else { return String::new() };
     printable(&format!(
         "To migrate again afterwards, drop the migrated tables and events in the target, and run:\n\
          {line}"
     ))
 }
 
-fn command(words: &[String]) -> Option<String> {
+fn command(words: &[String], added: &[&str], removed: &[&str]) -> Option<String> {
     if !words.iter().any(|word| word == "migrate") {
         return None;
     }
 
+    // These flags exclude each other, and none may be given twice.
+    let replaces_first_run = added.iter().any(|word| FIRST_RUN_FLAGS.contains(word));
+    let is_removed = |word: &str| {
+        removed.contains(&word) || (replaces_first_run && FIRST_RUN_FLAGS.contains(&word))
+    };
+
     let mut line = vec!["dmctl".to_owned()];
-    for word in
-        words.iter().filter(|word| !["--start-over", "--take-over"].contains(&word.as_str()))
-    {
+    for word in words.iter().filter(|word| !is_removed(word)) {
         line.push(shell_word(&without_password(word)));
     }
+    line.extend(added.iter().map(|word| shell_word(word)));
 
-    Some(line.join(" ") + " --start-over")
+    Some(line.join(" "))
 }
 
 /// Splits a URL as `dm_migration` does. `migrate` asks for a password that its URL lacks.
@@ -53,7 +65,7 @@ mod tests {
             "--tables",
             "a*",
         ];
-        let line = command(&words.map(str::to_owned)).unwrap();
+        let line = command(&words.map(str::to_owned), &["--start-over"], &[]).unwrap();
         assert_eq!(
             shlex::split(&line).unwrap(),
             [
@@ -66,6 +78,6 @@ mod tests {
                 "--start-over"
             ]
         );
-        assert_eq!(command(&["--master-addr=:8261".to_owned()]), None);
+        assert_eq!(command(&["--master-addr=:8261".to_owned()], &[], &[]), None);
     }
 }
