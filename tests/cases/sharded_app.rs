@@ -4,4 +4,5 @@
 mod cascades;
 mod cutover;
 mod fixture;
+mod key_sample;
 mod tenant_moves;
