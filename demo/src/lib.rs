@@ -7,6 +7,7 @@
 //! finish in time, the demo fails and keeps its logs.
 
 pub mod appliers;
+mod carts;
 pub mod console;
 pub mod copy;
 mod cutover;
@@ -78,11 +79,14 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
         Err(error) => return Err(env.with_complaints(error).await),
     };
 
+    // The proof comes first, because a source's binlog lacks the rows that a cascade deletes.
+    let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };
+    carts::delete_abandoned(env, console).await?;
+
     console.status("DM validates every row of the sources and the target");
     let found = validation::run(env).await?;
     console.line(format!("Compared {} rows, column by column.", human::count(found.n_rows)));
 
-    let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };
     let moved = cutover::run(env, console).await?;
 
     if let Some(prometheus) = prometheus {
@@ -98,9 +102,13 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
 async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> Result<()> {
     console.status("filling the source tables");
     let n_rows = human::count(env.fill(options.n_shard_rows).await?);
+    for shop in &shop::SHOPS {
+        carts::install(shop, env.source(shop)?).await?;
+    }
+
     console.line(format!(
         "Two source servers hold {n_rows} rows: a shop's orders, split into 8 tables (shards),\n\
-         and an event log without a primary key. The target server is empty."
+         and an event log without a primary key. Both also have carts, and the same countries."
     ));
     console.status("starting the DM cluster");
     env.start_cluster().await?;
@@ -161,11 +169,13 @@ async fn copy_shards(env: &mut Environment, console: &Console) -> Result<()> {
     console.step("Merge the 8 shards into one table, shop.orders");
     console.status("checking the servers and starting the migration");
     env.start_task().await?;
-    console.line("The checks passed. DM copies the existing rows.");
+    console.line("The checks passed. DM copies the existing rows, and the countries only once.");
     copy::wait_done(env, console).await?;
 
     let n_rows = human::count(env.count_target().await?);
-    console.line(format!("The target has {n_rows} rows. DM now replicates each new change."));
+    console.line(format!(
+        "The target has {n_rows} orders and events. DM now replicates each new change."
+    ));
     Ok(())
 }
 
@@ -196,13 +206,13 @@ async fn alter_and_crash(
 }
 
 async fn prove(env: &Environment, console: &Console) -> Result<ProofResult> {
-    console.step("Trace every change through the binlogs of all three servers");
     console.status("reading the binlogs with mariadb-binlog; a million rows take some minutes");
 
     let proof = env.prove().await?;
     let n_copied = human::count(proof.n_copied);
     let n_changes = human::count(proof.n_changes);
-    console.line(format!("Traced {n_copied} copied rows and {n_changes} row changes."));
+    console
+        .line(format!("Traced {n_copied} copied rows and {n_changes} row changes in the binlogs."));
 
     Ok(proof)
 }

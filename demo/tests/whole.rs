@@ -46,6 +46,7 @@ fn passes(args: &[&str]) -> String {
         "kill -9 master",
         "The new leader has the lock",
         "kill -9 worker",
+        "so DM replays it",
         "VALID: No difference is open",
     ] {
         assert!(said.contains(text), "{text}: {said}");

@@ -40,6 +40,10 @@ routes:
     target-schema: "shop"
     target-table: "events"
 
+# Both sources have the same countries, so they are migrated from one.
+reference-tables:
+  - {target-schema: "shop", table-pattern: "countries", source-id: "source-1", source-schema: "shop_1"}
+
 block-allow-list:
   shops:
     do-dbs: ["~^shop_[12]$"]
