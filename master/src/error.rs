@@ -111,10 +111,7 @@ pub enum Error {
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
     DmCheckpoint { source_id: SourceId, refusal: dm_original_checkpoint::plan::ImportRefusal },
-    #[error(
-        "the full copy of source {source_id} is unfinished, and was begun with other rules: \
-         {conflict}"
-    )]
+    #[error("the full copy of source {source_id} was begun with other rules: {conflict}")]
     CopyRules { source_id: SourceId, conflict: dm_config::subtask::copy_rules::CopyConflict },
     #[error("the plan for the takeover from DM is not the one that was shown; nothing was written")]
     PlanNotShown,
@@ -267,8 +264,8 @@ impl Coded for Error {
                 60664,
                 Level::High,
                 "Start with the former rules; when the copy has ended, `config task update` \
-                 adds tables and changes routes. Or drop the copied tables in the target, \
-                 and start with `--remove-meta`.",
+                 adds tables and changes routes. If the task only copies, use a second task. \
+                 Or drop the copied tables in the target, and start with `--remove-meta`.",
             ),
             Self::PlanNotShown => master(
                 60665,

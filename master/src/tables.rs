@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
-use dm_model::{TableName, error::Scope};
+use dm_model::{SourceId, TableName, error::Scope};
 use dm_mysql::{Connector, Purpose, SelectedSchemas};
 use dm_precheck::gather::meta_tables;
 use dm_store::fence::{current_table_def, table_stream::detached_tables};
@@ -62,14 +62,19 @@ pub(crate) async fn detached(subtask: &SubtaskConfig) -> Result<BTreeSet<TableNa
     in_target(subtask, Box::pin(read)).await
 }
 
-/// The replicated tables that an earlier run of the subtask has not seen. Empty if it has seen
-/// none.
-pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let known = stored(subtask).await?;
-    if known.is_empty() {
-        return Ok(BTreeSet::new());
-    }
-    Ok(replicated(subtask).await?.into_iter().filter(|table| !known.contains(table)).collect())
+/// Says in one line for each table what a changed task file means for its rows.
+pub(crate) fn describe_change(
+    source: &SourceId,
+    added: &BTreeSet<TableName>,
+    rerouted: &BTreeSet<TableName>,
+) -> Vec<String> {
+    let added =
+        added.iter().map(|table| format!("{table} of {source} is copied and joins the task"));
+    let rerouted = rerouted.iter().map(|table| {
+        format!("{table} of {source} has another route; run `table copy` unless its rows are there")
+    });
+
+    added.chain(rerouted).collect()
 }
 
 async fn stored(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {

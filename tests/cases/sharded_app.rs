@@ -5,4 +5,5 @@ mod cascades;
 mod cutover;
 mod fixture;
 mod key_sample;
+mod task_changes;
 mod tenant_moves;

@@ -126,6 +126,7 @@ async fn run_ownership(
     let (validator, inbox) = dm_validator::Handle::new();
     let begin = Box::pin(async {
         let mut ownership = Ownership::begin(context, resolved, validator).await?;
+        dm_subtask::selection::recall_removed_sources(&mut ownership).await?;
         ignored_columns::record(&mut ownership).await.map(|()| ownership)
     });
     let ownership = tokio::select! {

@@ -6,6 +6,8 @@
 //! answer is a `Reachability`, in ascending order: `None`, `SameName` (a source table of that name
 //! would be replicated unrenamed), or `Route` (a route rule leads there).
 
+use std::collections::BTreeSet;
+
 use dm_model::{SourceId, TableName};
 
 use crate::{
@@ -27,6 +29,28 @@ pub struct SourceRules {
     pub allowed: BlockAllowList,
     pub router: Router,
     case: CaseSensitivity,
+    /// For a source that has left the task: the target tables with its rows, in lower case.
+    left_in: Option<BTreeSet<TableName>>,
+}
+
+impl SourceRules {
+    /// Whether the source has left the task. It writes nothing any more, but its rows remain.
+    pub fn is_removed(&self) -> bool {
+        self.left_in.is_some()
+    }
+
+    /// How rows of this source can get, or have got, into a target table.
+    pub fn way_to(&self, target: &TableName) -> Reachability {
+        if self.may_use(target) {
+            self.router.way_to(target, &self.allowed)
+        } else {
+            Reachability::None
+        }
+    }
+
+    fn may_use(&self, target: &TableName) -> bool {
+        self.left_in.as_ref().is_none_or(|targets| targets.contains(&folded(target)))
+    }
 }
 
 impl OtherSources {
@@ -50,7 +74,13 @@ impl OtherSources {
             for case in cases {
                 let allowed = BlockAllowList::compile_with(allowed, *case, &mut regexes)?;
                 let router = Router::compile_with(routes, *case, &mut regexes)?;
-                compiled.push(SourceRules { source: source.clone(), allowed, router, case: *case });
+                compiled.push(SourceRules {
+                    source: source.clone(),
+                    allowed,
+                    router,
+                    case: *case,
+                    left_in: None,
+                });
             }
         }
 
@@ -63,13 +93,21 @@ impl OtherSources {
     /// A pattern is not valid.
     pub fn with_references(self, rules: &[reference::Rule]) -> Result<Self, Error> {
         let mut compiled = Vec::new();
-        for SourceRules { source, allowed, router, case } in self.0 {
+        for SourceRules { source, allowed, router, case, left_in } in self.0 {
             let router = router.with_references(rules, source.as_str(), case)?;
             let allowed = allowed.without_copies(&router);
-            compiled.push(SourceRules { source, allowed, router, case });
+            compiled.push(SourceRules { source, allowed, router, case, left_in });
         }
 
         Ok(Self(compiled))
+    }
+
+    /// Adds the rules of a source that has left the task, and whose rows remain in `targets`.
+    pub fn add_removed(&mut self, removed: Self, targets: &BTreeSet<TableName>) {
+        for rules in removed.0 {
+            let left_in = Some(targets.iter().map(folded).collect());
+            self.0.push(SourceRules { left_in, ..rules });
+        }
     }
 
     /// Empty in a task with one source.
@@ -79,17 +117,15 @@ impl OtherSources {
 
     /// The highest reachability of this target table from any other source.
     pub fn way_to(&self, target: &TableName) -> Reachability {
-        self.0
-            .iter()
-            .map(|it| it.router.way_to(target, &it.allowed))
-            .max()
-            .unwrap_or(Reachability::None)
+        self.0.iter().map(|rules| rules.way_to(target)).max().unwrap_or(Reachability::None)
     }
 
     /// Whether another source has a route with this table as its explicit `target-table`; see
     /// [`Router::names_table`].
     pub fn name_table(&self, target: &TableName) -> bool {
-        self.0.iter().any(|it| it.router.names_table(target, &it.allowed))
+        self.0
+            .iter()
+            .any(|rules| rules.may_use(target) && rules.router.names_table(target, &rules.allowed))
     }
 
     /// The highest reachability of this target database from any other source.
@@ -100,6 +136,11 @@ impl OtherSources {
             .max()
             .unwrap_or(Reachability::None)
     }
+}
+
+/// The target may ignore case.
+fn folded(table: &TableName) -> TableName {
+    TableName::new(table.schema.to_lowercase(), table.table.to_lowercase())
 }
 
 #[cfg(test)]

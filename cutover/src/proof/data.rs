@@ -8,7 +8,7 @@ use std::{
 
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_fence::ChunkRow;
-use dm_model::{TableName, UnixMillis, human, shell_word};
+use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_runtime::clock;
 use dm_store::fence::{chunk, kept_rows};
@@ -53,6 +53,12 @@ pub struct Data {
 }
 
 impl Data {
+    /// Blocks the cutover if the task does not run on these sources of its file.
+    pub fn add_unstarted(&mut self, sources: &[SourceId]) {
+        let problem = list(sources).map(|sources| ProofProblem::Unstarted { sources });
+        self.item.findings.extend(problem.map(|problem| problem.to_finding(Severity::Blocks)));
+    }
+
     /// Gives each shard-DDL lock its finding, unless it has one. Tables whose finding is not
     /// accepted are marked in `inventory`, so that the item Schema advises no repair.
     pub fn add_locks(

@@ -30,6 +30,8 @@ pub(crate) enum ProofProblem {
     Incomplete { tables: String },
     #[error("the sources show no table that the task migrates")]
     NoTables,
+    #[error("the task is not started on these sources of its file: {sources}")]
+    Unstarted { sources: String },
     #[error(
         "tables are empty on one side only, although their last scan found no difference: {tables}"
     )]
@@ -93,6 +95,11 @@ impl Coded for ProofProblem {
             Self::Incomplete { .. } => (
                 60545,
                 "Remove the reasons, or compare these tables yourself and accept this finding.",
+            ),
+            Self::Unstarted { .. } => (
+                61532,
+                "Run `start-task` with the task file, \
+                 or `config task update` with a file that lacks these sources.",
             ),
             Self::NoTables => (
                 60546,

@@ -8,6 +8,7 @@
 mod direction;
 mod from_dm;
 pub(crate) mod lifecycle;
+pub(crate) mod membership;
 mod references;
 pub(super) mod shared_tables;
 mod start_position;

@@ -89,7 +89,16 @@ pub(super) async fn data(
 ) -> Result<Data> {
     migration.say("the list of tables");
     let inventory = Box::pin(Inventory::read(migration)).await?;
-    Box::pin(proof::check(migration, &inventory, status, effort)).await
+    let mut data = Box::pin(proof::check(migration, &inventory, status, effort)).await?;
+
+    let state = status.leading.cluster.local();
+    if let Some(task) = state.task(&migration.task)
+        && let Ok((task, _)) = TaskConfig::parse(task.config.as_str())
+    {
+        data.add_unstarted(&api::task::membership::unstarted(&state, &task));
+    }
+
+    Ok(data)
 }
 
 /// The other items, and the plan. It lists the tables again, because hours may have passed.

@@ -602,7 +602,7 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
         [("one", 1, true), ("two", 2, true), ("one", 1, false), ("three", 2, false)]
     {
         let task = format!("{task}\n# {comment}\n");
-        let request = pb::UpdateTaskRequest { task, dry_run: false, request_id: id.into() };
+        let request = pb::UpdateTaskRequest { task, request_id: id.into(), ..Default::default() };
         let answer = master.update_task(request).await?.into_inner();
         ensure!(answer.result && answer.changes.is_empty() != has_changes, "{id}: {answer:?}");
     }

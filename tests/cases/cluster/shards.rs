@@ -350,10 +350,9 @@ async fn a_source_is_declared_gone() -> Result<()> {
 
     let started =
         merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
-    says(&started["msg"], &["table copy", "`s2`.`later`"])?;
+    says(&started["msg"], &["`s2`.`later` of s2 is copied"])?;
 
     merge.detached("s2", "alone", "NeedsCopy").await?;
-    merge.ok("table copy merge s2.later").await?;
     merge.target_has("SELECT v FROM m.later", &["2".to_owned()]).await?;
     merge.rename("s1", "single").await?;
     merge.lock_without_s2("single").await?;

@@ -322,12 +322,7 @@ async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     bench.sections = sections("");
 
     let run = bench.begin().await?;
-    run.command(TableName::new("app", "t_2"), TableAction::Add).await?;
-    run.until("the copy is over", |view| {
-        view.detached.iter().all(|it| it.reason.contains("has failed"))
-    })
-    .await?;
-
+    bench.settle(&run).await?;
     run.drain().await?;
     has_rows(&bench, &[("t", 2)]).await
 }

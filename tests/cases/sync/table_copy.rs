@@ -207,7 +207,7 @@ on_pairs!(a_copy_brings_the_partitions_that_the_source_has_now:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<()> {
+async fn an_added_child_joins_its_fk_group(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app"]).await?;
 
     let child = |name| {
@@ -237,8 +237,6 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
 
     let run = bench.begin().await?;
-    command(&run, "new_b", Add).await?;
-    command(&run, "new_a", Add).await?;
 
     let writes = "INSERT INTO parent VALUES (#); INSERT INTO child VALUES (#); \
                   INSERT INTO new_a VALUES (#); DELETE FROM parent WHERE id = # - 3 AND id % 2 = 0";
@@ -263,7 +261,7 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
 }
 
 on_pairs!(
-    an_added_child_is_copied_with_its_fk_group: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+    an_added_child_joins_its_fk_group: mariadb_to_mariadb = (MariaDb, MariaDb, true)
 );
 
 async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
@@ -293,7 +291,6 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     bench.begin().await?.drain().await?;
     bench.sections = format!("{routes}}}}}");
 
-    let mut run = bench.begin().await?;
     let source = &bench.source;
     let target = &bench.target;
 
@@ -313,14 +310,18 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     ] {
         script(target, "UPDATE u SET v = 99 WHERE id IN (7, 10201)").await?;
         let lock = hold(target, lock).await?;
-        command(&run, "u_2", action).await?;
+        let run = bench.begin().await?;
+        if !matches!(action, Add) {
+            command(&run, "u_2", action).await?;
+        }
         until_reason(&run, "u_2", "10000 of").await?;
 
         run.abort().await;
         lock.disconnect().await?;
         script(source, changes).await?;
-        run = bench.begin().await?;
+        let run = bench.begin().await?;
         bench.settle(&run).await?;
+        run.drain().await?;
 
         same(
             &bench,
@@ -330,6 +331,7 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         .await?;
     }
 
+    let run = bench.begin().await?;
     script(target, "INSERT INTO m VALUES (-1, 0, '1')").await?;
     let copy = async {
         command(&run, "m_1", Copy).await?;

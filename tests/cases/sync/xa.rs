@@ -229,8 +229,8 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
     bench.on_target(&["DELETE FROM app.t"]).await?;
 
     let run = bench.begin().await?;
-    for (schema, action) in [("app", TableAction::Copy), ("added", TableAction::Add)] {
-        run.command(TableName::new(schema, "t"), action).await?;
+    run.command(TableName::new("app", "t"), TableAction::Copy).await?;
+    for schema in ["app", "added"] {
         let sql = format!("SELECT COUNT(*) FROM {schema}.t");
         wait::until(&sql, LIMIT, || async {
             Ok((bench.number_on_target(&sql).await? == 1).then_some(()))

@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_config::subtask::copy_rules::CopyRules;
 use dm_copy_plan::{
     Chunk, ChunkKey, Estimate,
     coverage::{can_locate, has_same_key},
@@ -24,7 +23,7 @@ use dm_model::{TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
 use dm_rules::reachability::Reachability;
 use dm_store::fence::{
-    SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact,
+    SqlWrite, chunk, selection, table_def, table_def::TableDefRow, task_fact, task_fact::Fact,
 };
 use dm_subtask::{
     config::checks_foreign_keys,
@@ -379,9 +378,11 @@ impl Round<'_> {
         }
 
         if !statements.is_empty() {
-            statements.extend(is_first.then(|| {
-                task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))
-            }));
+            if is_first {
+                let selected = dm_subtask::selection::current(self.ownership);
+                statements.push(selection::put(target, &selected));
+                statements.push(task_fact::put(target, &Fact::CopyRules(selected.rules)));
+            }
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
 

@@ -384,8 +384,8 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "bring the target's table to what the source has now, by hand or with \
-                 `binlog replace`; `binlog skip` goes on with it as it is",
+                "if the replicated table has got other rows, run `table copy` for it; \
+                 otherwise `binlog skip` keeps the target's table as it is",
             ),
             Self::OnlineDdl { .. } => Code::new(
                 60020,

@@ -45,6 +45,9 @@ use crate::{
 #[derive(Debug)]
 pub struct CopyOrder {
     pub tables: Vec<DueTable>,
+    /// The rest of the group, if `tables` are new to the task. These tables keep their rows, and
+    /// resume in one stream with `tables`.
+    pub complete: Vec<TableName>,
     /// Other tables that wait for an automatic copy. They skip their DDL, so only the source shows
     /// whether they have got a foreign key to one of `tables`.
     pub waiting: Vec<TableName>,

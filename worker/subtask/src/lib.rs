@@ -16,6 +16,7 @@ pub mod lock_client;
 pub mod log_field;
 pub mod ownership;
 pub mod schema_defaults;
+pub mod selection;
 pub mod start_queue;
 pub mod status;
 

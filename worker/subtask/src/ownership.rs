@@ -41,7 +41,7 @@ pub struct Ownership {
     pub config: SubtaskConfig,
     pub rules: Rules,
     pub online_ddl: Option<OnlineDdl>,
-    /// The rules of the task's other sources.
+    /// The rules of the task's other sources, and of those that it has lost.
     pub others: OtherSources,
     pub source: Source,
     pub target: Arc<FenceTarget>,

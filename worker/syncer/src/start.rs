@@ -10,6 +10,7 @@
 //! crashed and its successor chose another location, the numbers in the progress rows would denote
 //! other transactions (exactly-once.md rule 10).
 
+mod added_tables;
 mod gtids;
 mod origin;
 mod source_tables;
@@ -35,7 +36,9 @@ use dm_replication::{
 use dm_schema::StoredTableDef;
 use dm_shard::MergedTable;
 use dm_store::fence::{
-    merged_table, prepared_xa, table_check,
+    merged_table, prepared_xa,
+    selection::{self, Selection},
+    table_check,
     task_fact::{self, BinlogFileIdentity, Fact, TaskFacts},
 };
 use dm_subtask::{
@@ -45,7 +48,7 @@ use dm_subtask::{
 };
 
 use self::origin::Origin;
-pub(super) use self::source_tables::SourceTables;
+pub(super) use self::{added_tables::AddedTables, source_tables::SourceTables};
 use crate::{file_identity, idle_row, table_defs};
 
 /// Everything that replication starts from.
@@ -90,6 +93,8 @@ pub(super) struct EngineStart {
     pub(super) merged: Vec<MergedTable>,
     /// The id of the last command for a table that was executed.
     pub(super) last_command: Option<u64>,
+    /// What the subtask has migrated until now.
+    selection: Option<Selection>,
 }
 
 /// Finds the start location, stores it, and returns it with the state that belongs to it.
@@ -153,6 +158,7 @@ impl EngineStart {
         let merged = merged_table::load(&mut conn, target).await?;
         let last_command =
             task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
+        let selection = selection::load(&mut conn, target).await?;
         let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
         let _closed = conn.disconnect().await;
 
@@ -190,6 +196,7 @@ impl EngineStart {
             control_rows: ownership.control_rows.clone(),
             merged,
             last_command,
+            selection,
         };
 
         Ok((start, facts))

@@ -36,6 +36,7 @@ use dm_replication::{
     apply::batch::Metadata,
     coordinator::Coordinator,
     engine::{Config, Input, Start, StreamRole},
+    name_case::Spelling,
     table_stream::TableStream,
 };
 use dm_runtime::clock;
@@ -64,7 +65,7 @@ use crate::{
     ddl_log::DdlLog,
     driver::{Handle, Setup, StreamEnd, StreamEvent},
     idle_row,
-    start::{EngineStart, SourceTables},
+    start::{AddedTables, EngineStart, SourceTables},
     status::Totals,
     table_defs, table_list,
 };
@@ -139,6 +140,11 @@ impl Streams {
             config::engine(&ownership, begin.merges.clone(), begin.views.clone(), filter_zone)?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
 
+        // An added table gets its definition from its copy.
+        let added = Box::pin(AddedTables::find(&ownership, &mut begin)).await?;
+        let spelling = Spelling::new(&config);
+        begin.replicated.retain(|table| !added.tables.contains(&spelling.of_table(table)));
+
         let config = Arc::new(Config {
             replay: begin.replay.take(),
             has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
@@ -177,7 +183,7 @@ impl Streams {
             .then(|| UpgradeWait::begin(&ownership.source));
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
 
-        Ok(Self {
+        let mut streams = Self {
             stop: stop.clone(),
             holds: repair::offer(&ownership, &config),
             core: Coordinator::new(Arc::clone(&config), stored, begin.merged),
@@ -213,7 +219,14 @@ impl Streams {
             last_shown: None,
             totals: Totals::new(clock::monotonic_ms()),
             ownership,
-        })
+        };
+
+        for table in added.tables {
+            Box::pin(streams.add_table(table, Vec::new())).await?;
+        }
+        streams.control.write(&added.done).await?;
+
+        Ok(streams)
     }
 
     /// Replicates until the full copy is complete. Returns the main stream's progress, or `None`

@@ -123,11 +123,9 @@ impl CopyJob {
             let table = &plan.due.row.table;
             let Some(now) = plan.table_def() else { continue };
 
-            missing.extend(
-                parents(&self.config, table, &now, plan.kind)
-                    .into_iter()
-                    .filter(|it| !fk_group.contains(it)),
-            );
+            missing.extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(
+                |parent| !fk_group.contains(parent) && !self.order.complete.contains(parent),
+            ));
 
             if self.config.merges.is_sharded
                 && plan.kind != TargetKind::Own
@@ -207,6 +205,7 @@ impl CopyJob {
 
             // A common partner makes the whole group resume in one stream.
             row.reason.partners.extend(fk_group.first().cloned());
+            row.reason.partners.extend_from_slice(&self.order.complete);
             statements.extend([self.put(&row), chunk::remove(fence, table)]);
             statements.extend(self.put_table_def(plan, &point));
 

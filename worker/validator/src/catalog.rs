@@ -49,6 +49,8 @@ pub(crate) struct Entry {
     pub(crate) group: Arc<[Shard]>,
     /// Whether a source without a subtask may have written to the target table too.
     pub(crate) has_unknown_shards: bool,
+    /// The target has rows of a source that has left the task.
+    has_removed_shards: bool,
     /// The source's estimates.
     pub(crate) n_rows: u64,
     pub(crate) n_bytes: u64,
@@ -115,22 +117,27 @@ impl Catalog {
         let mut catalog = Self { folds, ..Self::default() };
 
         for (shard, n_rows, n_bytes) in own {
-            // Sources in the task file on which the task is not started. Their tables cannot be
-            // listed.
-            let mut absent = subtask
-                .others
-                .rules()
-                .iter()
-                .filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
-            let has_unknown_shards =
-                absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
+            // The tables of a source on which the task does not run cannot be listed.
+            let mut absent = subtask.others.rules().iter().filter(|rules| {
+                subtask.peers.iter().all(|peer| peer.id.source != rules.source)
+                    && rules.way_to(&shard.target) != Reachability::None
+            });
+            let has_unknown_shards = absent.clone().any(|rules| !rules.is_removed());
+            let has_removed_shards = absent.any(|rules| rules.is_removed());
 
             let name = shard.name.clone();
             let group = Arc::clone(&groups[&target_of(&shard)]);
             catalog.folded.entry(fold(&name)).or_default().push(name.clone());
             catalog.tables.insert(
                 name,
-                Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }),
+                Arc::new(Entry {
+                    shard,
+                    group,
+                    has_unknown_shards,
+                    has_removed_shards,
+                    n_rows,
+                    n_bytes,
+                }),
             );
         }
 
@@ -151,7 +158,7 @@ impl Catalog {
 
 impl Entry {
     pub(crate) fn is_merged(&self) -> bool {
-        self.group.len() > 1 || self.has_unknown_shards
+        self.group.len() > 1 || self.has_unknown_shards || self.has_removed_shards
     }
 
     /// The scope that covers this table's own rows.
@@ -177,6 +184,7 @@ impl Entry {
                 "the target has kept rows that a DDL removed from the source",
             ),
             (self.has_unknown_shards, "the task is not started on all of its sources"),
+            (self.has_removed_shards, "the target keeps the rows of a removed source"),
         ];
 
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))

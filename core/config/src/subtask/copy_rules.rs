@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use dm_model::TableName;
-use dm_rules::{CaseSensitivity, block_allow, reference, route};
+use dm_model::{SourceId, TableName};
+use dm_rules::{CaseSensitivity, OtherSources, block_allow, reference, route};
 use serde::{Deserialize, Serialize};
 
 use super::SubtaskConfig;
@@ -68,39 +68,101 @@ impl CopyRules {
             return Ok((self != Self::of(new)).then_some(CopyConflict::Load));
         }
 
-        let Self { case, block_allow_list, online_ddl, routes, reference_tables, row_condition } =
-            self;
-        if row_condition != new.dump.row_condition() {
+        if self.row_condition != new.dump.row_condition() {
             return Ok(Some(CopyConflict::RowCondition));
         }
+        if let Some(table) = self.added(new, tables.iter().cloned())?.pop_first() {
+            return Ok(Some(CopyConflict::Added(table)));
+        }
 
-        let old = SubtaskConfig {
+        Ok(self.rerouted(new, tables)?.pop_first().map(CopyConflict::Routed))
+    }
+
+    /// Those of the source's `tables` that `new` migrates, and these rules have left out.
+    ///
+    /// # Errors
+    /// A rule does not compile.
+    pub fn added(
+        &self,
+        new: &SubtaskConfig,
+        tables: impl IntoIterator<Item = TableName>,
+    ) -> Result<BTreeSet<TableName>, Error> {
+        let was_migrated = self.applied_to(new).table_filter()?;
+        new.taken_in(tables.into_iter().filter(|table| !was_migrated(table)))
+    }
+
+    /// Those of the source's `tables` that both migrate, but by different routes.
+    ///
+    /// # Errors
+    /// A rule does not compile.
+    pub fn rerouted(
+        &self,
+        new: &SubtaskConfig,
+        tables: BTreeSet<TableName>,
+    ) -> Result<BTreeSet<TableName>, Error> {
+        let old = self.applied_to(new);
+        let old_router = old.rules()?.router;
+        let new_router = new.rules()?.router;
+        let source = new.id.source.as_str();
+
+        let mut tables = old.taken_in(new.taken_in(tables)?)?;
+        tables.retain(|table| {
+            old_router.route_table(table, source).ok() != new_router.route_table(table, source).ok()
+        });
+
+        Ok(tables)
+    }
+
+    /// The target tables to which these rules route the `tables` of `source`. Reference tables are
+    /// left out, because they belong to their present origin.
+    ///
+    /// # Errors
+    /// A rule does not compile.
+    pub fn targets_of(
+        &self,
+        source: &SourceId,
+        tables: impl Iterator<Item = TableName>,
+    ) -> Result<BTreeSet<TableName>, Error> {
+        let router = route::Router::compile(&self.routes, self.case)?;
+        let router = router.with_references(&self.reference_tables, source.as_str(), self.case)?;
+        let routes = tables.filter_map(|table| router.route_table(&table, source.as_str()).ok());
+        let targets = routes.map(|route| route.table);
+
+        Ok(targets.filter(|target| router.reference_rule(target).is_none()).collect())
+    }
+
+    /// Compiles these rules of `source` for another subtask, with the task's present
+    /// `reference_tables`.
+    ///
+    /// # Errors
+    /// A rule does not compile.
+    pub fn of_other_source(
+        &self,
+        source: &SourceId,
+        reference_tables: &[reference::Rule],
+    ) -> Result<OtherSources, Error> {
+        let rules = [(source, &self.block_allow_list, self.routes.as_slice())];
+        Ok(OtherSources::compile(rules, Some(self.case))?.with_references(reference_tables)?)
+    }
+
+    fn applied_to(&self, subtask: &SubtaskConfig) -> SubtaskConfig {
+        let Self { case, block_allow_list, online_ddl, routes, reference_tables, .. } =
+            self.clone();
+        SubtaskConfig {
             case,
             block_allow_list,
             online_ddl,
             routes,
             reference_tables,
-            ..new.clone()
-        };
-        let tables = new.taken_in(tables)?;
-        let before = old.taken_in(tables.iter().cloned())?;
-        if let Some(table) = tables.difference(&before).next() {
-            return Ok(Some(CopyConflict::Added(table.clone())));
+            ..subtask.clone()
         }
-
-        let old_router = old.rules()?.router;
-        let new_router = new.rules()?.router;
-        let source = new.id.source.as_str();
-        let is_routed = |table: &TableName| {
-            old_router.route_table(table, source).ok() != new_router.route_table(table, source).ok()
-        };
-
-        Ok(tables.into_iter().find(is_routed).map(CopyConflict::Routed))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dm_rules::reachability::Reachability;
+
     use super::*;
     use crate::{SourceConfig, TaskConfig};
 
@@ -113,6 +175,18 @@ mod tests {
         );
         let source = SourceConfig::parse("source-id: s\nfrom: {host: h, user: u}\n").unwrap().0;
         SubtaskConfig::resolve(&TaskConfig::parse(&text).unwrap().0, &source, None).unwrap()
+    }
+
+    #[test]
+    fn a_removed_source_shares_only_the_tables_that_it_had() {
+        let rules = CopyRules::of(&config("a", "schema-pattern: a, target-schema: x", ""));
+        let source = SourceId::parse("s").unwrap();
+        let targets = rules.targets_of(&source, [TableName::new("a", "Old")].into_iter()).unwrap();
+
+        let mut others = OtherSources::default();
+        others.add_removed(rules.of_other_source(&source, &[]).unwrap(), &targets);
+        assert_eq!(others.way_to(&TableName::new("x", "old")), Reachability::Route);
+        assert_eq!(others.way_to(&TableName::new("x", "new")), Reachability::None);
     }
 
     #[test]

@@ -38,7 +38,8 @@ pub use outcome::ApplierOutcome;
 use parking_lot::{Mutex, MutexGuard};
 pub use records::{
     chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa,
-    row_owner, stream, synced_object, table_check, table_copy, table_def, table_stream, task_fact,
+    row_owner, selection, stream, synced_object, table_check, table_copy, table_def, table_stream,
+    task_fact,
 };
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};

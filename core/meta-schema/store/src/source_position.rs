@@ -17,7 +17,7 @@ use mysql_async::Conn;
 use crate::{
     fence::{
         FenceTarget,
-        records::{chunk, table_stream, task_fact},
+        records::{chunk, selection, table_stream, task_fact},
         row,
         row::{Lock, RowColumns, Which},
         tables::{FACT, PROGRESS},
@@ -100,6 +100,21 @@ pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<C
     chunks.retain(|chunk| !detached.contains(&chunk.table));
 
     Ok((!chunks.is_empty()).then_some(CopyPlan { rules, is_replicating: true, chunks }))
+}
+
+/// The full copy with all its chunks, as in its first round. `None` unless it was planned.
+pub async fn whole_copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyPlan>> {
+    if !has_facts(conn, target).await? {
+        return Ok(None);
+    }
+
+    let rules = match selection::load(conn, target).await? {
+        Some(last) => Some(last.rules),
+        None => task_fact::copy_rules(conn, target).await?,
+    };
+    let chunks = chunk::load(conn, target).await?;
+
+    Ok(rules.map(|rules| CopyPlan { rules, is_replicating: false, chunks }))
 }
 
 /// Whether a start has left something to do that no worker has done.

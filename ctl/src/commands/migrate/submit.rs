@@ -241,7 +241,7 @@ pub(super) async fn update_settings(
 }
 
 async fn update_task(globals: &Globals, task: String) -> Result<()> {
-    let request = UpdateTaskRequest { task, dry_run: false, request_id: retry::request_id() };
+    let request = UpdateTaskRequest { task, request_id: retry::request_id(), ..Default::default() };
     let response =
         ask_idempotent(globals, request, async |master, request| master.update_task(request).await)
             .await?;

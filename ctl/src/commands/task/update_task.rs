@@ -14,8 +14,12 @@ use crate::{
 
 pub(crate) async fn run(globals: &Globals, args: UpdateTaskArgs) -> Result<CommandOutput> {
     let task = files::read_task(&args.config_file)?;
-    let request =
-        UpdateTaskRequest { task, dry_run: args.dry_run, request_id: retry::request_id() };
+    let request = UpdateTaskRequest {
+        task,
+        dry_run: args.dry_run,
+        request_id: retry::request_id(),
+        ..Default::default()
+    };
     let response =
         ask_idempotent(globals, request, async |master, request| master.update_task(request).await)
             .await?;

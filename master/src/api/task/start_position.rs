@@ -4,11 +4,11 @@
 //! The leader stores it in the target's progress row before the subtask exists, so no worker, retry
 //! or failover can choose a later one. Existing progress is never changed.
 
-use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
+use dm_config::{SubtaskConfig, TaskConfig, subtask::copy_rules::CopyRules, task::TaskMode};
 use dm_model::{Flavor, Location, SubtaskId, error::Scope};
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema};
 use dm_precheck::gather::{LIMIT, meta_tables};
-use dm_store::source_position;
+use dm_store::{fence::selection, source_position};
 use tokio::time::timeout;
 
 use crate::{
@@ -83,6 +83,34 @@ pub(super) async fn resumed_copies(subtasks: &[SubtaskConfig]) -> String {
          (`remove_meta` in the HTTP API).\n",
         sources.join(", ")
     )
+}
+
+/// A line for each table that the subtasks' last runs have left out, or have routed elsewhere.
+pub(super) async fn changed_tables(subtasks: &[SubtaskConfig]) -> String {
+    let mut lines = Vec::new();
+    for subtask in
+        subtasks.iter().filter(|subtask| subtask.mode.has_load() && subtask.mode.has_sync())
+    {
+        let compare = async {
+            let target = meta_tables(subtask).await?;
+            let mut conn = target.connector().connect().await?;
+            let last = selection::load(&mut conn, &target).await;
+            let _closed = conn.disconnect().await;
+
+            let Some(last) = last?.filter(|last| last.rules != CopyRules::of(subtask)) else {
+                return Ok(Vec::new());
+            };
+            let names = tables::replicated(subtask).await?;
+            let added = last.rules.added(subtask, names.clone())?;
+            let rerouted = last.rules.rerouted(subtask, names)?;
+            Ok(tables::describe_change(&subtask.id.source, &added, &rerouted))
+        };
+
+        // The subtask itself reports a server that cannot be read.
+        lines.extend(tables::in_target(subtask, Box::pin(compare)).await.unwrap_or_default());
+    }
+
+    lines.into_iter().map(|line| line + ".\n").collect()
 }
 
 async fn binlog_end(subtask: &SubtaskConfig) -> dm_mysql::Result<(ServerFacts, Option<Location>)> {

@@ -9,9 +9,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_config::{
-    SourceConfig, SubtaskConfig, TaskConfig, Warning,
-    start_time::StartTime,
-    task::{ShardMode, TaskMode},
+    SourceConfig, SubtaskConfig, TaskConfig, Warning, start_time::StartTime, task::ShardMode,
 };
 use dm_model::{Epoch, Revision, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
@@ -29,7 +27,7 @@ use tracing::info;
 use super::{
     client_seq, direction,
     from_dm::{self, StartFlags},
-    references, shared_tables, start_position, unfinished_copy,
+    membership, references, shared_tables, start_position, unfinished_copy,
 };
 use crate::{
     api::{ApiError, PerSource, SourceOutcome, StateView, password, wait, wait::Goal},
@@ -38,7 +36,6 @@ use crate::{
     jobs::Dumps,
     leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, remove_meta, stored_epoch},
     leader_state::LeaderState,
-    tables,
 };
 
 /// A task that was checked and may be started.
@@ -196,7 +193,7 @@ pub(super) async fn start_latched(
         if !request.take_over {
             msg += &start_position::resumed_copies(&begun).await;
         }
-        msg += &uncopied(&parsed.subtasks, &new).await;
+        msg += &Box::pin(start_position::changed_tables(&begun)).await;
     }
 
     if request.take_over && parsed.task.mode.has_target() {
@@ -211,7 +208,12 @@ pub(super) async fn start_latched(
 
     if request.remove_meta {
         remove_meta(leading, &begun, foreign).await?;
+        Box::pin(membership::forget_removed(leading, &parsed.subtasks, foreign)).await?;
     }
+
+    let locks = sharding(&parsed.task);
+    Box::pin(membership::introduce(context, leading, &new, &parsed.subtasks, &parsed.text, locks))
+        .await?;
 
     if parsed.start_time.is_none() {
         let own = going_on(&new, &plans);
@@ -326,31 +328,6 @@ pub(crate) fn sharding(task: &TaskConfig) -> Option<Sharding> {
         mode,
         sources: task.instances.iter().map(|instance| instance.source_id.clone()).collect(),
     })
-}
-
-/// Names the tables that an earlier run has not seen. They are not copied unasked: the earlier
-/// allow list is not known, and a table that was created or renamed since comes with the binlog.
-async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
-    let mut names = Vec::new();
-    for subtask in subtasks {
-        // Before the first start there are no meta tables. The subtask itself reports other errors.
-        if subtask.mode == TaskMode::All
-            && new.contains(&subtask.id)
-            && let Ok(tables) = tables::unknown_to_meta(subtask).await
-        {
-            names.extend(tables.iter().map(|table| format!("{table} of {}", subtask.id.source)));
-        }
-    }
-
-    if names.is_empty() {
-        return String::new();
-    }
-
-    format!(
-        "the task continues from its meta data, which does not know these tables; \
-         use `table copy` for those that were added to the allow list after the full copy: {}",
-        names.join(", ")
-    )
 }
 
 /// The outcome for a source of `-s` that the task file does not name.

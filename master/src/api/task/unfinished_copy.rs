@@ -1,5 +1,6 @@
 //! Refuses a start with rules that do not fit the rows which an unfinished full copy has written.
-//! Nothing is written here.
+//! A task that does not replicate cannot add tables to a finished copy either. Nothing is written
+//! here.
 //!
 //! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else
 //! would notice.
@@ -22,7 +23,11 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
         let read = async {
             let target = meta_tables(subtask).await?;
             let mut conn = target.connector().connect().await?;
-            let plan = source_position::copy_plan(&mut conn, &target).await;
+            let plan = if subtask.mode.has_sync() {
+                source_position::copy_plan(&mut conn, &target).await
+            } else {
+                source_position::whole_copy_plan(&mut conn, &target).await
+            };
             let _closed = conn.disconnect().await;
             Ok(plan?)
         };

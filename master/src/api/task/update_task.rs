@@ -9,8 +9,9 @@ use std::{
     sync::Arc,
 };
 
-use dm_config::{SubtaskConfig, redact, task::TaskMode};
+use dm_config::{SubtaskConfig, redact, subtask::copy_rules::CopyRules, task::TaskMode};
 use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
+use dm_precheck::{Checkpoints, FindingLimits};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -20,10 +21,10 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    references,
+    Unfenced, lifecycle, membership, references,
     shared_tables::{SharedTables, target_of},
     start_task::{self, CheckedTask},
-    table_commands, throttle,
+    stop, table_commands, throttle,
 };
 use crate::{
     api::{
@@ -46,22 +47,68 @@ const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; \
                               entries, and those that were created during the update, are copied, \
                               and otherwise use `table copy`.";
 
+/// Stops the sources of `remove_sources`, stores the text, and starts those of `add_sources`. After
+/// an interruption, the same request completes the remaining steps.
 pub(crate) async fn update(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::UpdateTaskRequest,
 ) -> Result<pb::UpdateTaskResponse, ApiError> {
     let state = leading.read().await?;
-    let new = start_task::parse(context, &state, request.task, "")?;
+    let new = start_task::parse(context, &state, request.task.clone(), "")?;
+    let _latch = context.latches.take(&new.task.name)?;
+
+    let state = leading.read().await?;
+    let unstarted = membership::unstarted(&state, &new.task);
+    let (joining, absent): (Vec<String>, Vec<String>) = unstarted
+        .iter()
+        .map(SourceId::to_string)
+        .partition(|source| request.add_sources.contains(source));
+
+    // Once the text is stored, every shard-DDL lock waits for the new sources.
+    if !joining.is_empty() {
+        let limits = FindingLimits::default();
+        Box::pin(new.precheck(context, &state, limits, Checkpoints::Kept)).await?;
+    }
+
+    let mut response = Box::pin(replace_text(context, leading, &new, &request)).await?;
+    response.changes.extend(joining.iter().map(|source| format!("{source} joins the task")));
+
+    if !joining.is_empty() && !request.dry_run {
+        // An empty plan refuses to adopt a checkpoint of the original DM.
+        let shown_plan = Some(String::new());
+        let start = pb::StartTaskRequest { sources: joining, shown_plan, ..Default::default() };
+        let started = Box::pin(start_task::start_latched(context, leading, new, start)).await?;
+        lifecycle::require_success(started.subtasks.sources)?;
+        response.msg = format!("{} {}", response.msg, started.subtasks.note);
+    }
+
+    if !absent.is_empty() {
+        response.msg = format!(
+            "{}\nnothing is migrated from {} until you run `start-task` with this file",
+            response.msg,
+            absent.join(", ")
+        );
+    }
+
+    response.msg = response.msg.trim().to_owned();
+    Ok(response)
+}
+
+/// Gives the new text to the subtasks that stay. The caller holds the task's latch.
+async fn replace_text(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    new: &CheckedTask,
+    request: &pb::UpdateTaskRequest,
+) -> Result<pb::UpdateTaskResponse, ApiError> {
     let name = new.task.name.clone();
-    let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state
         .task(&name)
         .ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
 
-    let ids: Vec<SubtaskId> =
-        state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
+    let (leaving, ids) = membership::split(&state, &new.task, &request.remove_sources)?;
     let plain = client_seq(&request.request_id);
     let with_tables = client_seq_of_part(&request.request_id, WITH_TABLES);
     for (client, note) in [(&plain, ""), (&with_tables, TABLES_UNKNOWN)] {
@@ -75,7 +122,7 @@ pub(crate) async fn update(
         }
     }
 
-    let pairs = evaluate(context, leading, &state, &new)?;
+    let pairs = Box::pin(evaluate(context, leading, &state, new, &ids)).await?;
     password::check_target(context, leading, &new.task).await?;
 
     let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
@@ -97,12 +144,15 @@ pub(crate) async fn update(
     let is_same =
         task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
     let mut changes = differences(&texts, &new.text);
-    for (source, tables) in &added {
-        changes.extend(
-            tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")),
-        );
+    for (old, new) in &pairs {
+        let source = &new.id.source;
+        let added = added.get(source).cloned().unwrap_or_default();
+        changes.extend(tables::describe_change(source, &added, &rerouted(old, new).await?));
     }
 
+    changes.extend(
+        leaving.iter().map(|id| format!("{} leaves the task, and its rows stay", id.source)),
+    );
     changes.extend(replaced.iter().map(|table| {
         format!("{table} is dropped in the target, and gets the rows of its new origin only")
     }));
@@ -116,14 +166,16 @@ pub(crate) async fn update(
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
     }
-    if let Some(command) = throttle::of_update(&state, task, &new.task, &new.text) {
+    if !leaving.is_empty() {
+        lifecycle::require_success(stop(context, leading, &leaving, Unfenced::Keep, None).await?)?;
+    } else if let Some(command) = throttle::of_update(&state, task, &new.task, &new.text) {
         leading.cluster.propose_once(leading.token, plain, command).await?;
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(""), changes });
     }
 
     let command = UpdateTask {
         task: name.clone(),
-        config: ConfigText::new(new.text),
+        config: ConfigText::new(new.text.as_str()),
         expect: Some(task.config_revision),
         sharding: start_task::sharding(&new.task),
         added: added.clone(),
@@ -214,7 +266,7 @@ async fn copies_for_binary_columns<'a>(
 }
 
 /// Adds tables that were created after the first look: the old allow list may have dropped their
-/// first events.
+/// first events. In a task with a full copy, the workers find them.
 async fn add_late_tables(
     leading: &LeaderState,
     pairs: &[Pair],
@@ -240,6 +292,23 @@ async fn add_late_tables(
     }
 
     Ok(())
+}
+
+/// The migrated tables that get another route.
+async fn rerouted(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    if old.routes == new.routes || !new.mode.has_sync() {
+        return Ok(BTreeSet::new());
+    }
+
+    // A change of `reference-tables` has its own copies.
+    let old = SubtaskConfig {
+        routes: old.routes.clone(),
+        block_allow_list: old.block_allow_list.clone(),
+        ..new.clone()
+    };
+    let names = &tables::followed(&old).await? | &tables::replicated(&old).await?;
+
+    Ok(CopyRules::of(&old).rerouted(new, names)?)
 }
 
 /// A table that is detached still has older changes for its present target.
@@ -297,19 +366,30 @@ pub(crate) async fn not_running(
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn evaluate(
+async fn evaluate(
     context: &Context,
     leading: &LeaderState,
     state: &State,
     new: &CheckedTask,
+    ids: &[SubtaskId],
 ) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
-    for subtask in state.subtasks_of_task(&new.task.name) {
+    for id in ids {
+        let Some(subtask) = state.subtask(id) else { continue };
         let source_id = subtask.id.source.to_string();
         let next = new.subtasks.iter().find(|next| next.id == subtask.id);
         let next = next.ok_or(dm_config::Error::NoSource { source_id })?;
         let present = config_of(context, state, &subtask.id)?;
-        check_in_phase(SubtaskPhase::reported(leading, subtask, &present), &present, next)?;
+
+        // Routes that only serve added or removed tables move no rows.
+        let mut checked = next.clone();
+        if present.block_allow_list != next.block_allow_list
+            && rerouted(&present, next).await?.is_empty()
+        {
+            checked.routes.clone_from(&present.routes);
+        }
+
+        check_in_phase(SubtaskPhase::reported(leading, subtask, &present), &present, &checked)?;
         pairs.push((present, next.clone()));
     }
 
@@ -426,6 +506,8 @@ fn refusal(
             {
                 (phase == SubtaskPhase::Copying)
                     .then_some((key, "wait until the first round of the copy has ended"))
+            } else if !old.mode.has_sync() {
+                Some((key, NEW_TASK))
             } else {
                 Some((key, "wait until the full copy has ended"))
             }

@@ -21,6 +21,8 @@ const ARGUMENTS: &[&str] = &[
 /// String fields that are shown as flags, as all numbers and switches are.
 const FLAGS: &[&str] = &[
     "sources",
+    "addSources",
+    "removeSources",
     "database",
     "table",
     "type",

@@ -61,7 +61,11 @@ async fn until_partial(bench: &Bench, table: &str, n_views: u32) -> Result<()> {
 }
 
 async fn suspend_midway(bench: &Bench, run: &Run, table: &str, action: TableAction) -> Result<()> {
-    command(run, table, action).await?;
+    // The worker finds an added table itself.
+    if !matches!(action, Add) {
+        command(run, table, action).await?;
+    }
+
     until_partial(bench, table, 1).await?;
     command(run, table, Suspend).await?;
     until_partial(bench, table, 1).await

@@ -219,6 +219,22 @@ fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
 }
 
 #[test]
+fn an_added_child_is_copied_alone_but_an_added_parent_with_its_children() {
+    let added = TableState::Copy { can_resume: false, is_added: true, is_repair: false };
+    let with = |new: &str, old: &str| {
+        coordinator(vec![row(new, added.clone(), &[old]), row(old, TableState::Ready, &[])])
+    };
+
+    let core = with("child", "parent");
+    let planner = core.copy_planner();
+    assert_eq!(planner.copy_step(None, NOW), Some(CopyStep::Start(vec![name("child")])));
+    assert_eq!(planner.copy_order(&[name("child")]).unwrap().complete, [name("parent")]);
+
+    let step = with("parent", "child").copy_planner().copy_step(None, NOW);
+    assert_eq!(step, Some(CopyStep::Mark(vec![name("child")])));
+}
+
+#[test]
 fn automatic_copies_wait_during_an_upgrade_and_then_know_of_each_other() {
     let automatic = |table| {
         let mut row = row(table, TableState::Ready, &[]);

@@ -86,7 +86,7 @@ impl Streams {
     }
 
     /// Schedules the copy of a table that is added to the task. Its parent tables leave the main
-    /// stream at once, because their cascades would miss the table.
+    /// stream at once, because their cascades would miss the table. They catch up together with it.
     pub(super) async fn add_table(
         &mut self,
         table: TableName,

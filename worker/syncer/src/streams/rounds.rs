@@ -457,7 +457,14 @@ async fn close_at_view(
     tables.retain(|table| streams.core.stream_of(table) == Some(stream));
     Box::pin(renamed_away::give_up(streams, &tables, number)).await?;
     if stream != StreamId::MAIN {
-        streams.suspend(&Vec::from_iter(tables.iter().cloned()), Vec::new(), |_| {}).await?;
+        // A parent may have left the stream before its added child existed. Its remaining cascades
+        // would change the rows of this view, so the child waits for it.
+        let all = Vec::from_iter(tables.iter().cloned());
+        let mut behind = Vec::from_iter(streams.core.fk_group(&all));
+        behind.retain(|table| streams.core.stream_of(table) != Some(stream));
+        tables = &tables - &streams.core.fk_group(&behind);
+
+        streams.suspend(&all, Vec::new(), |_| {}).await?;
     }
     fail_point::pass("round-stored");
 

@@ -8,6 +8,7 @@ pub mod kept_rows;
 pub mod merged_table;
 pub mod prepared_xa;
 pub mod row_owner;
+pub mod selection;
 pub mod stream;
 pub mod synced_object;
 pub mod table_check;

@@ -125,6 +125,7 @@ const COLUMNS: [(&str, &str); 18] = [
   copy_rules LONGTEXT,
   listed_rules LONGTEXT,
   ignored_columns LONGTEXT,
+  selection LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -209,7 +210,8 @@ const COLUMNS: [(&str, &str); 18] = [
 ];
 
 /// Columns that the tables of an earlier release lack: the table, the column and its type.
-const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT NULL")];
+const ADDED_COLUMNS: [(&str, &str, &str); 2] =
+    [(CHUNK, "src_partitions", "TEXT NULL"), (FACT, "selection", "LONGTEXT")];
 
 /// Creates the schema, and missing tables and columns.
 ///

@@ -3,7 +3,7 @@
 //! The tables of a foreign-key group are copied together. A schema has a row in `dm_table_stream`
 //! too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
 
-use std::collections::BTreeSet;
+use std::{cell::LazyCell, collections::BTreeSet};
 
 use dm_ddl::table::Table;
 use dm_fence::{Existence, ReadPoint, TableProgress};
@@ -20,7 +20,10 @@ use crate::{
     name_case::Spelling,
     table_copy::{CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
     table_stream::{AutoCopy, TableState, TableStream, TargetRows},
-    tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
+    tables::{
+        catalog::is_reached_by_schema,
+        fk_group::{FkGroups, is_unmarked},
+    },
 };
 
 /// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are
@@ -57,26 +60,9 @@ impl<'a> CopyPlanner<'a> {
         }
     }
 
-    /// The parents in the foreign-key group of a table whose definition is not stored.
+    /// The parents that must share a stream with a table whose definition is not stored.
     pub fn parents_of(&self, table: &TableName, table_def: &Table) -> Vec<TableName> {
-        let routed = self
-            .coordinator
-            .config
-            .router
-            .route_table(table, self.coordinator.config.source.as_str());
-
-        // *Unmarked*: the target is merged, and no column filled by the route identifies this
-        // shard's rows.
-        let is_unmarked = routed.is_ok_and(|it| {
-            it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table)
-        });
-
-        parents(
-            &self.coordinator.config,
-            table,
-            table_def,
-            if is_unmarked { TargetKind::Unmarked } else { TargetKind::Own },
-        )
+        parents(&self.coordinator.config, table, table_def, TargetKind::Own)
     }
 
     /// The next action for table copies. `running`: the foreign-key group that is being copied.
@@ -128,6 +114,7 @@ impl<'a> CopyPlanner<'a> {
         }
 
         let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
+        let fk_group = self.only_added(&fk_group).unwrap_or(fk_group);
 
         // A table without a target is no longer replicated.
         if let Some(table) =
@@ -165,6 +152,38 @@ impl<'a> CopyPlanner<'a> {
         }
 
         (!others.is_empty()).then_some(CopyStep::Mark(others))
+    }
+
+    /// The group's added tables, if the others can keep their rows. An added table is empty until
+    /// its parents have reached its first round, so none of their older cascades can change it.
+    fn only_added(&self, fk_group: &[TableName]) -> Option<Vec<TableName>> {
+        let state = |table: &TableName| self.coordinator.row(table).map(|row| &row.reason.state);
+        let is_added = |table: &TableName| {
+            matches!(state(table), Some(TableState::Copy { is_added: true, .. }))
+        };
+        let (added, others): (Vec<TableName>, Vec<TableName>) =
+            fk_group.iter().cloned().partition(is_added);
+
+        // The child of an added table has missed its cascades. An unmarked one is compared instead.
+        let config = &self.coordinator.config;
+        let merged = LazyCell::new(|| self.coordinator.merged_targets());
+        let mut children = added.iter().flat_map(|table| self.children_of(table));
+        let has_stale_child = children
+            .any(|(child, _)| others.contains(&child) && !is_unmarked(config, &child, &merged));
+
+        let needs_copy = |table: &TableName| {
+            matches!(
+                state(table),
+                Some(
+                    TableState::Copy { .. }
+                        | TableState::NeedsCopy(_)
+                        | TableState::AtMultiTableDdl
+                )
+            )
+        };
+        let needs_all = config.parent_keys || has_stale_child || others.iter().any(needs_copy);
+
+        (!added.is_empty() && !needs_all).then_some(added)
     }
 
     /// Whether the task's settings and rules allow an automatic copy of the table. The copy checks
@@ -358,8 +377,16 @@ impl<'a> CopyPlanner<'a> {
 
         let known = known.cloned().collect();
         let waiting = self.waiting_beside(fk_group);
-        let mut order =
-            CopyOrder { tables: Vec::new(), waiting, known, n_failures: 0, n_refusals: 0 };
+        let whole_group = fk_group.first().into_iter().flat_map(|table| self.copy_fk_group(table));
+        let complete = whole_group.filter(|table| !fk_group.contains(table)).collect();
+        let mut order = CopyOrder {
+            tables: Vec::new(),
+            complete,
+            waiting,
+            known,
+            n_failures: 0,
+            n_refusals: 0,
+        };
 
         for row in fk_group.iter().filter_map(|table| self.coordinator.rows.get(table)) {
             if row.reason.is_paused {

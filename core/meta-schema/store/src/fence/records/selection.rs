@@ -1,0 +1,143 @@
+//! What each source has migrated (`dm_task_fact.selection`), so that a changed task is recognized
+//! whichever command has changed it (ADR 142).
+//!
+//! A table that only the current rules select must be copied. A source that has a selection, but is
+//! not in the task file, was removed and has left its rows in the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_fence::Existence;
+use dm_model::{SourceId, TableName, quoting::literal};
+use dm_mysql::{Error, Result, catalog::schema, error_number};
+use mysql_async::{Conn, Row, prelude::Queryable};
+use serde::{Deserialize, Serialize};
+
+use super::table_def;
+use crate::{
+    error::StoreError,
+    fence::{
+        FenceTarget, SqlWrite,
+        row::{column, json_column, json_literal},
+        tables::FACT,
+    },
+};
+
+const COLUMN: &str = "selection";
+
+/// What a source has last migrated. It is stored as JSON, so names of fields must not change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    /// With a full copy, each table that these rules select is copied, or waits for its copy.
+    pub rules: CopyRules,
+    /// The source's `host:port`.
+    pub address: String,
+    /// The task has other sources or a `shard-mode`. Otherwise, a task file with another source id
+    /// has only renamed this source.
+    pub is_shard: bool,
+    /// The sources that had left the task by then.
+    pub removed: BTreeSet<SourceId>,
+}
+
+/// A source that has left its task.
+#[derive(Debug, Clone)]
+pub struct RemovedSource {
+    pub id: SourceId,
+    /// Its last `host:port`.
+    pub address: String,
+    pub rules: CopyRules,
+    /// The target tables that may have rows of it.
+    pub targets: BTreeSet<TableName>,
+}
+
+/// Stores the subtask's selection.
+pub fn put(target: &FenceTarget, selection: &Selection) -> SqlWrite {
+    let json = json_literal(selection);
+    SqlWrite::new(format!(
+        "INSERT INTO {} (task, source, {COLUMN}) VALUES ({}, {json}) \
+         ON DUPLICATE KEY UPDATE {COLUMN} = {json}",
+        target.table(FACT),
+        target.key()
+    ))
+}
+
+/// The subtask's selection; `None` before its first run.
+///
+/// # Errors
+/// The target does not answer, or the stored text is not valid.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Selection>> {
+    Ok(read(conn, target, &target.condition()).await?.into_values().next())
+}
+
+/// The shards of the subtask's task that are not among `present`.
+///
+/// # Errors
+/// As [`load`].
+pub async fn removed_sources(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    present: &[SourceId],
+) -> Result<Vec<RemovedSource>> {
+    let ids = present.iter().chain([&target.subtask.source]).map(|id| literal(id.as_str()));
+    let task = literal(target.subtask.task.as_str());
+    let condition = format!("task = {task} AND source NOT IN ({})", Vec::from_iter(ids).join(", "));
+
+    let mut selections = read(conn, target, &condition).await?;
+    selections.retain(|_, selection| selection.is_shard);
+    if selections.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut unseen = super::task_fact::unseen_tables(conn, target).await?;
+    let mut stored = table_def::tables_of_task(conn, target).await?;
+    let mut removed = Vec::new();
+
+    for (source, Selection { rules, address, .. }) in selections {
+        let mut tables = stored.remove(&source).unwrap_or_default().tables;
+        tables.retain(|_, existence| *existence != Existence::Gone);
+        let tables = tables.into_keys().chain(unseen.remove(&source).unwrap_or_default());
+
+        let id = SourceId::parse(source).map_err(corrupt)?;
+        let targets = rules.targets_of(&id, tables).map_err(corrupt)?;
+        removed.push(RemovedSource { id, address, rules, targets });
+    }
+
+    Ok(removed)
+}
+
+/// The statement with which an operator declares that the target needs no rows of a removed source.
+/// It takes effect when the subtasks next start.
+pub fn forget_sql(target: &FenceTarget, source: &SourceId) -> String {
+    format!(
+        "UPDATE {} SET {COLUMN} = NULL WHERE task = {} AND source = {};",
+        target.table(FACT),
+        literal(target.subtask.task.as_str()),
+        literal(source.as_str())
+    )
+}
+
+async fn read(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    condition: &str,
+) -> Result<BTreeMap<String, Selection>> {
+    // The meta tables of an earlier release lack the column until their next takeover.
+    const ER_BAD_FIELD_ERROR: u16 = 1054;
+
+    let table = target.table(FACT);
+    let sql =
+        format!("SELECT source, {COLUMN} FROM {table} WHERE {condition} AND {COLUMN} IS NOT NULL");
+    let rows: Vec<Row> = match conn.query(sql).await {
+        Err(error) if schema::is_absent(&error) => Vec::new(),
+        Err(error) if error_number::number(&error) == Some(ER_BAD_FIELD_ERROR) => Vec::new(),
+        rows => rows.map_err(Error::query("read what the sources have migrated"))?,
+    };
+
+    rows.iter()
+        .map(|row| Ok((column(row, FACT, 0, "source")?, json_column(row, FACT, 1, COLUMN)?)))
+        .collect()
+}
+
+fn corrupt(cause: impl ToString) -> Error {
+    Error::from(StoreError::CorruptMeta { table: FACT, column: COLUMN, text: cause.to_string() })
+}
