@@ -11,7 +11,7 @@ use dm_fence::ChunkRow;
 use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_runtime::clock;
-use dm_store::fence::{chunk, kept_rows};
+use dm_store::fence::{chunk, kept_rows, selection};
 use dm_validation::record::{Status, TargetWatch};
 use jiff::SignedDuration;
 use tokio::time::Instant;
@@ -284,6 +284,8 @@ fn age_seconds(time: UnixMillis) -> i64 {
 async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
     let mut duplicates = Vec::new();
     let mut kept = BTreeMap::new();
+    let mut removed = BTreeMap::new();
+    let present: Vec<_> = migration.sources.iter().map(|source| source.id().clone()).collect();
 
     // The status names only some tables with duplicates, and none once a finished task has lost its
     // worker.
@@ -294,6 +296,18 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
 
         for table in kept_rows::load(&mut conn, &source.config).await? {
             kept.insert(table.clone(), kept_rows::delete_sql(&source.config, &table));
+        }
+
+        for gone in selection::removed_sources(&mut conn, &target, &present).await? {
+            let sql = selection::forget_sql(&target, &gone.id);
+            let problem = ProofProblem::RemovedSource {
+                id: gone.id.clone(),
+                address: gone.address,
+                tables: list(&gone.targets).unwrap_or_else(|| "the target".to_owned()),
+            };
+
+            let script = migration.target_address().script([sql]);
+            removed.insert(gone.id, problem.to_finding(Severity::Warning).with_command(script));
         }
 
         let _closed = conn.disconnect().await;
@@ -325,6 +339,7 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         .flatten()
         .map(|it| it.to_finding(Severity::Warning))
         .chain(kept_rows)
+        .chain(removed.into_values())
         .collect())
 }
 

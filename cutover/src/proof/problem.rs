@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    TableName,
+    SourceId, TableName,
     error::{Class, Code, Coded, Level, Scope},
     human::short_list,
 };
@@ -64,6 +64,8 @@ pub(crate) enum ProofProblem {
     Rollout { table: TableName, shards: String, ddl: String },
     #[error("{table} is in a shard-DDL lock. {reason}")]
     Locked { table: TableName, reason: String },
+    #[error("source {id} ({address}) was removed from the task, and its rows stay in {tables}")]
+    RemovedSource { id: SourceId, address: String, tables: String },
 }
 
 impl ProofProblem {
@@ -156,6 +158,13 @@ impl Coded for ProofProblem {
             Self::Locked { .. } => {
                 (61529, "`dmctl shard-ddl-lock` shows what the lock waits for, and how to end it.")
             }
+            Self::RemovedSource { .. } => (
+                61530,
+                "Check that the application no longer writes to that server, which the cutover \
+                 neither blocks nor compares. Validation does not report extra rows in these \
+                 tables. Only if those rows must be deleted, run the statement, \
+                 add `--recompare`, and repair the differences.",
+            ),
         };
 
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
