@@ -2,6 +2,7 @@
 //! `dmctl migrate` merges.
 
 mod cascades;
+mod changed_command;
 mod cutover;
 mod fixture;
 mod key_sample;

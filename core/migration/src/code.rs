@@ -60,7 +60,7 @@ pub const NOT_MERGED: Code = code(
      Otherwise use --exclude.",
 );
 
-/// A task of this name exists, and was not created with these arguments.
+/// A task of this name exists, and cannot be changed to these arguments.
 pub const OTHER_ARGUMENTS: Code = code(
     60862,
     "Use the original arguments to resume it, or another --name for a new migration. \
@@ -71,10 +71,10 @@ pub const OTHER_ARGUMENTS: Code = code(
 pub const EARLIER_RUN: Code = code(
     60863,
     "Stop the earlier run, then add --take-over to continue without a new copy. To copy again, \
-     drop the target tables and add --start-over. For other tables or sources, use another --name.",
+     drop the target tables and add --start-over. For another migration, use another --name.",
 );
 
-/// The checkpoint in the target belongs to other sources, or the copied tables are gone.
+/// The checkpoint in the target belongs to tables that are empty or gone.
 pub const STALE_CHECKPOINT: Code = code(
     60864,
     "Add --start-over to copy again into empty tables, or use another --name for a new migration.",
@@ -85,6 +85,22 @@ pub const LOCAL_CLUSTER: Code = code(
     60865,
     "Keep dm-master and dm-worker beside dmctl, and read their logs in the state directory. \
      The same command resumes the migration.",
+);
+
+/// A source URL may be a known server under a new address.
+pub const UNKNOWN_SERVER: Code = code(
+    60866,
+    "Add --same-source ID=HOST:PORT for a known server, or --new-source HOST:PORT for a new shard.",
+);
+
+/// A source of the task has no URL, and may still have rows.
+pub const MISSING_SOURCE: Code =
+    code(60867, "Add its URL. To remove it from the task, add --remove-source HOST:PORT.");
+
+/// The command would change the migration, and the user has not agreed.
+pub const NO_CONSENT: Code = code(
+    60868,
+    "Add --yes to apply the change, or use the former arguments to resume the migration.",
 );
 
 /// Patterns cannot express the tables that were selected in the wizard.

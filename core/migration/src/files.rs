@@ -13,7 +13,7 @@ use crate::{
 /// The database in the target that holds the checkpoints.
 pub const META_SCHEMA: &str = "dm_meta";
 
-const HEADER: &str = "# Created by dmctl migrate for: ";
+pub(crate) const HEADER: &str = "# Created by dmctl migrate for: ";
 
 /// Whether the files are for a cluster or for a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +56,13 @@ pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
     (updated != old).then(|| with_section(stored, key, &json!(updated)))
 }
 
+/// A `stored` source file with the host and port of `source`. `None` if it is not valid.
+pub fn with_address_of(stored: &str, source: &Source) -> Option<String> {
+    let (key, old) = connection_of(stored)?;
+    let updated = Db { host: Some(source.url.host.clone()), port: Some(source.url.port), ..old };
+    Some(with_section(stored, key, &json!(updated)))
+}
+
 /// A `stored` source file with the `read-replica` of `source`. `None` if that is the same, or if
 /// `source` has none.
 pub fn with_read_replica_of(stored: &str, source: &Source) -> Option<String> {
@@ -85,14 +92,21 @@ pub fn reference_tables_of(file: &str) -> Vec<reference::Rule> {
     TaskConfig::parse(file).map(|(task, _)| task.reference_tables).unwrap_or_default()
 }
 
-/// `file` with another value of a top-level key, which is appended if it is missing.
-fn with_section(file: &str, key: &str, value: &Value) -> String {
+/// `file` with another value of a top-level key, which is appended if it is missing. Null removes
+/// the key.
+pub(crate) fn with_section(file: &str, key: &str, value: &Value) -> String {
     let mut lines = file.lines().map(|line| format!("{line}\n"));
     let before: String =
         lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
-    let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#', '-'])).collect();
-    let body = if value.is_array() { format!("  {value}\n") } else { mapping(value, 1) };
-    format!("{before}{key}:\n{body}\n{after}")
+    let rest: Vec<String> = lines.collect();
+
+    // Comments after the value's last line belong to the next key.
+    let n_own = rest.iter().take_while(|line| line.starts_with([' ', '\n', '#', '-'])).count();
+    let last = rest[..n_own].iter().rposition(|line| line.starts_with([' ', '-']));
+    let after = rest[last.map_or(0, |idx| idx + 1)..].concat();
+    let section = if value.is_null() { String::new() } else { mapping(&json!({key: value}), 0) };
+
+    format!("{before}{section}{after}")
 }
 
 fn read_replica(replica: Option<&ReadReplica>) -> String {

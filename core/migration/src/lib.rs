@@ -17,6 +17,7 @@
 //!
 //! [`Report`]: dm_model::error::Report
 
+pub mod change;
 pub mod code;
 pub mod draft;
 pub mod files;

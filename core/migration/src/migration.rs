@@ -68,7 +68,7 @@ pub struct Migration {
 /// One source URL with its rules.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// The task's name and the URL's position: `shop-1`.
+    /// The task's name and a number: `shop-1`. In the first run, that is the URL's position.
     pub id: String,
     pub url: DatabaseUrl,
     pub enable_gtid: bool,
@@ -76,7 +76,7 @@ pub struct Source {
     pub(crate) block_allow_list: block_allow::Rule,
     pub(crate) routes: Vec<route::Rule>,
     allowed: BlockAllowList,
-    router: Router,
+    pub(crate) router: Router,
 }
 
 impl Migration {
@@ -182,6 +182,11 @@ impl Migration {
                 .with_workaround("Write it as --table-ids orders=scattered.")
         })?;
         Ok(())
+    }
+
+    /// The number in a source ID, if it has the form of this migration's IDs.
+    pub fn number_of(&self, id: &str) -> Option<u32> {
+        id.strip_prefix(self.name.as_str())?.strip_prefix('-')?.parse().ok()
     }
 
     /// Whether several sources or tables may share a target table.

@@ -4,11 +4,12 @@
 //! A checkpoint is never adopted or discarded unless the user asks for it: task names such as
 //! `shop` are not unique.
 
+use dm_config::{TaskConfig, db::DbConfig};
 use dm_model::error::Report;
 
 use crate::{
     code::{EARLIER_RUN, OTHER_ARGUMENTS, refusal},
-    files::arguments_of,
+    files::{Passwords, arguments_of},
     migration::Migration,
 };
 
@@ -56,30 +57,15 @@ pub fn decide(
 ) -> Result<Start, Report> {
     let History { task, has_checkpoint, is_own_cluster } = history;
 
-    // A generated task file records the command's arguments in its header; a hand-written one has
-    // none.
-    let is_same = |task| {
-        arguments_of(task).map_or(is_own_cluster, |arguments| arguments == migration.arguments)
+    let is_kept = match task {
+        Some(task) => can_keep(migration, intent, task, is_own_cluster)?,
+        None => false,
     };
-    let same = task.filter(|task| is_same(*task));
-    let other = task.filter(|task| !is_same(*task));
-    if let Some(other) = other.filter(|_| !is_own_cluster || intent == Intent::Resume) {
-        let origin = arguments_of(other).unwrap_or("a task file");
-        let error = refusal(
-            OTHER_ARGUMENTS,
-            format!("task {} exists with other arguments: {origin}", migration.name),
-        );
-        let fix = "Use those to resume it, another --name for a second migration, \
-                   or --start-over to discard it.";
-        return Err(if is_own_cluster { error.with_workaround(fix) } else { error });
-    }
 
     Ok(match intent {
         Intent::StartOver => Start::CopyAgain,
         // In a running cluster, a worker may be about to write the first checkpoint.
-        Intent::Resume | Intent::TakeOver
-            if same.is_some() && (has_checkpoint || !is_own_cluster) =>
-        {
+        Intent::Resume | Intent::TakeOver if is_kept && (has_checkpoint || !is_own_cluster) => {
             Start::Resume
         }
         Intent::TakeOver if has_checkpoint => Start::TakeOver,
@@ -91,4 +77,68 @@ pub fn decide(
         Intent::Resume | Intent::TakeOver if task.is_some() => Start::CopyAgain,
         Intent::Resume | Intent::TakeOver => Start::Copy,
     })
+}
+
+/// Whether the cluster's `task` file can be updated to `migration`. Otherwise it is replaced.
+///
+/// # Errors
+/// [`OTHER_ARGUMENTS`] if it must not be replaced either.
+pub fn can_keep(
+    migration: &Migration,
+    intent: Intent,
+    task: &str,
+    is_own_cluster: bool,
+) -> Result<bool, Report> {
+    // A generated task file records the command's arguments in its header; a hand-written one has
+    // none.
+    let arguments = arguments_of(task);
+    let difference = match arguments {
+        None if is_own_cluster => None,
+        Some(arguments) if sorted(arguments) == sorted(&migration.arguments) => {
+            // The target may have changed places with a source.
+            fixed_difference(migration, task).filter(|_| arguments != migration.arguments)
+        }
+        Some(_) if is_own_cluster || intent != Intent::StartOver => {
+            fixed_difference(migration, task)
+        }
+        None | Some(_) => Some("other arguments"),
+    };
+
+    let Some(difference) = difference else { return Ok(true) };
+    if is_own_cluster && intent != Intent::Resume {
+        return Ok(false);
+    }
+
+    let origin = arguments.unwrap_or("a task file");
+    let text = format!("task {} exists with {difference}: {origin}", migration.name);
+    let error = refusal(OTHER_ARGUMENTS, text);
+    let fix = "Use those arguments to resume it, another --name for a second migration, \
+               or --start-over to discard it.";
+    Err(if is_own_cluster { error.with_workaround(fix) } else { error })
+}
+
+/// The first setting in which `task` differs, and which no update can change.
+fn fixed_difference(migration: &Migration, task: &str) -> Option<&'static str> {
+    let fresh = migration.files(Passwords::Omit).task;
+    let (Ok((old, _)), Ok((new, _))) = (TaskConfig::parse(task), TaskConfig::parse(&fresh)) else {
+        return Some("other arguments");
+    };
+
+    let [former, target] = [&old.target, &new.target].map(|db| {
+        let host = db.host.clone().unwrap_or_default();
+        DbConfig { host, port: db.port.unwrap_or_default(), ..DbConfig::default() }.address()
+    });
+    let differences = [
+        ("another target", former != target),
+        ("another choice of --copy-only", old.mode != new.mode),
+        ("another choice of --merge", old.shard_mode != new.shard_mode),
+    ];
+
+    differences.into_iter().find(|(_, differs)| *differs).map(|(text, _)| text)
+}
+
+fn sorted(arguments: &str) -> Vec<&str> {
+    let mut words: Vec<&str> = arguments.split(' ').collect();
+    words.sort_unstable();
+    words
 }

@@ -9,7 +9,7 @@ use crate::{
     start::{History, Intent, Start, decide},
 };
 
-fn parse(line: &str) -> Result<Migration, Report> {
+pub(crate) fn parse(line: &str) -> Result<Migration, Report> {
     let mut request = Request::default();
     for word in line.split(' ') {
         match word.split_once('=') {
@@ -162,7 +162,7 @@ fn earlier_runs_are_adopted_or_discarded_only_on_request() {
 
     let migration = parse("u@a/s u@b").unwrap();
     let [same, other] =
-        ["v:p@a/s u@b", "u@c/s u@b"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
+        ["v:p@a/s u@b", "u@a/s u@c"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
     let same = Some(same.as_str());
     let other = Some(other.as_str());
     for (task, has_checkpoint, is_own_cluster, expected) in [

@@ -14,7 +14,7 @@ use dm_migration::{
     start::Intent,
 };
 use dm_model::{
-    Flavor, TableName,
+    TableName,
     error::{Coded, Report},
     human::short_list,
     quoting::literal,
@@ -70,20 +70,31 @@ pub async fn check(
         }
     };
 
-    let mut target = Target::read(target, &migration.name).await?;
+    let mut target = Target::read(&mut target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
     if !has_checkpoint || intent == Intent::StartOver {
         migration.check_selection(selected)?;
         target.check_empty(&wanted).await?;
     } else {
         target.check_copy_exists(&wanted).await?;
-        if intent == Intent::TakeOver {
-            target.check_same_sources(migration, &sources).await?;
-            target.check_same_tables(&wanted).await?;
-        }
     }
 
     Ok(Passed { has_checkpoint, later_fixes })
+}
+
+/// Checks that the target tables which join an existing task are empty or missing.
+///
+/// # Errors
+/// [`TARGET_HAS_ROWS`], or the target cannot be read.
+pub async fn check_new_targets(
+    migration: &Migration,
+    target: &mut Server,
+    tables: &BTreeSet<TableName>,
+) -> Result<()> {
+    if tables.is_empty() {
+        return Ok(());
+    }
+    Target::read(target, &migration.name).await?.check_empty(tables).await
 }
 
 fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Server) -> Result<()> {
@@ -188,16 +199,16 @@ fn lines(first: &str, second: &str) -> String {
 
 /// The target with its tables.
 struct Target<'a> {
-    server: Server,
+    server: &'a mut Server,
     task: &'a str,
     /// In lower case if the server ignores the case of names.
     existing: BTreeSet<TableName>,
 }
 
 impl<'a> Target<'a> {
-    async fn read(mut server: Server, task: &'a str) -> Result<Self> {
+    async fn read(server: &'a mut Server, task: &'a str) -> Result<Self> {
         let existing =
-            server.tables().await?.iter().map(|table| folded(&server, &table.name)).collect();
+            server.tables().await?.iter().map(|table| folded(server, &table.name)).collect();
         Ok(Self { server, task, existing })
     }
 
@@ -218,7 +229,7 @@ impl<'a> Target<'a> {
 
     async fn check_empty(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
         let tables: Vec<_> =
-            wanted.iter().filter(|it| self.existing.contains(&folded(&self.server, it))).collect();
+            wanted.iter().filter(|it| self.existing.contains(&folded(self.server, it))).collect();
         let found = self.server.have_rows(&tables).await?.into_iter().zip(tables);
         let filled: Vec<String> =
             found.filter(|(has_rows, _)| *has_rows).map(|(_, it)| it.to_string()).collect();
@@ -237,7 +248,7 @@ impl<'a> Target<'a> {
     /// missing legitimately: the source may have created or renamed them since.
     async fn check_copy_exists(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
         let wanted: BTreeSet<TableName> =
-            wanted.iter().map(|table| folded(&self.server, table)).collect();
+            wanted.iter().map(|table| folded(self.server, table)).collect();
         for table in wanted.intersection(&self.existing) {
             if self.server.has_rows(table).await? {
                 return Ok(());
@@ -256,57 +267,6 @@ impl<'a> Target<'a> {
         );
 
         Err(refusal(STALE_CHECKPOINT, text))
-    }
-
-    /// A finished copy is not repeated, so a table that the earlier run did not select would never
-    /// get its rows.
-    async fn check_same_tables(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
-        let is_copied = self.meta(CHUNK, "state", "TRUE").await? == ["done"];
-        let missing =
-            wanted.iter().find(|table| !self.existing.contains(&folded(&self.server, table)));
-        let Some(table) = missing.filter(|_| is_copied) else { return Ok(()) };
-
-        let text = format!(
-            "task {} has finished its copy, but the target has no table {table}",
-            self.task
-        );
-
-        Err(refusal(STALE_CHECKPOINT, text).with_workaround(
-            "Select the same tables as the earlier run, and migrate others under another --name. \
-             If the source has created the table since, let the earlier run catch up first.",
-        ))
-    }
-
-    /// Source IDs follow the order of the URLs, so a checkpoint could otherwise be applied to the
-    /// wrong binlog. The GTIDs of MySQL name their server; the worker checks those, and accepts a
-    /// promoted replica.
-    async fn check_same_sources(
-        &mut self,
-        migration: &Migration,
-        servers: &[Server],
-    ) -> Result<()> {
-        let ids = self.meta(PROGRESS, "source", "TRUE").await?;
-        let mut fits = ids.len() == servers.len();
-        for (source, server) in migration.sources.iter().zip(servers) {
-            let facts = server.facts();
-            let condition = format!("source = {} AND source_uuid <> ''", literal(&source.id));
-            let uuids = self.meta(PROGRESS, "source_uuid", &condition).await?;
-            let has_unique_gtids = facts.flavor == Flavor::MySql && source.enable_gtid;
-            fits &= ids.contains(&source.id)
-                && (has_unique_gtids || uuids.is_empty() || uuids.contains(&facts.server_uuid));
-        }
-
-        if fits {
-            return Ok(());
-        }
-
-        Err(refusal(
-            STALE_CHECKPOINT,
-            format!("the checkpoint of task {} belongs to other sources", self.task),
-        )
-        .with_workaround(
-            "Give the original source URLs in their original order, or use another --name.",
-        ))
     }
 }
 

@@ -10,8 +10,9 @@
 //! ```
 
 mod checks;
+mod earlier_run;
 mod privileges;
 mod server;
 
-pub use checks::{Passed, check};
+pub use checks::{Passed, check, check_new_targets};
 pub use server::{Server, Servers};

@@ -108,11 +108,28 @@ impl Server {
         Ok(values)
     }
 
+    /// The rows of a query of two columns, without those that have a NULL.
+    pub(crate) async fn pairs(&mut self, sql: &str) -> Result<Vec<[String; 2]>, Report> {
+        let mut pairs = Vec::new();
+        let add = |row: &[Option<&[u8]>]| {
+            if let [Some(key), Some(value)] = row {
+                pairs.push([*key, *value].map(|text| String::from_utf8_lossy(text).into_owned()));
+            }
+        };
+        self.inspector.read_rows(sql, add).await.map_err(|error| self.failed(&error))?;
+
+        Ok(pairs)
+    }
+
     pub(crate) async fn has_rows(&mut self, table: &TableName) -> Result<bool, Report> {
         Ok(!self.column(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
     }
 
-    pub(crate) async fn have_rows(&mut self, tables: &[&TableName]) -> Result<Vec<bool>, Report> {
+    /// Whether each table has a row.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn have_rows(&mut self, tables: &[&TableName]) -> Result<Vec<bool>, Report> {
         self.inspector.have_rows(tables).await.map_err(|error| self.failed(&error))
     }
 
@@ -143,18 +160,8 @@ impl Server {
                            WHERE non_unique = 0 GROUP BY table_schema, table_name, index_name \
                            HAVING MAX(nullable) = ''";
 
-        let mut tables = BTreeSet::new();
-        let add = |row: &[Option<&[u8]>]| {
-            if let [Some(database), Some(table)] = row {
-                tables.insert(TableName::new(
-                    String::from_utf8_lossy(database),
-                    String::from_utf8_lossy(table),
-                ));
-            }
-        };
-        self.inspector.read_rows(SQL, add).await.map_err(|error| self.failed(&error))?;
-
-        Ok(tables)
+        let pairs = self.pairs(SQL).await?;
+        Ok(pairs.into_iter().map(|[database, table]| TableName::new(database, table)).collect())
     }
 
     pub(crate) async fn grants(&mut self) -> Result<Grants, Report> {

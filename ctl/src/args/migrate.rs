@@ -94,7 +94,26 @@ pub(crate) struct MigrateArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) proxy_addr: Option<String>,
     #[command(flatten)]
+    pub(crate) change: Box<ChangeFlags>,
+    #[command(flatten)]
     pub(crate) limits: Box<MigrateLimits>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ChangeFlags {
+    /// Apply a change of the sources or tables without asking
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Remove this source, whose URL is left out, although it has rows or does not answer; its
+    /// rows stay in the target
+    #[arg(long, value_name = "HOST:PORT|ID")]
+    pub(crate) remove_source: Vec<String>,
+    /// The URL with this address is a known source, and continues from its checkpoint
+    #[arg(long, value_name = "ID=HOST:PORT")]
+    pub(crate) same_source: Vec<String>,
+    /// The URL with this address is a new shard, although it resembles a known source
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) new_source: Vec<String>,
 }
 
 #[derive(Debug, Args)]

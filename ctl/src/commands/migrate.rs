@@ -4,6 +4,7 @@
 //! keeps no progress of its own, so it may be killed at any point. It starts no task before the
 //! preflight checks have passed.
 
+mod change;
 mod choices;
 mod cutovers;
 mod local_cluster;
@@ -24,16 +25,13 @@ use anyhow::{Result, anyhow, ensure};
 use dm_cutover_rules::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
     Migration, Request,
-    files::reference_tables_of,
     start::{self, History, Intent, Start},
 };
-use dm_model::{
-    TableName,
-    error::{Report, Retry},
-};
-use dm_proto::pb::CutoverStatus;
+use dm_model::{TableName, error::{Report, Retry}};
+use dm_proto::pb::{CutoverStatus, ListConfigsResponse};
 
 use self::{
+    change::Difference,
     local_cluster::LocalCluster,
     proxy_command::Outlook,
     proxy_port::ProxyPort,
@@ -43,7 +41,7 @@ use self::{
 use super::{CommandOutput, connect};
 use crate::{
     app::Globals,
-    args::migrate::{MigrateArgs, MigrateLimits},
+    args::migrate::{ChangeFlags, MigrateArgs, MigrateLimits},
     signals::Interrupts,
 };
 
@@ -133,25 +131,16 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
 
     let plan = match &session.cutover {
         Some(cutover) if cutovers::only_shows(&session.migration, cutover, intent)? => Plan::Show,
-        _ => {
-            session.screen.clear();
-            let mut servers = login::connect(&mut session.migration).await?;
-            session.outlook = Outlook::of(&mut servers).await;
-            let (has_checkpoint, selected) =
-                preflight::run(&mut session.migration, servers, intent, &session.screen).await?;
-            session.selected = selected;
-            Plan::Start { intent, has_checkpoint }
-        }
+        _ => Box::pin(session.plan(master.as_mut(), intent, &args.change)).await?,
     };
 
     session.run(master, plan).await
 }
 
 /// What is done with the task.
-#[derive(Clone, Copy)]
 enum Plan {
-    /// It has passed the preflight checks.
-    Start { intent: Intent, has_checkpoint: bool },
+    /// It has passed the preflight checks, and the user has agreed to the difference.
+    Start { start: Start, stored: ListConfigsResponse, difference: Box<Difference> },
     /// It belongs to a cutover.
     Show,
 }
@@ -180,8 +169,9 @@ impl MigrationRun {
                 None => self.open_master().await?,
             };
             let start = match plan {
-                Plan::Start { intent, has_checkpoint } => {
-                    self.start(&mut master, intent, has_checkpoint).await?
+                Plan::Start { start, stored, difference } => {
+                    Box::pin(self.start(&mut master, start, &stored, &difference)).await?;
+                    start
                 }
                 Plan::Show => self.start_worker(&mut master).await.map(|()| Start::Resume)?,
             };
@@ -260,16 +250,52 @@ impl MigrationRun {
         }
     }
 
-    async fn start(
+    /// Checks the servers, and asks the user whatever must be asked. It changes nothing. `master`
+    /// is `None` before the first run of a local cluster.
+    async fn plan(
         &mut self,
-        master: &mut Master,
+        master: Option<&mut Master>,
         intent: Intent,
-        has_checkpoint: bool,
-    ) -> Result<Start> {
-        self.screen.activity("Starting");
-        let stored = submit::stored_files(&self.globals, master).await?;
+        flags: &ChangeFlags,
+    ) -> Result<Plan> {
+        let stored = match master {
+            Some(master) => submit::stored_files(&self.globals, master).await?,
+            None => ListConfigsResponse::default(),
+        };
+        if self.is_reversed(&stored, intent)? {
+            return Ok(Plan::Show);
+        }
+
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
-        let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
+        let is_own_cluster = self.local.is_some();
+        if let Some(task) = task {
+            start::can_keep(&self.migration, intent, task, is_own_cluster)?;
+        }
+
+        self.screen.clear();
+        let mut servers = login::connect(&mut self.migration).await?;
+        self.outlook = Outlook::of(&mut servers).await;
+
+        let continues = intent == Intent::TakeOver || (intent == Intent::Resume && task.is_some());
+        let difference = if continues {
+            Difference::find(&mut self.migration, &mut servers, &stored, flags).await?
+        } else {
+            Difference::default()
+        };
+
+        let (has_checkpoint, selected) =
+            preflight::run(&mut self.migration, servers, intent, &self.screen).await?;
+        self.selected = selected;
+
+        let history = History { task, has_checkpoint, is_own_cluster };
+        let start = start::decide(&self.migration, intent, history)?;
+        difference.agree(start, flags, &self.screen)?;
+
+        Ok(Plan::Start { start, stored, difference: Box::new(difference) })
+    }
+
+    /// Whether a cutover has replaced the task, so that it can only be shown.
+    fn is_reversed(&self, stored: &ListConfigsResponse, intent: Intent) -> Result<bool> {
         let is_reverse_task = |name: &str| {
             stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER))
         };
@@ -287,19 +313,19 @@ impl MigrationRun {
             .into());
         }
 
-        let start = if is_reversed {
-            Start::Resume
-        } else {
-            start::decide(&self.migration, intent, history)?
-        };
+        Ok(is_reversed)
+    }
 
-        if let (Start::Resume | Start::TakeOver, Some(task)) = (start, task) {
-            self.migration.choose_origins(&self.selected, &reference_tables_of(task))?;
-            self.migration.check_references(&self.selected)?;
-        }
-
+    async fn start(
+        &mut self,
+        master: &mut Master,
+        start: Start,
+        stored: &ListConfigsResponse,
+        difference: &Difference,
+    ) -> Result<()> {
+        self.screen.activity("Starting");
         if start != Start::Resume {
-            submit::remove(&self.globals, &self.migration, &stored).await?;
+            submit::remove(&self.globals, &self.migration, stored).await?;
         }
 
         // Only now, because a worker would at once run the task that was refused or removed above.
@@ -310,16 +336,11 @@ impl MigrationRun {
             // The cluster keeps the record, from which the next cutover learns how a rollback has
             // blocked the target.
             self.cutover = None;
-        } else if !is_reversed {
-            let mut file = None;
-            if self.local.is_some() {
-                file = submit::update_logins(&self.globals, &self.migration, &stored).await?;
-            }
-            let file = file.as_deref().or(task).unwrap_or_default();
-            submit::update_settings(&self.globals, file, &self.migration, &self.limits).await?;
+        } else {
+            self.update(master, stored, difference).await?;
         }
 
-        Ok(start)
+        Ok(())
     }
 
     fn announce(&self, start: Start) {

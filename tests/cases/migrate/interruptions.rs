@@ -79,8 +79,8 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
         .await?
         .stop(Signal::SIGINT)
         .await?;
-    shop.refuses(LINE, "exists with other arguments")?;
-    shop.refuses("SRC/shop DST --take-over", "the target has no table `shop`.`log`")?;
+    shop.refuses(LINE, "+ `shop`.`log`: copied")?;
+    shop.refuses("SRC/shop DST --take-over --state-dir other", "+ `shop`.`log`: copied")?;
     shop.refuses("SRC/shop DST --start-over", "already have rows")?;
 
     for sql in ["TRUNCATE shop.users", "DROP DATABASE shop"] {

@@ -130,7 +130,7 @@ async fn four_shards_become_one_table() -> Result<()> {
     ensure!(shop.target.number(others).await? == 0);
 
     drop(run);
-    shop.refuses(&format!("{url} SRC {rest} --take-over"), "belongs to other sources").map(drop)
+    shop.refuses(&format!("{url} {rest} --take-over --yes"), "still has rows").map(drop)
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ async fn reference_tables_arrive_once(target: impl Into<Version>, flags: &str) -
     }
 
     run.stop(Signal::SIGTERM).await?;
-    let run = app.shop.migrate(&format!("{line} --reference-tables units"))?;
+    let run = app.shop.migrate(&format!("{line} --reference-tables units --yes"))?;
     let run = run.prints("m.units from database s_0").await?;
     app.target_has(stock, "0,1,2").await?;
     app.target_has("SELECT IFNULL(GROUP_CONCAT(id ORDER BY id), '') FROM m.units", "1,2").await?;

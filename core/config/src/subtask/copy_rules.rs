@@ -52,6 +52,16 @@ impl CopyRules {
         }
     }
 
+    /// The subtask's `block-allow-list`.
+    pub fn block_allow_list(&self) -> &block_allow::Rule {
+        &self.block_allow_list
+    }
+
+    /// The subtask's `routes`.
+    pub fn routes(&self) -> &[route::Rule] {
+        &self.routes
+    }
+
     /// The task's `reference-tables`.
     pub fn reference_tables(&self) -> &[reference::Rule] {
         &self.reference_tables

@@ -31,7 +31,8 @@ pub(super) async fn run(
         &format!("{} at {}", printable(&servers.target.product()), migration.target.address()),
     );
 
-    migration.choose_origins(&selected, &[])?;
+    let chosen = migration.reference_tables.clone();
+    migration.choose_origins(&selected, &chosen)?;
     let Passed { has_checkpoint, later_fixes } =
         dm_preflight::check(migration, servers, &selected, intent).await?;
     if !later_fixes.is_empty() {

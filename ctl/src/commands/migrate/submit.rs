@@ -1,25 +1,16 @@
-//! Creates, updates and removes a migration's sources and task, with the requests that other
-//! commands use.
+//! Creates and removes a migration's sources and task, with the requests that other commands use.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
-use dm_config::task::throttle;
-use dm_migration::{
-    Migration, Passwords,
-    files::{
-        arguments_of, with_login_of, with_read_replica_of, with_reference_tables_of,
-        with_table_ids_of,
-    },
-    start::Start,
-};
+use dm_config::TaskConfig;
+use dm_migration::{Migration, Passwords, files::arguments_of, start::Start};
 use dm_proto::{
     error_text,
     pb::{
         CheckProgressResponse, ListConfigsRequest, ListConfigsResponse, OperateSourceRequest,
         OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp,
-        StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest,
-        master_client::MasterClient,
+        StartTaskRequest, StartTaskResponse, TaskOp, master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -30,7 +21,6 @@ use super::{
 };
 use crate::{
     app::Globals,
-    args::migrate::MigrateLimits,
     client::retry,
     commands::{ask_idempotent, task::check_task::follow_precheck},
     files::inline_tls,
@@ -96,10 +86,27 @@ pub(super) async fn remove(
         accepted(response.result, &response.msg)?;
     }
 
-    let is_ours =
-        |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
-    let source_id: Vec<String> =
-        migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
+    let others = stored.tasks.iter().filter(|(name, _)| **name != migration.name);
+    let unused = unused_sources(migration, stored, others.map(|(_, file)| file));
+    stop_sources(globals, unused).await
+}
+
+/// The sources that a run of this migration has created, and that none of the `tasks` files names.
+pub(super) fn unused_sources<'a>(
+    migration: &Migration,
+    stored: &ListConfigsResponse,
+    tasks: impl Iterator<Item = &'a String>,
+) -> Vec<String> {
+    let instances =
+        tasks.filter_map(|file| TaskConfig::parse(file).ok()).flat_map(|(task, _)| task.instances);
+    let used: BTreeSet<String> = instances.map(|instance| instance.source_id.to_string()).collect();
+
+    let generated = stored.sources.iter().filter(|(_, file)| arguments_of(file).is_some());
+    let ids = generated.map(|(id, _)| id.clone());
+    ids.filter(|id| migration.number_of(id).is_some() && !used.contains(id)).collect()
+}
+
+pub(super) async fn stop_sources(globals: &Globals, source_id: Vec<String>) -> Result<()> {
     if source_id.is_empty() {
         return Ok(());
     }
@@ -197,59 +204,8 @@ async fn start_task(
     send().await
 }
 
-/// Passes on users, passwords, certificates and replicas that have changed since the last run.
-/// Returns the new task file, if any.
-pub(super) async fn update_logins(
-    globals: &Globals,
-    migration: &Migration,
-    stored: &ListConfigsResponse,
-) -> Result<Option<String>> {
-    let files = migration.files(Passwords::Include);
-    let updated = |stored: Option<&String>, fresh: &str| {
-        inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh))
-    };
-
-    for (source, fresh) in migration.sources.iter().zip(&files.sources) {
-        let stored = stored.sources.get(&source.id);
-        let with_replica = stored.and_then(|file| with_read_replica_of(file, source));
-        if let Some(file) = updated(with_replica.as_ref().or(stored), fresh)?.or(with_replica) {
-            let source = OperateSourceRequest { config: vec![file], ..Default::default() };
-            operate_sources(globals, SourceOp::UpdateSource, source).await?;
-        }
-    }
-
-    let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else {
-        return Ok(None);
-    };
-
-    update_task(globals, task.clone()).await?;
-    Ok(Some(task))
-}
-
-/// Applies the limits, `--table-ids` and `--reference-tables` to the `stored` task file. Settings
-/// without a flag keep their values.
-pub(super) async fn update_settings(
-    globals: &Globals,
-    stored: &str,
-    migration: &Migration,
-    limits: &MigrateLimits,
-) -> Result<()> {
-    let (task, _) = throttle::edit_file(stored, |throttle| limits.apply(throttle))?;
-    let task = with_table_ids_of(&task, migration).unwrap_or(task);
-    let task = with_reference_tables_of(&task, migration).unwrap_or(task);
-    if task == stored { Ok(()) } else { update_task(globals, task).await }
-}
-
-async fn update_task(globals: &Globals, task: String) -> Result<()> {
-    let request = UpdateTaskRequest { task, request_id: retry::request_id(), ..Default::default() };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.update_task(request).await)
-            .await?;
-    accepted(response.result, &response.msg)
-}
-
 /// `sources` names the sources, or has their files.
-async fn operate_sources(
+pub(super) async fn operate_sources(
     globals: &Globals,
     op: SourceOp,
     sources: OperateSourceRequest,

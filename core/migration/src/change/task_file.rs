@@ -1,0 +1,70 @@
+//! Gives a stored task file the sources, block-allow lists and routes of a command. All other
+//! settings stay, and a new source gets those of the first one, such as its filters.
+
+use dm_model::error::Report;
+use serde_json::Value;
+
+use crate::{
+    code::{OTHER_ARGUMENTS, refusal},
+    files::{HEADER, Passwords, with_section},
+    migration::Migration,
+};
+
+const INSTANCES: &str = "mysql-instances";
+const LISTS: &str = "block-allow-list";
+const ROUTES: &str = "routes";
+
+impl Migration {
+    /// The `stored` task file with this migration's sources, tables and routes.
+    ///
+    /// # Errors
+    /// [`OTHER_ARGUMENTS`] if the file has a form that cannot be edited line by line.
+    pub fn changed_task(&self, stored: &str) -> Result<String, Report> {
+        let text = with_rules_of(stored, &self.files(Passwords::Omit).task).ok_or_else(|| {
+            refusal(OTHER_ARGUMENTS, format!("cannot edit the file of task {}", self.name))
+                .with_workaround("Change it with `dmctl config task update`.")
+        })?;
+        Ok(self.with_header(&text))
+    }
+
+    /// `file` with this migration's arguments in its first line.
+    pub fn with_header(&self, file: &str) -> String {
+        let body: String =
+            file.split_inclusive('\n').filter(|line| !line.starts_with(HEADER)).collect();
+        format!("{HEADER}{}\n{body}", self.arguments)
+    }
+}
+
+fn with_rules_of(stored: &str, fresh: &str) -> Option<String> {
+    let old = parse(stored)?;
+    let new = parse(fresh)?;
+    let former = old[INSTANCES].as_array()?;
+
+    let mut instances = Vec::new();
+    for wanted in new[INSTANCES].as_array()? {
+        let own = former.iter().find(|instance| instance["source-id"] == wanted["source-id"]);
+        let mut instance = own.or(former.first())?.as_object()?.clone();
+        if own.is_none() {
+            instance.remove("meta");
+        }
+
+        for key in ["source-id", LISTS, "route-rules"] {
+            instance.remove(key);
+            instance.extend(wanted.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
+        instances.push(Value::Object(instance));
+    }
+
+    let mut text = with_section(stored, INSTANCES, &Value::Array(instances));
+    for key in [LISTS, ROUTES] {
+        if old[key] != new[key] {
+            text = with_section(&text, key, &new[key]);
+        }
+    }
+
+    parse(&text).map(|_| text)
+}
+
+fn parse(text: &str) -> Option<Value> {
+    serde_saphyr::from_str(text).ok()
+}
