@@ -22,6 +22,7 @@ use openraft::{
 use crate::{
     log_store::LogStore,
     master::Service,
+    mutants::{self, Mutant},
     network::{self, Addr, CallError},
     runtime::{self, timeout},
     types::{SimConfig, Snapshot},
@@ -105,10 +106,13 @@ impl RaftNetworkV2<SimConfig> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<SimConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<SimConfig>, Failure> {
+        let limit =
+            if mutants::is(Mutant::NoPatience) { option.hard_ttl() } else { SYNCED_REPLY_TIMEOUT };
+
         let act = |service: Arc<Service>| async move { service.raft.vote(request).await.ok() };
-        self.call(RPCTypes::Vote, SYNCED_REPLY_TIMEOUT, act).await
+        self.call(RPCTypes::Vote, limit, act).await
     }
 
     async fn pre_vote(
