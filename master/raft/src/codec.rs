@@ -12,6 +12,8 @@
 //! `Command::since` is the version that introduced a command, and `COMMAND_VERSION` the newest that
 //! this program knows.
 
+mod meta_write;
+
 use std::{borrow::Cow, io::Read};
 
 use bytes::Bytes;
@@ -70,6 +72,9 @@ pub fn decode_command(bytes: &Bytes) -> Result<Entry, Corrupt> {
         return Err(Corrupt::UnknownCommand { name, since, known: COMMAND_VERSION });
     }
 
+    if let Some(entry) = meta_write::decode(&label.name, rest) {
+        return Ok(entry);
+    }
     if !rest.starts_with(&ZSTD_MAGIC) {
         return read_last("command", rest);
     }

@@ -64,6 +64,7 @@ pub struct Node {
 
 struct Shared {
     raft: Raft,
+    proposals: propose::batch::Queue,
     service: PeerService,
     peers: Arc<Peers>,
     applied: Arc<AppliedState>,
@@ -149,8 +150,14 @@ impl Node {
                 return Arc::clone(error);
             }
 
+            // The metrics change several times in each commit, and the caller is another thread.
+            let later_metrics = async {
+                tokio::time::sleep(self.shared.profile.heartbeat()).await;
+                metrics.changed().await
+            };
+
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() {
+                changed = later_metrics => if changed.is_err() {
                     return Arc::new(Error::Fatal("raft is gone".to_owned()));
                 },
                 // the watchers end with the node, and then the metrics show why

@@ -91,6 +91,12 @@ impl AppliedState {
         self.inner.read().state.clone()
     }
 
+    /// The subtasks and keys, which determine the size of the state.
+    fn n_records(&self) -> usize {
+        let inner = self.inner.read();
+        inner.state.subtasks().len() + inner.state.meta_keys().len()
+    }
+
     /// What each entry changes, from now on.
     pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.changes.subscribe()
@@ -255,8 +261,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 self.applied.apply(entry)?
             };
 
-            let n_subtasks = self.applied.state().subtasks().len();
-            if self.hashes.is_due(index, n_subtasks) {
+            if self.hashes.is_due(index, self.applied.n_records()) {
                 self.hashes.compute(index, self.applied.state());
             }
 

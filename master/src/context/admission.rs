@@ -18,7 +18,7 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 
 use tokio::{
     runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::sleep,
 };
 
@@ -96,10 +96,13 @@ impl Admission {
         self.queues(method).commands.enter(spare).await
     }
 
-    /// As [`Self::command`], for a write to the key-value space. It only waits for Raft, which
-    /// needs large batches.
-    pub(crate) async fn write(&self) -> Result<Slot, Error> {
-        self.ordinary.commands.enter(Spare::AtOnce).await
+    /// Admits a write to the key-value space. It only waits for Raft, which needs large batches, so
+    /// it counts as a waiting command.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`]: the queue of commands is full.
+    pub(crate) fn write(&self) -> Result<SemaphorePermit<'_>, Error> {
+        self.ordinary.commands.waiting.try_acquire().map_err(|_| Error::Overloaded)
     }
 
     /// As [`Self::command`], for a `method` that is answered from the masters' memory.
@@ -176,7 +179,7 @@ mod tests {
     async fn take_all_slots(admission: &Admission) -> Vec<Slot> {
         let mut slots = Vec::new();
         for _ in 0..N_SLOTS {
-            slots.push(admission.write().await.unwrap());
+            slots.push(admission.ordinary.commands.enter(Spare::AtOnce).await.unwrap());
         }
         slots
     }
@@ -200,7 +203,7 @@ mod tests {
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         assert!(!utilization::is_low(lane.handle()).await);
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
-        assert!(admission.write().await.is_ok());
+        assert!(admission.write().is_ok());
         slots.pop();
         let _on_guaranteed_slot = waiting[0].as_mut().await.unwrap();
 
@@ -221,6 +224,7 @@ mod tests {
         let mut waiting: Vec<_> = (0..MAX_WAITING_COMMANDS).map(|_| ask()).collect();
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         assert_eq!(ask().await.unwrap_err().code().number, 60327);
+        assert!(admission.write().is_err());
         assert!(admission.read("QueryStatus").await.is_ok());
         assert!(admission.command("TransferLeader").await.is_ok());
 

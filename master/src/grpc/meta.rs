@@ -173,7 +173,7 @@ impl ApiService {
         write: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let context = &self.context;
-        let _slot = context.admission.write().await?;
+        let _admitted = context.admission.write()?;
         if context.access.policy(&context.cluster.local()).is_open() {
             return write.await;
         }

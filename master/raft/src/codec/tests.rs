@@ -149,3 +149,20 @@ fn an_unknown_field_or_value_is_not_skipped() {
     bytes[0] += 1;
     assert!(matches!(decode_state(&bytes), Err(Corrupt::Version(3))));
 }
+
+#[test]
+fn a_meta_write_is_decoded_directly_unless_something_is_unknown() {
+    let put = dm_state::command::PutMeta { key: "k".into(), value: vec![1, 255] };
+    let entry = stamped(Command::PutMeta(put), &Fill::plain());
+    let mut bytes = Vec::new();
+    write(&mut bytes, &entry);
+    assert_eq!(meta_write::decode("PutMeta", &bytes), Some(entry));
+
+    write(&mut bytes, &"colour");
+    write(&mut bytes, &"red");
+    assert_eq!(meta_write::decode("PutMeta", &bytes), None);
+
+    // The first byte has the number of fields, so the trailing bytes become an unknown field.
+    bytes[0] += 1;
+    assert_eq!(meta_write::decode("PutMeta", &bytes), None);
+}

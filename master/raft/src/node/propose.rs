@@ -1,6 +1,8 @@
 //! Proposes commands to the Raft log, and performs linearizable reads of the replicated state with
 //! the ReadIndex protocol.
 
+pub(super) mod batch;
+
 use std::time::Duration;
 
 use dm_model::{
@@ -154,14 +156,14 @@ impl Node {
         }
 
         let (responder, answer) = ProgressResponder::complete_only();
-        let mut request = self.shared.raft.write(Proposal(bytes)).responder(responder);
-        if let Some(token) = token {
-            request = request.with_leader(LeaderId { term: token.term, node_id: token.node });
-        }
+        let leader = token.map(|token| LeaderId { term: token.term, node_id: token.node });
+        let request = batch::Request { proposal: Proposal(bytes), leader, responder };
 
         let unknown = |reason: String| ProposeError::Unknown { reason, leader: self.leader_hint() };
         let outcome = tokio::time::timeout(self.shared.timeout, async {
-            request.await.map_err(|error| ProposeError::Fatal(error.to_string()))?;
+            let queued = self.shared.proposals.push(request).await;
+            queued.map_err(|batch::Stopped| ProposeError::Fatal("raft has stopped".to_owned()))?;
+
             answer.await.map_err(|_| unknown("raft dropped the request".to_owned()))
         })
         .await

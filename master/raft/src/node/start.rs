@@ -26,8 +26,8 @@ use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
     InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy,
-    disk_watch, health, identity, leadership, log_compaction, options, register,
-    removed as removal_watch, voters,
+    disk_watch, health, identity, leadership, log_compaction, options, propose::batch::Queue,
+    register, removed as removal_watch, voters,
 };
 use crate::{
     disk::Disk,
@@ -133,7 +133,9 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     };
 
     let candidacy = Candidacy::default();
+    let (proposals, batches) = Queue::new();
     let tasks = vec![
+        tokio::spawn(batches.submit(raft.clone(), applied.revision(), stop.clone())),
         tokio::spawn(candidacy.clone().watch_leader(raft.clone(), identity.node_id, stop.clone())),
         tokio::spawn(answer_peers(listener, service.clone(), options.tls.clone(), stop.clone())),
         tokio::spawn(register::keep_registered(service.clone(), stop.clone())),
@@ -160,6 +162,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let node = Node {
         shared: Arc::new(Shared {
             raft,
+            proposals,
             service,
             peers,
             applied,

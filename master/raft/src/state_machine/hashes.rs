@@ -2,7 +2,7 @@
 //! states.
 //!
 //! Every master computes them at the same indexes, while it continues applying entries. A hash
-//! reads the whole state, so the interval grows with the number of subtasks, and the cost for each
+//! reads the whole state, so the interval grows with the number of records, and the cost for each
 //! entry does not. A hash is left out if another one is still being computed, except at a multiple
 //! of [`ALWAYS`]. Only the last [`KEPT`] are remembered.
 
@@ -38,11 +38,11 @@ impl Hashes {
         self.known.lock().clone()
     }
 
-    /// Whether the state after the entry at `index` is hashed, if it has `n_subtasks`.
-    pub(crate) fn is_due(&self, index: u64, n_subtasks: usize) -> bool {
+    /// Whether the state after the entry at `index` is hashed, if it has `n_records`.
+    pub(crate) fn is_due(&self, index: u64, n_records: usize) -> bool {
         // Every interval is a multiple of the shorter ones, so masters that choose differently
         // still share indexes.
-        let interval = (n_subtasks as u64).clamp(OFTEN, ALWAYS).next_power_of_two();
+        let interval = (n_records as u64).clamp(OFTEN, ALWAYS).next_power_of_two();
         index.is_multiple_of(interval)
             && (index.is_multiple_of(ALWAYS) || self.under_way.load(Ordering::Relaxed) == 0)
     }
@@ -90,7 +90,7 @@ mod tests {
     fn a_larger_state_is_hashed_less_often() {
         let hashes = Hashes::default();
         let n_hashes =
-            |n_subtasks| (1..=ALWAYS).filter(|index| hashes.is_due(*index, n_subtasks)).count();
+            |n_records| (1..=ALWAYS).filter(|index| hashes.is_due(*index, n_records)).count();
         assert_eq!([0, 64, 100, 1_000, 100_000].map(n_hashes), [64, 64, 32, 4, 1]);
     }
 }
