@@ -47,6 +47,7 @@ use crate::{
     api::{ApiError, StateView},
     context::{Context, admission},
     error::Error,
+    leader::routes::Prober,
     leader_state::LeaderState,
 };
 
@@ -239,7 +240,7 @@ pub(crate) async fn follow(
     if let Some(forward) =
         leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files)
     {
-        Box::pin(revocable::probe_target(context, forward)).await;
+        Box::pin(revocable::probe_target(context, &Prober::new(context), forward)).await;
     }
 
     let mut response = answer(context, leading, &request.task)?;

@@ -1,7 +1,7 @@
 //! What the leader finds out about a cutover that is in force: whether its target answers, and
 //! whether its reverse task can still start. It changes nothing in the servers.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, slice, time::Duration};
 
 use dm_cutover::{Migration, Result, reverse};
 use dm_cutover_machine::Cutover;
@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::{sync::watch, time::sleep};
 
 use super::run;
-use crate::{context::Context, leader_state::LeaderState};
+use crate::{context::Context, leader::routes::Prober, leader_state::LeaderState};
 
 /// How often the leader logs in to each target, so that no status directs the application to a dead
 /// server.
@@ -44,19 +44,22 @@ pub(super) async fn check_reverse(
 
 /// Probes the target of every cutover that can be rolled back.
 pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> Infallible {
+    let prober = Prober::new(context);
+
     loop {
         sleep(PROBE_INTERVAL).await;
         let state = leading.cluster.local();
         let records =
             state.cutovers().filter_map(|record| state.revocable_cutover(&record.cutover.task));
         let probes: Vec<_> =
-            records.map(|record| Box::pin(probe_target(context, record))).collect();
+            records.map(|record| Box::pin(probe_target(context, &prober, record))).collect();
         join_all(probes).await;
     }
 }
 
-/// Tries to log in to the target for a few seconds, and notes the result for the status.
-pub(super) async fn probe_target(context: &Context, record: &CutoverRecord) {
+/// Tries to log in to the target for a few seconds, and notes the result for the status. A target
+/// that another master reaches is alive, and the status must not advise giving it up.
+pub(super) async fn probe_target(context: &Context, prober: &Prober<'_>, record: &CutoverRecord) {
     let (Cutover { task, id, commit_point: Some(point), .. }, Ok(migration)) =
         (&record.cutover, migration(context, record))
     else {
@@ -64,7 +67,10 @@ pub(super) async fn probe_target(context: &Context, record: &CutoverRecord) {
     };
 
     let loss = Box::pin(reverse::possible_loss(&migration, point, None)).await;
-    context.cutovers.note_target(task, *id, loss.is_target_alive);
+    let is_alive = loss.is_target_alive
+        || Box::pin(prober.detour(slice::from_ref(&migration.target))).await.is_some();
+
+    context.cutovers.note_target(task, *id, is_alive);
 }
 
 /// The servers of the record's task, which need not exist any more.

@@ -169,6 +169,9 @@ async fn a_rollback_neither_discards_nor_keeps_blocking_a_target_that_others_rea
     set_route(&env, &leader, &env.target, Route::Refused)?;
     let refusal = output(&env, "rollback lib --yes").await?;
     ensure!(refusal.contains("dmctl transfer-leader master"), "{refusal}");
+
+    let status = output(&env, "cutover status lib").await?;
+    ensure!(status.contains("To roll back") && !status.contains("If it is lost"), "{status}");
     set_route(&env, &leader, &env.target, Route::Open)?;
 
     let mut held = reader(&env.maria, "lib.book").await?;
