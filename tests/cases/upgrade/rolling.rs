@@ -128,12 +128,25 @@ impl Upgrade {
 
         if name.starts_with("master") {
             self.cluster.start_master(name)?;
-            self.old_dmctl_prints(&["transfer-leader", name], "\"result\": true").await?;
+            self.make_leader(name).await?;
         } else {
             self.cluster.start_worker(name)?;
         }
 
         self.cluster.wait_workers().await
+    }
+
+    /// Judges by the leader's name. A drill can fail after the leadership has moved, and each
+    /// repetition is then refused.
+    async fn make_leader(&self, name: &str) -> Result<()> {
+        let dmctl = self.cluster.dmctl().with_programs(&self.old_programs);
+        wait::until(&format!("{name} to lead"), LIMIT, || async {
+            let drill = dmctl.run(&["transfer-leader", name]).await?;
+            let answer = dmctl.json(&["list-member", "--leader"]).await?;
+            ensure!(answer["members"][0]["leader"]["name"] == name, "{drill:?}");
+            Ok(Some(()))
+        })
+        .await
     }
 
     async fn replicates(&self, writer: &Writer) -> Result<()> {

@@ -47,7 +47,9 @@ async fn lead(bench: &mut Bench, name: &str) -> Result<()> {
             return Ok(Some(()));
         }
         // refused while its log lags
-        let _ = dmctl.run(&["transfer-leader", name, "--force"]).await?;
+        let drill = dmctl.run(&["transfer-leader", name, "--force"]).await?;
+        ensure!(drill.code == Some(0), "{}", drill.stderr);
+
         Ok(None)
     })
     .await
