@@ -35,7 +35,7 @@ pub use self::{
     check::{CheckResult, CheckStep, Comparison, SourceAnswer},
     copy::{CopyPlanner, CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
-    long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
+    long_ddls::{DdlWait, LONG_DDL, LongDdlPlanner, MAX_MERGED_DDLS, has_room_for_merged_ddl},
     refusal::{KeyWait, Reaction, RefusalKind, StreamFailure},
 };
 use self::{check::Check, copy::Attempts, refusal::Retries};

@@ -234,8 +234,8 @@ impl CatchUpPlanner<'_> {
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
         !row.reason.is_paused
             && !self.coordinator.between_streams.contains(&row.table)
-            && self.coordinator.awaited_ddl(&row.table).is_none()
-            && !self.coordinator.is_schema_busy(&row.table)
+            && self.coordinator.long_ddl_planner().awaited_ddl(&row.table).is_none()
+            && !self.coordinator.long_ddl_planner().is_schema_busy(&row.table)
             && match row.reason.state {
                 TableState::Ready | TableState::AtMultiTableDdl => true,
                 TableState::DuplicateKey(_) => {

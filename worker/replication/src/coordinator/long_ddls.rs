@@ -45,39 +45,15 @@ pub struct DdlWait {
     pub tables: Vec<TableName>,
 }
 
+/// Determines which tables wait for long DDLs. It changes nothing.
+#[derive(Clone, Copy)]
+pub struct LongDdlPlanner<'a> {
+    coordinator: &'a Coordinator,
+}
+
 impl Coordinator {
-    /// The tables that must leave a stream because of its long DDLs. `is_awaited`: another stream
-    /// waits for this one's progress. Tables always leave a catch-up stream, because such streams
-    /// are few.
-    pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
-        let must_leave = |ddl: &&LongDdl| {
-            (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
-                && ddl.tables.iter().any(|table| self.stream_of(table) == Some(stream))
-        };
-
-        let wait = |ddl: &LongDdl| DdlWait {
-            number: ddl.number,
-            statement: ddl.statement.clone(),
-            tables: self.tied(&ddl.tables),
-        };
-
-        ddls.iter().filter(must_leave).map(wait).collect()
-    }
-
-    /// The shards that wait for a DDL on their merged target, which any source of the task may have
-    /// begun.
-    pub fn shards_behind(
-        &self,
-        number: SequenceNumber,
-        statement: String,
-        target: &TableName,
-    ) -> DdlWait {
-        let shards = self
-            .existing()
-            .map(|(table, _)| table)
-            .filter(|it| self.target_of(it).as_ref() == Some(target));
-        let tables = self.fk_group(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
-        DdlWait { number, statement, tables }
+    pub fn long_ddl_planner(&self) -> LongDdlPlanner<'_> {
+        LongDdlPlanner { coordinator: self }
     }
 
     /// Keeps the tables out of all streams until [`ddl_ended`](Self::ddl_ended). Repeated calls for
@@ -93,37 +69,80 @@ impl Coordinator {
     pub fn ddl_ended(&mut self, number: SequenceNumber) {
         self.ddl_waits.remove(&number);
     }
+}
+
+impl<'a> LongDdlPlanner<'a> {
+    /// The tables that must leave a stream because of its long DDLs. `is_awaited`: another stream
+    /// waits for this one's progress. Tables always leave a catch-up stream, because such streams
+    /// are few.
+    pub fn leaving(self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
+        let must_leave = |ddl: &&LongDdl| {
+            (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
+                && ddl.tables.iter().any(|table| self.coordinator.stream_of(table) == Some(stream))
+        };
+
+        let wait = |ddl: &LongDdl| DdlWait {
+            number: ddl.number,
+            statement: ddl.statement.clone(),
+            tables: self.tied(&ddl.tables),
+        };
+
+        ddls.iter().filter(must_leave).map(wait).collect()
+    }
+
+    /// The shards that wait for a DDL on their merged target, which any source of the task may have
+    /// begun.
+    pub fn shards_behind(
+        self,
+        number: SequenceNumber,
+        statement: String,
+        target: &TableName,
+    ) -> DdlWait {
+        let shards = self
+            .coordinator
+            .existing()
+            .map(|(table, _)| table)
+            .filter(|it| self.coordinator.target_of(it).as_ref() == Some(target));
+        let tables =
+            self.coordinator.fk_group(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
+        DdlWait { number, statement, tables }
+    }
 
     /// The statement for whose end the table waits.
-    pub fn awaited_ddl(&self, table: &TableName) -> Option<&str> {
+    pub fn awaited_ddl(self, table: &TableName) -> Option<&'a str> {
         let is_for = |tables: &BTreeSet<TableName>| {
             tables.contains(table)
                 || (is_schema(table) && tables.iter().any(|it| self.would_lock(table, it)))
         };
-        self.ddl_waits
+        self.coordinator
+            .ddl_waits
             .values()
             .find(|(_, tables)| is_for(tables))
             .map(|(statement, _)| statement.as_str())
     }
 
     /// A catch-up stream may be following a long DDL in this schema, which it has adopted.
-    pub(super) fn is_schema_busy(&self, schema: &TableName) -> bool {
-        let mut applied = StreamId::CATCH_UP.into_iter().flat_map(|stream| self.tables_of(stream));
+    pub(super) fn is_schema_busy(self, schema: &TableName) -> bool {
+        let mut applied =
+            StreamId::CATCH_UP.into_iter().flat_map(|stream| self.coordinator.tables_of(stream));
         is_schema(schema) && applied.any(|row| self.would_lock(schema, &row.table))
     }
 
     /// Whether a DDL of the schema would lock out its other tables while one of this table runs.
-    fn would_lock(&self, schema: &TableName, table: &TableName) -> bool {
-        self.config.dialect.alters_schema_under_lock()
+    fn would_lock(self, schema: &TableName, table: &TableName) -> bool {
+        self.coordinator.config.dialect.alters_schema_under_lock()
             && !is_schema(table)
-            && is_reached_by_schema(&self.config, &schema.schema, table)
+            && is_reached_by_schema(&self.coordinator.config, &schema.schema, table)
     }
 
     /// The tables and schemas to suspend together with `tables`. Every foreign key counts, because
     /// the target may reject a parent's DDL that overtakes a DDL of its child.
-    fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
-        let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_, _| true).of(tables);
-        let schemas = self.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
+    fn tied(self, tables: &[TableName]) -> Vec<TableName> {
+        let mut tied =
+            FkGroups::by_keys(&self.coordinator.config, self.coordinator.existing(), |_, _| true)
+                .of(tables);
+        let schemas =
+            self.coordinator.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
         tied.extend(
             schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned(),
         );

@@ -408,8 +408,9 @@ fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {
 fn a_table_leaves_the_main_stream_for_others_and_a_catch_up_stream_always() {
     let stream = StreamId::CATCH_UP[0];
     let core = coordinator(vec![row("away", TableState::Applied(stream), &[])]);
-    let n_leaving =
-        |stream, ddls: [LongDdl; 1], is_awaited| core.leaving(stream, &ddls, is_awaited).len();
+    let n_leaving = |stream, ddls: [LongDdl; 1], is_awaited| {
+        core.long_ddl_planner().leaving(stream, &ddls, is_awaited).len()
+    };
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), false), 0);
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", true), false), 1);
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), true), 1);
@@ -420,10 +421,15 @@ fn a_table_leaves_the_main_stream_for_others_and_a_catch_up_stream_always() {
 #[test]
 fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     let mut core = coordinator(Vec::new());
-    let wait = core.leaving(StreamId::MAIN, &long_ddl("parent", true), false).remove(0);
+    let wait =
+        core.long_ddl_planner().leaving(StreamId::MAIN, &long_ddl("parent", true), false).remove(0);
     assert_eq!(wait.tables, [name("child"), name("parent")]);
     core.wait_for_ddl(wait);
-    core.wait_for_ddl(core.shards_behind(SequenceNumber(8), String::new(), &name("m")));
+    core.wait_for_ddl(core.long_ddl_planner().shards_behind(
+        SequenceNumber(8),
+        String::new(),
+        &name("m"),
+    ));
 
     let suspended = ["child", "m1", "m2", "other", "parent"]
         .map(|table| row(table, TableState::Ready, &[]))
@@ -434,7 +440,10 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
         let rows = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
         Vec::from_iter(rows.iter().map(|row| row.table.table.as_str())).join(" ")
     };
-    assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
+    assert_eq!(
+        (next(&core).as_str(), core.long_ddl_planner().awaited_ddl(&name("child"))),
+        ("other", Some("ALTER"))
+    );
 
     core.ddl_ended(SequenceNumber(7));
     assert_eq!(next(&core), "child other parent");
@@ -451,7 +460,7 @@ fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
         Arc::make_mut(&mut core.config).dialect = dialect;
         assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
 
-        let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
+        let wait = core.long_ddl_planner().leaving(first, &long_ddl("a", false), false).remove(0);
         assert_eq!(wait.tables.contains(&name("")), waits);
         core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
 

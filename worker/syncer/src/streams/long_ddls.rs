@@ -123,7 +123,7 @@ impl Streams {
     ) -> Result<(), EarlyEnd> {
         let Some(handle) = self.running.get(stream) else { return Ok(()) };
         let ddls = handle.waits.long_ddls.clone();
-        if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
+        if self.core.long_ddl_planner().leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
         }
 
@@ -131,7 +131,7 @@ impl Streams {
         // reveal more foreign keys, so the tables are selected again.
         self.begin_control().await?;
         let mut tables = Vec::new();
-        for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
+        for wait in self.core.long_ddl_planner().leaving(stream, &ddls, is_main_awaited) {
             info!(
                 tables = log_field::list(&wait.tables),
                 number = %wait.number,
@@ -171,7 +171,7 @@ impl Streams {
 
         let mut tables = Vec::new();
         for (number, target, statement) in running.into_iter().filter(|_| may_be_locked) {
-            let wait = self.core.shards_behind(number, statement, &target);
+            let wait = self.core.long_ddl_planner().shards_behind(number, statement, &target);
             if wait.tables.is_empty() {
                 continue;
             }

@@ -172,7 +172,7 @@ impl SuspendedTables<'_> {
             ),
             TableState::Applied(_) | TableState::Ready
                 if self.rounds.is_unfinished(&row.table)
-                    && self.core.awaited_ddl(&row.table).is_none() =>
+                    && self.core.long_ddl_planner().awaited_ddl(&row.table).is_none() =>
             {
                 (DetachedState::Copying, self.rounds.progress_of(&row.table), String::new())
             }
@@ -182,7 +182,7 @@ impl SuspendedTables<'_> {
                 String::new(),
             ),
             TableState::Ready | TableState::AtMultiTableDdl => {
-                match self.core.awaited_ddl(&row.table) {
+                match self.core.long_ddl_planner().awaited_ddl(&row.table) {
                     Some(statement) => {
                         let reason = format!(
                             "it waits for a DDL in the target ({statement}), \

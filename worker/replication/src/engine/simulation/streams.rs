@@ -555,7 +555,7 @@ impl World {
 
         // Otherwise a transaction of both schemas could wait in memory.
         let is_awaited = is_awaited || self.target.blocks_d;
-        for wait in self.core.leaving(stream, &ddls, is_awaited) {
+        for wait in self.core.long_ddl_planner().leaving(stream, &ddls, is_awaited) {
             let mut closed = BTreeMap::new();
             while let Some(stream) = wait
                 .tables
