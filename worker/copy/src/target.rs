@@ -11,7 +11,10 @@
 pub(crate) mod merged;
 pub(crate) mod regions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
@@ -241,7 +244,11 @@ pub(super) async fn ensure_tables(
         create_tables(to, some, ownership).await?;
         let targets: Vec<&TableName> = some.iter().map(|it| it.target).collect();
         for (sql, target) in schema::create_tables(to, &targets).await?.into_iter().zip(targets) {
-            found.insert(target, source::parse(target, &sql.unwrap_or_default())?);
+            let table_def = match sql {
+                Some(sql) => source::parse(target, &sql)?,
+                None => wait_until_visible(to, target).await?,
+            };
+            found.insert(target, table_def);
         }
     }
 
@@ -250,6 +257,21 @@ pub(super) async fn ensure_tables(
     }
 
     Ok(wanted.iter().map(|it| found[it.target].clone()).collect())
+}
+
+/// TiDB creates a table with foreign keys in several steps. Meanwhile another source's CREATE TABLE
+/// succeeds at once, although SHOW CREATE TABLE does not find the table yet.
+async fn wait_until_visible(to: &mut Conn, target: &TableName) -> Result<Table, Error> {
+    const LIMIT_SECONDS: u64 = 60;
+
+    for _ in 0..LIMIT_SECONDS {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if let Some(found) = table_def(to, target).await? {
+            return Ok(found);
+        }
+    }
+
+    Err(dm_mysql::Error::Timeout { seconds: LIMIT_SECONDS }.into())
 }
 
 async fn create_tables(
