@@ -38,23 +38,26 @@ pub async fn target_position(target: &mut Inspector) -> Result<(Option<Location>
     }
 }
 
-/// How to keep the former source current if the target is TiDB, in sentences.
+/// How to keep the former source current if the target is TiDB, in sentences. `None` for a merge,
+/// because a changefeed would send each shard the rows of all shards.
 pub fn changefeed_advice(migration: &Migration, point: &CommitPoint) -> Option<String> {
     let timestamp = point.target_timestamp?;
-    let command = |source: &crate::Source| {
-        let host = &source.config.from.host;
-        let port = source.config.from.port;
-        let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
-        format!(
-            "`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`"
-        )
-    };
+    let [source] = migration.sources.as_slice() else { return None };
+    if source.config.shard_mode.is_some() || source.rules.router.has_shard_columns() {
+        return None;
+    }
+
+    let host = &source.config.from.host;
+    let port = source.config.from.port;
+    let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
+    let command = format!(
+        "`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`"
+    );
 
     Some(format!(
         "To keep the former source current instead, create a TiCDC changefeed within \
-         `tidb_gc_life_time` (by default 10 minutes): {}. Its filter must list only the migrated \
-         tables. It does not undo the task's routes.",
-        migration.sources.iter().map(command).collect::<Vec<_>>().join(", ")
+         `tidb_gc_life_time` (by default 10 minutes): {command}. Its filter must list only the \
+         migrated tables. It does not undo the task's routes."
     ))
 }
 
