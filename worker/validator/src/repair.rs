@@ -41,6 +41,8 @@ use crate::{
 
 /// Rows per pause of replication.
 const BATCH_ROWS: usize = 50;
+/// A row with longer statements gets a transaction of its own.
+const MAX_SHARED_ROW_BYTES: usize = 16 * 1024;
 /// A table's remaining rows are given up after this many iterations that have finished none of
 /// them.
 const MAX_IDLE_ITERATIONS: u32 = 5;
@@ -111,7 +113,9 @@ impl Repairer {
             let mut left = Vec::new();
             for batch in ids.chunks(BATCH_ROWS) {
                 let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
-                for (id, outcome) in Box::pin(self.attempt(entry, batch)).await? {
+                for (id, outcome) in
+                    Box::pin(self.attempt(entry, batch, n_idle_iterations == 0)).await?
+                {
                     match outcome {
                         Outcome::Again(_) if n_idle_iterations < MAX_IDLE_ITERATIONS => {
                             left.push(id)
@@ -136,8 +140,13 @@ impl Repairer {
     }
 
     /// Tries to repair one batch within one hold: reads both sides, writes the rows, and reads them
-    /// back.
-    async fn attempt(&mut self, entry: &Arc<Entry>, ids: &[u64]) -> Result<Vec<(u64, Outcome)>> {
+    /// back. Without `shares_commit`, each row has a transaction of its own.
+    async fn attempt(
+        &mut self,
+        entry: &Arc<Entry>,
+        ids: &[u64],
+        shares_commit: bool,
+    ) -> Result<Vec<(u64, Outcome)>> {
         if self.store.settings().await?.is_cut_over {
             return Ok(ids
                 .iter()
@@ -183,22 +192,33 @@ impl Repairer {
         }
 
         let mut outcomes = Vec::new();
-        let mut tried = Vec::new();
+        let mut rows: Vec<(&StoredDifference, Key)> = Vec::new();
         for stored in &current {
             match key_of(stored) {
                 Some(key) if needs_orphan(stored) && kept.contains(&key) => {
                     let why = "its parent row exists, so no cascade explains it";
                     outcomes.push((stored.id, Outcome::Refused(why.to_owned())));
                 }
-                Some(key) if keys.contains(&key) => tried.push((
-                    stored.id,
-                    write(&self.job, &batch, &hold, stored, &key).await,
-                    key,
-                )),
+                Some(key) if keys.contains(&key) => rows.push((stored, key)),
                 // Requested after `keys` was built, so its rows were not read. It stays requested.
                 Some(_) => {}
                 None => outcomes.push(misfit(stored.id)),
             }
+        }
+
+        let mut written = Vec::new();
+        if shares_commit {
+            written = write_cascade(&self.job, &batch, &hold, &rows).await;
+        }
+
+        let mut tried = Vec::new();
+        for (stored, key) in rows {
+            let outcome = if written.contains(&stored.id) {
+                Outcome::Repaired(stored.note.clone())
+            } else {
+                write(&self.job, &batch, &hold, stored, &key).await
+            };
+            tried.push((stored.id, outcome, key));
         }
 
         let equal = batch.equal_keys(&mut checkout, &keys).await?;
@@ -237,6 +257,39 @@ impl Repairer {
     }
 }
 
+/// Updates and deletes the children of a cascade in one transaction, because a cutover may wait for
+/// them in its outage. Returns the IDs of their differences, or none if it has failed.
+async fn write_cascade(
+    job: &Job,
+    batch: &Batch<'_>,
+    hold: &Hold,
+    rows: &[(&StoredDifference, Key)],
+) -> Vec<u64> {
+    let subtask = &job.context.subtask;
+    let mut ids: Vec<u64> = Vec::new();
+    let mut statements: Vec<SqlWrite> = Vec::new();
+    for (stored, key) in rows {
+        let is_requested = match batch.action(key) {
+            Action::Update => true,
+            Action::Delete(_) => stored.difference.kind == DifferenceKind::Extra,
+            _ => false,
+        };
+        let Ok(own) = batch.statements(subtask, key) else { continue };
+        let n_bytes: usize = own.iter().map(|statement| statement.sql.len()).sum();
+
+        if is_requested && stored.note == AFTER_CASCADE && n_bytes <= MAX_SHARED_ROW_BYTES {
+            ids.push(stored.id);
+            statements.extend(own);
+        }
+    }
+    if ids.is_empty() {
+        return ids;
+    }
+
+    statements.push(mark_written(job, &ids, AFTER_CASCADE));
+    if hold.write(statements).await.is_ok() { ids } else { Vec::new() }
+}
+
 /// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is
 /// deleted only if the operator's request was for an `Extra` row, one that only the target has.
 async fn write(
@@ -264,17 +317,18 @@ async fn write(
             Outcome::Refused(RepairRefusal::ValueNotKept.as_str().to_owned())
         }
         (_, Ok(mut statements)) => {
-            let scope = RecordScope {
-                meta_schema: subtask.config.meta_schema.clone(),
-                subtask: subtask.config.id.clone(),
-            };
-            let mark =
-                scope.mark_sql(requested(&[stored.id]), stored.state, &format!("{note}{WRITTEN}"));
-            statements.push(SqlWrite::new(mark));
+            statements.push(mark_written(job, &[stored.id], &note));
 
             hold.write(statements).await.map_or_else(Outcome::Again, |()| Outcome::Repaired(note))
         }
     }
+}
+
+fn mark_written(job: &Job, ids: &[u64], note: &str) -> SqlWrite {
+    let config = &job.context.subtask.config;
+    let scope = RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
+    let note = format!("{note}{WRITTEN}");
+    SqlWrite::new(scope.mark_sql(requested(ids), DifferenceState::RepairRequested, &note))
 }
 
 fn requested(ids: &[u64]) -> Selection<'_> {
