@@ -374,6 +374,10 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
     parts.join(", ")
 }
 
+/// Ends the reason of a table that waits for another shard's key. The advice that follows it is not
+/// needed before the table is suspended.
+const KEY_WAIT_END: &str = "when the key is free";
+
 /// The texts contain no counters, which would make them news in every answer.
 fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     let mut lines = Vec::new();
@@ -436,6 +440,8 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
 
             if state == DetachedState::Suspended {
                 text += &(view::error::render(&it.reason) + "\n");
+            } else if let Some((wait, _)) = it.reason.split_once(KEY_WAIT_END) {
+                text += &format!("{wait}{KEY_WAIT_END}\n");
             }
 
             lines.push(("Table", text + &it.command));
