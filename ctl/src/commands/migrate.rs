@@ -27,7 +27,10 @@ use dm_migration::{
     Migration, Request,
     start::{self, History, Intent, Start},
 };
-use dm_model::{TableName, error::{Report, Retry}};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
 use dm_proto::pb::{CutoverStatus, ListConfigsResponse};
 
 use self::{
@@ -290,6 +293,11 @@ impl MigrationRun {
         let history = History { task, has_checkpoint, is_own_cluster };
         let start = start::decide(&self.migration, intent, history)?;
         difference.agree(start, flags, &self.screen)?;
+
+        // An existing task checks this when its leaving sources have caught up.
+        if start != Start::Resume {
+            difference.check_replacements(&self.migration).await?;
+        }
 
         Ok(Plan::Start { start, stored, difference: Box::new(difference) })
     }

@@ -57,8 +57,12 @@ async fn shards_and_tables_join_and_leave(target: impl Into<Version>) -> Result<
     ensure!(output.contains(&flag), "{output}");
 
     app.on(2, "DELETE FROM orders").await?;
+    app.on(0, "INSERT INTO countries VALUES ('it', 'Italia')").await?;
+    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "would lose 1 row")?;
+
     app.on(1, "INSERT INTO countries VALUES ('it', 'Italy')").await?;
     let run = app.migrate_shards(&[1], &format!("--yes {flag}"))?.prints("Resumed").await?;
+    app.target_has("SELECT COUNT(*) FROM app.countries WHERE name = 'Italy'", "1").await?;
     app.target_has("SELECT COUNT(*) FROM app.countries", "3").await?;
     converges(&app, run).await?;
 

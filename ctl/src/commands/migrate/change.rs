@@ -1,6 +1,7 @@
 //! Finds how the command differs from the migration's earlier run, and asks for consent (ADR 141).
 //! A source without a URL is removed only if a flag names it, or if it is proven to have no rows.
 
+mod references;
 mod update;
 
 use std::{
@@ -21,6 +22,7 @@ use dm_preflight::{Server, Servers};
 use dm_proto::pb::ListConfigsResponse;
 use tokio::time::timeout;
 
+use self::references::Replacement;
 use super::screen::{Screen, printable};
 use crate::{args::migrate::ChangeFlags, out};
 
@@ -32,6 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Difference {
     change: Change,
     leaving: Vec<Leaving>,
+    replacements: Vec<Replacement>,
 }
 
 /// A source without a URL.
@@ -60,7 +63,8 @@ impl Difference {
     ) -> Result<Self> {
         let task = stored.tasks.get(&migration.name).map(String::as_str);
         let checkpoints = servers.target.checkpoints(&migration.name).await?;
-        let earlier = Earlier::new(migration, task, |id| stored.sources.get(id), checkpoints);
+        let earlier =
+            Earlier::new(migration, task, |id| stored.sources.get(id), checkpoints.clone());
         if earlier.is_empty() {
             return Ok(Self::default());
         }
@@ -89,7 +93,17 @@ impl Difference {
             });
         }
 
-        Ok(Self { change, leaving })
+        let replacements = Replacement::list(migration, task, &checkpoints, &observed)?;
+        Ok(Self { change, leaving, replacements })
+    }
+
+    /// Fails if the new copy of a reference table would remove a key from the target.
+    pub(super) async fn check_replacements(&self, migration: &Migration) -> Result<()> {
+        for replacement in &self.replacements {
+            replacement.check(migration).await?;
+        }
+
+        Ok(())
     }
 
     /// Shows the difference, and fails unless the user accepts it.

@@ -51,6 +51,7 @@ impl MigrationRun {
         let former = stored.tasks.get(&migration.name).map_or("", String::as_str);
         let task = self.updated_task(former, difference)?;
         self.catch_up(&difference.leaving).await?;
+        difference.check_replacements(migration).await?;
 
         if !difference.change.lines.is_empty() {
             let current = submit::stored_files(globals, master).await?;
