@@ -109,7 +109,8 @@ fn the_examples_are_valid() {
     };
 
     for page in [TASK_FILE, include_str!("../../../docs/special/shard-merge.md")] {
-        assert_eq!(TaskConfig::parse(example(page, 0)).unwrap().1, []);
+        let from_yaml = &page[page.find("```yaml").unwrap()..];
+        assert_eq!(TaskConfig::parse(example(from_yaml, 0)).unwrap().1, []);
     }
 
     assert_eq!(SourceConfig::parse(example(SOURCE_FILE, 0)).unwrap().1, []);
