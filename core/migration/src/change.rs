@@ -149,7 +149,10 @@ impl Change {
         }
         if !leaving.is_empty() {
             let names = short_list(&leaving);
-            self.lines.push(format!("- {names}: no longer replicated; the target keeps the rows"));
+            self.lines.push(format!(
+                "- {names}: no longer replicated; the target keeps the rows, unless a merged \
+                 table is repaired or copied again"
+            ));
         }
 
         Ok(!(joining.is_empty() && self.added.is_empty()))
