@@ -39,6 +39,8 @@ pub struct CascadeReplay {
     queue: VecDeque<(CascadeRequest, Awaited)>,
     awaited: Awaited,
     is_parent_changed: bool,
+    /// The unmarked tables in which this walk has changed rows.
+    changed: BTreeSet<TableName>,
 }
 
 /// What the result of a request means.
@@ -62,7 +64,7 @@ impl CascadeReplay {
         }
 
         let is_parent_changed = walk.follows_parent;
-        Self { walk, queue, awaited: Awaited::Nothing, is_parent_changed }
+        Self { walk, queue, awaited: Awaited::Nothing, is_parent_changed, changed: BTreeSet::new() }
     }
 
     /// The next statement, or `None` at the end. `rows` is the result of the one before.
@@ -137,8 +139,12 @@ impl CascadeReplay {
         let spared = BTreeSet::from_iter(of_others.map(|record| text(record.first())));
         children.retain(|child| !spared.contains(&last(child)));
 
+        // A recorded row may lack its parent in its shard. The parent that the walk has found is
+        // then an orphan of another shard, whose repair is pending.
+        let has_unproven_parent = !records.is_empty() && self.changed.contains(&step.link.parent);
+
         // A record may have outlived its row, for example after a repair.
-        if !spared.is_empty() {
+        if !spared.is_empty() || has_unproven_parent {
             self.doubt(&step);
         }
         if children.is_empty() {
@@ -146,6 +152,7 @@ impl CascadeReplay {
         }
 
         let table = step.link.child.clone();
+        self.changed.insert(table.clone());
         if step.action == CascadeAction::Delete && !records.is_empty() {
             self.send(CascadeRequest::Forget(table, hashes(&children)));
         }
