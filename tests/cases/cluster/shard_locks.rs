@@ -358,7 +358,9 @@ async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had(
     merge.target_has("SELECT SUM(c) FROM m.t", &["3"]).await?;
     merge.synced().await?;
     merge.ok("stop-task merge").await?;
-    merge.start_task(OPTIMISTIC, "s1, s3", "").await?;
+
+    // A task with a full copy would demand a new copy, because the shard may have missed changes.
+    merge.start_task("task-mode: incremental\nshard-mode: optimistic", "s1, s3", "").await?;
     merge.at_source("INSERT INTO s3.t VALUES (4, 4, 7)").await?;
     merge.target_has("SELECT COUNT(*) FROM m.t", &["4"]).await?;
     merge.at_source("ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = id").await?;
