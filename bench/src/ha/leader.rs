@@ -2,10 +2,7 @@
 
 pub mod slow_disks;
 
-use std::{
-    io::Write,
-    time::{Duration, Instant},
-};
+use std::{io::Write, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{cluster::Cluster, wait};
