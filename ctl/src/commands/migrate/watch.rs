@@ -129,7 +129,7 @@ impl MigrationRun {
                 }
             }
 
-            // The stream keeps its place when the timeout cancels `next`.
+            // `next` is cancel-safe, so the timeout loses no item of the stream.
             if self.is_finished() || self.cutover.as_ref().is_some_and(cutovers::is_running) {
                 sleep(POLL_INTERVAL).await;
             } else if let Ok(Some(finding)) = timeout(POLL_INTERVAL, later_tables.next()).await {
