@@ -18,7 +18,8 @@ pub struct Gate {
 impl Gate {
     /// Lets the task write about so many rows, of whatever tables; the transaction that would bring
     /// more waits in the target, and so does every one after it. What is committed then is at most
-    /// that, and at least that less one transaction for each thread.
+    /// that, and at least that less one transaction for each writer. So a task with several
+    /// threads must set `pool-size`: otherwise the copy adds writers when the target is slow.
     ///
     /// Rows are counted by the server's own counter, which a transaction can read without waiting
     /// for others. The task must not have begun, and nobody else may write to the target.

@@ -178,7 +178,7 @@ async fn hide_numbers(pair: &Pair) -> Result<()> {
 /// A user who may not read InnoDB's list of tables cannot see that a table was emptied. The binlog
 /// shows it.
 async fn emptied_unseen(kind: ServerKind) -> Result<()> {
-    let pair = Pair::start(kind).await?;
+    let pair = Pair::start(kind).await?.with_two_writers();
     let schema = "unseen";
     hide_numbers(&pair).await?;
 
@@ -232,7 +232,7 @@ enum Others {
 async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> {
     const THEIRS: &str = "v = 'theirs'";
 
-    let pair = Pair::start(ServerKind::MariaDb).await?;
+    let pair = Pair::start(ServerKind::MariaDb).await?.with_two_writers();
     hide_numbers(&pair).await?;
 
     for (schema, others, alter) in [

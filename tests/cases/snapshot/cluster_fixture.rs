@@ -42,6 +42,7 @@ impl Whole {
         let options = Options { n_masters: 1, n_workers: 2, worker_args, ..Options::default() };
         let (pair, cluster) =
             tokio::try_join!(Pair::start(kind), Cluster::start(folder.path(), options))?;
+        let pair = pair.with_two_writers();
         pair.on_source(&[&format!("CREATE USER {READER} IDENTIFIED BY 'dm'")]).await?;
         grant_as_documented(&pair, "shop").await?;
 
@@ -66,7 +67,7 @@ impl Whole {
         Ok(path.display().to_string())
     }
 
-    /// Starts the task of a schema. Lets its two readers copy this many rows of `t`, or at most two
+    /// Starts the task of a schema. Lets its two writers copy this many rows of `t`, or at most two
     /// transactions more, and kills the process. `t` is the first table with rows.
     pub(crate) async fn run_until_killed(
         &mut self,

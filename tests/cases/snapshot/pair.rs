@@ -50,6 +50,13 @@ impl Pair {
         Ok(pair)
     }
 
+    /// Fixes the number of the copy's writers, as [`Gate::close`](dm_tests::gate::Gate::close)
+    /// requires.
+    pub(crate) fn with_two_writers(mut self) -> Self {
+        self.instance = "loader: {pool-size: 2}".to_owned();
+        self
+    }
+
     /// The text of a task that copies and replicates the schema with the same name. It does not
     /// validate, because cases count the rows that the copy reads.
     pub(crate) fn task_yaml(&self, schema: &str, dump: &str) -> String {

@@ -68,7 +68,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     let source_yaml = config_text::source("one", &config_text::database(source.port()), true);
     let task_yaml = format!(
         "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, \
-         validator-config-name: v}}\n\
+         validator-config-name: v, loader: {{pool-size: 4}}}}\n\
          validators: {{v: {{mode: none}}}}\n\
          block-allow-list: {{ba: {{do-dbs: [half]}}}}\nmydumpers: {{d: {{threads: 4}}}}\n",
         config_text::task_head("half", "all", &config_text::database(target.port()))
@@ -76,7 +76,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     dmctl.ok(&["operate-source", "create", &file("one.yaml", &source_yaml)?]).await?;
     let writer = writers::start(&source, Kind::Integer, "half", N_ROWS);
 
-    // there are four readers, and each may have a transaction that is not committed yet; rows of
+    // there are four writers, and each may have a transaction that is not committed yet; rows of
     // the meta tables are counted, too
     let gate = Gate::close(&target, "half", N_ROWS / 2 + 5 * TRANSACTION_ROWS).await?;
     dmctl.ok(&["start-task", &file("half.yaml", &task_yaml)?]).await?;
