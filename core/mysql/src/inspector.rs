@@ -6,6 +6,7 @@
 //! not be used again.
 
 mod activity;
+mod changes;
 mod objects;
 mod scanner;
 
@@ -97,7 +98,8 @@ impl Inspector {
         limited(schema::have_rows(&mut self.conn, tables)).await
     }
 
-    /// Executes a statement that contains no row values.
+    /// Executes a statement that contains no row values. One that changes more than the session
+    /// belongs in [`Self::change`].
     pub async fn execute(&mut self, sql: &str) -> Result<()> {
         limited(async { self.conn.query_drop(sql).await.map_err(Error::execute(sql)) }).await
     }

@@ -7,6 +7,7 @@
 //! tables: those are in dm-store.
 
 pub mod catalog;
+pub mod change_log;
 pub mod connector;
 pub mod error;
 pub mod error_number;

@@ -24,7 +24,14 @@ const RESET: &str = "SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00'";
 /// # Errors
 /// The server refuses the definition, finds a second statement in it, or does not answer.
 pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
-    let outcome = execute_definition(session, &program.create).await;
+    // A definition may contain passwords and row values. The other statements are DM's own.
+    let shown = match program.create.last() {
+        Some(sql) if sql.starts_with("ALTER ") || sql.starts_with("DROP ") => sql.clone(),
+        Some(_) | None => format!("CREATE {} ...", program.title),
+    };
+
+    let change = session.begin_change(&shown);
+    let outcome = change.end(execute_definition(session, &program.create).await);
     let number = outcome.as_ref().err().map(dm_mysql::Error::number);
     if number != Some(None) {
         session.execute(RESET).await?;
@@ -47,7 +54,7 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
 /// # Errors
 /// The server refuses that, or does not answer.
 pub async fn remove(session: &mut Inspector, program: &Program) -> Result<()> {
-    match session.execute(&program.drop).await {
+    match session.change(&program.drop).await {
         Err(error) if error.number().is_some_and(|number| ABSENT.contains(&number)) => Ok(()),
         outcome => Ok(outcome?),
     }

@@ -68,12 +68,11 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
     for table in stale_tables(&mut target, inventory).await?.0 {
         migration.say_held_up(format!("the analysis of {table}"), Blockers::Target);
         let sql = format!("ANALYZE {modifier}TABLE {table}");
-        let reason = match tokio::time::timeout_at(
-            deadline,
-            target.query::<(String, String, String, String)>(&sql),
-        )
-        .await
-        {
+        let change = target.begin_change(&sql);
+        let analysis = target.query::<(String, String, String, String)>(&sql);
+        let analysis = tokio::time::timeout_at(deadline, analysis).await;
+
+        let reason = match analysis.map(|rows| change.end(rows)) {
             Ok(Ok(rows)) => {
                 rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3)
             }

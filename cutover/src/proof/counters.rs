@@ -143,7 +143,7 @@ impl Counters {
                     format!("the AUTO_INCREMENT counter of {}", table.name),
                     Blockers::Target,
                 );
-                session.execute(&table.statement(&mut self.target, table.floor).await?).await?;
+                session.change(&table.statement(&mut self.target, table.floor).await?).await?;
             }
         }
 
@@ -176,7 +176,8 @@ impl Counters {
         statements.extend(of_sequences);
 
         for packet in statements.chunks(STATEMENTS_PER_PACKET) {
-            session.execute(&packet.join(";")).await?;
+            let packet = Vec::from_iter(packet.iter().map(|sql| (sql.clone(), sql.clone())));
+            session.change_all(&packet).await?;
         }
 
         Ok(())

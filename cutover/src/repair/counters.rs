@@ -57,14 +57,14 @@ pub(super) async fn raise(
         if let Some(next) = next.filter(|next| Some(next) > own.get(name)) {
             let wait = format!("the metadata lock to raise the AUTO_INCREMENT counter of {name}");
             migration.say_held_up(wait, Blockers::Sources);
-            session.execute(&format!("{MARK} {}", counter.raise(name, next))).await?;
+            session.change(&format!("{MARK} {}", counter.raise(name, next))).await?;
         }
     }
 
     for sequence in &inventory.sequences {
         if let Some(value) = first_uncached(&mut target, &sequence.target).await? {
             // SETVAL never moves a sequence back.
-            session.execute(&format!("DO SETVAL({}, {value}, 0)", sequence.name)).await?;
+            session.change(&format!("DO SETVAL({}, {value}, 0)", sequence.name)).await?;
         }
     }
 

@@ -154,8 +154,7 @@ impl Imposition<'_> {
             });
 
             killed.extend(sessions.iter().map(|it| (it.id, it.clone())));
-            kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>())
-                .await?;
+            kill::connections(&mut server, sessions).await?;
             sleep(POLL).await;
         }
     }
@@ -183,7 +182,8 @@ impl Imposition<'_> {
                     remaining.push(session);
                 } else if session.is_client() && self.must_end(session, transaction) {
                     let is_idle = session.command == "Sleep" && transaction.is_none();
-                    doomed.extend((is_idle || Instant::now() >= grace_end).then_some(session.id));
+                    doomed
+                        .extend((is_idle || Instant::now() >= grace_end).then(|| session.clone()));
                     remaining.push(session);
                 } else if session.command == "Connect" && start.elapsed() < LOGIN_LIMIT {
                     remaining.extend(
@@ -203,10 +203,8 @@ impl Imposition<'_> {
             let Some(first) = remaining.first() else { return Ok(killed) };
 
             self.migration.say(format!("the end of {first} in {}", self.source.side()));
-            kill::connections(server, &doomed).await?;
-            killed.extend(
-                sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())),
-            );
+            killed.extend(doomed.iter().map(|session| (session.id, session.clone())));
+            kill::connections(server, doomed).await?;
 
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
             sleep(POLL).await;

@@ -13,21 +13,28 @@ use crate::{
 const UNKNOWN_THREAD: u16 = 1094;
 
 /// Does not wait until they are gone. One that has ended already is skipped.
-pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<()> {
-    let mut ids = ids.to_vec();
-    while !ids.is_empty() {
-        let sql = ids.iter().map(|id| statement(server.facts(), *id)).collect::<Vec<_>>().join(";");
-        let Err(error) = server.execute(&sql).await else { break };
+pub(crate) async fn connections(
+    server: &mut Inspector,
+    mut sessions: Vec<ServerSession>,
+) -> Result<()> {
+    while !sessions.is_empty() {
+        let kills = Vec::from_iter(sessions.iter().map(|session| {
+            let sql = statement(server.facts(), session.id);
+            let shown = format!("{sql} -- {session}");
+            (sql, shown)
+        }));
+
+        let Err(error) = server.change_all(&kills).await else { break };
         if error.number() != Some(UNKNOWN_THREAD) {
             return Err(BlockProblem::refused("end the application's sessions")(error).into());
         }
 
         // The server has skipped the rest of the packet.
-        let n_before = ids.len();
+        let n_before = sessions.len();
         let alive = activity::sessions(server).await?;
-        ids.retain(|id| alive.iter().any(|it| it.id == *id));
+        sessions.retain(|session| alive.iter().any(|it| it.id == session.id));
 
-        if ids.len() == n_before {
+        if sessions.len() == n_before {
             // That thread is exiting, and still listed.
             tokio::time::sleep(activity::POLL).await;
         }

@@ -142,7 +142,7 @@ pub async fn admit_reverse(
                 && !held.contains(&it.id)
                 && state.accounts_of(it).any(|(account, _)| locked.contains(&account))
         });
-        kill::connections(session, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
+        kill::connections(session, sessions).await?;
     }
 
     Ok(())
@@ -247,7 +247,7 @@ impl State {
         {
             if restrictions.contains(&variable) && self.needs(change, &variable) {
                 let sql = format!("SET GLOBAL {name} = {value}");
-                session.execute(&sql).await.map_err(BlockProblem::refused("change `read_only`"))?;
+                session.change(&sql).await.map_err(BlockProblem::refused("change `read_only`"))?;
             }
         }
 
@@ -269,7 +269,7 @@ impl State {
         let verb = if change == Change::Impose { "LOCK" } else { "UNLOCK" };
         let sql = format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", accounts.join(", "));
 
-        Ok(execute_unlogged(session, &[sql])
+        Ok(change_without_binlog(session, &[sql])
             .await
             .map_err(BlockProblem::refused("change the lock of an account"))?)
     }
@@ -330,7 +330,7 @@ impl State {
             return Ok(());
         }
 
-        let outcome = execute_unlogged(session, &statements).await;
+        let outcome = change_without_binlog(session, &statements).await;
         let restored = session.execute("SET NAMES utf8mb4").await;
         Ok(outcome.and(restored).map_err(BlockProblem::refused("change the status of an event"))?)
     }
@@ -346,12 +346,15 @@ pub(crate) fn locked_accounts<'a>(
 
 /// Keeps the statements from replicas if DM's user may. Otherwise the assessment has announced that
 /// they get them.
-async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_mysql::Result<()> {
+async fn change_without_binlog(
+    session: &mut Inspector,
+    statements: &[String],
+) -> dm_mysql::Result<()> {
     let sql = "SET @dm_log_bin = @@sql_log_bin, sql_log_bin = 0";
     let is_unlogged = session.try_execute(sql, "switch the session's binlog off").await?.is_none();
     let mut outcome = Ok(());
     for sql in statements {
-        outcome = session.execute(sql).await;
+        outcome = session.change(sql).await;
         if outcome.is_err() {
             break;
         }
@@ -371,7 +374,7 @@ async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_
 async fn restart_scheduler(session: &mut Inspector) -> Result<()> {
     if session.is_on("event_scheduler").await? {
         let sql = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON";
-        session.execute(sql).await.map_err(BlockProblem::refused("restart the event scheduler"))?;
+        session.change(sql).await.map_err(BlockProblem::refused("restart the event scheduler"))?;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
 use dm_traffic::Endpoints;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::{Instrument, error_span, info, warn};
 
 use super::{
     completion,
@@ -72,7 +72,7 @@ pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record:
     let run = Run { context, leading, id: *id, migration };
     tokio::select! {
         biased;
-        () = Box::pin(run_steps(&run)) => {}
+        () = Box::pin(run_steps(&run)).instrument(error_span!("cutover", %task)) => {}
         never = Box::pin(run_commands(&run)) => match never {},
         never = Box::pin(rescue::watch(&run)) => match never {},
         never = Box::pin(keep_urgent(&run)) => match never {},

@@ -128,7 +128,11 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 run.migration.say(format!(
                     "the end of connection {holder} in {address}, which an earlier step has left"
                 ));
-                drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?);
+                if let Err(error) = session.change(&format!("KILL {holder}")).await
+                    && error.number().is_none()
+                {
+                    return Err(error.into());
+                }
             }
         }
 

@@ -61,15 +61,13 @@ pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<(
     let schema = quote_identifier(&config.meta_schema);
     let table = table(config);
     let charset = "DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
-    session.execute(&format!("{MARK}CREATE DATABASE IF NOT EXISTS {schema} {charset}")).await?;
+    session.change(&format!("{MARK}CREATE DATABASE IF NOT EXISTS {schema} {charset}")).await?;
 
     let columns = "task VARCHAR(255) NOT NULL PRIMARY KEY, token BIGINT UNSIGNED NOT NULL, \
                    n_transactions BIGINT UNSIGNED NOT NULL";
     let options = format!("ENGINE=InnoDB ROW_FORMAT=DYNAMIC {charset}");
 
-    session
-        .execute(&format!("{MARK}CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}"))
-        .await
+    session.change(&format!("{MARK}CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}")).await
 }
 
 /// Lets only the [`Writer`] with `token` write for the task. It waits for the transaction of an
@@ -80,7 +78,7 @@ pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<(
 pub async fn grant(session: &mut Inspector, config: &SubtaskConfig, token: u64) -> Result<()> {
     let table = table(config);
     let task = literal(config.id.task.as_str());
-    session.execute(&format!("{MARK}REPLACE INTO {table} VALUES ({task}, {token}, 0)")).await
+    session.change(&format!("{MARK}REPLACE INTO {table} VALUES ({task}, {token}, 0)")).await
 }
 
 /// Lets no [`Writer`] write for the task. It waits for a transaction that is under way.
@@ -90,7 +88,7 @@ pub async fn grant(session: &mut Inspector, config: &SubtaskConfig, token: u64) 
 pub async fn revoke(session: &mut Inspector, config: &SubtaskConfig) -> Result<()> {
     let table = table(config);
     let task = literal(config.id.task.as_str());
-    match session.execute(&format!("{MARK}DELETE FROM {table} WHERE task = {task}")).await {
+    match session.change(&format!("{MARK}DELETE FROM {table} WHERE task = {task}")).await {
         Err(error) if error.number().is_some_and(|number| ABSENT.contains(&number)) => Ok(()),
         outcome => outcome,
     }

@@ -17,7 +17,7 @@ use dm_model::{
     BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName,
     quoting::{literal, literal_or_null, quote_identifier},
 };
-use dm_mysql::{Connector, Error, Purpose, Result, error_number, query::typed};
+use dm_mysql::{Connector, Error, Purpose, Result, change_log::Change, error_number, query::typed};
 use dm_validation::record::{Budget, Mode, Settings, Status, TableStatus};
 use mysql_async::{
     Conn,
@@ -105,6 +105,7 @@ impl ValidationStore {
 
     /// A running validator notices the change within a second.
     pub async fn set(&mut self, setting: Setting) -> Result<()> {
+        let is_lease = matches!(setting, Setting::UrgentFor(_));
         let (column, value) = match setting {
             Setting::Mode(mode) => ("mode", literal(mode.as_str())),
             Setting::Budget(budget) => ("budget", budget.percent().to_string()),
@@ -130,7 +131,12 @@ impl ValidationStore {
              ON DUPLICATE KEY UPDATE {column} = {value}"
         );
 
-        self.write(&sql).await.map(drop)
+        // A cutover renews it every few seconds, for hours, and it expires by itself.
+        if is_lease {
+            return self.write(&sql).await.map(drop);
+        }
+
+        Change::begin(&self.conn, &sql).end(self.write(&sql).await).map(drop)
     }
 
     /// Discards all table results, so that every row is compared again. A status reflects the

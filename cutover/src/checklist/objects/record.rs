@@ -52,15 +52,17 @@ pub(super) async fn store(
     entries: &[Entry],
 ) -> Result<()> {
     let rows = Vec::from_iter(entries.iter().filter_map(|entry| row(migration, entry)));
+    let head = format!("REPLACE INTO {} (task, {COLUMNS}) VALUES", table(migration));
+    let shown = format!("{head} ...");
+
     for some in rows.chunks(ROWS_PER_STATEMENT) {
-        let sql = format!(
-            "REPLACE INTO {} (task, {COLUMNS}) VALUES {}",
-            table(migration),
-            some.join(", ")
-        );
-        let mut stored = target.execute(&sql).await;
+        let sql = format!("{head} {}", some.join(", "));
+        let mut stored = target.change_as(&sql, &shown).await;
         if stored.as_ref().is_err_and(is_absent) {
-            stored = create_table_and_execute(migration, target, &sql).await;
+            stored = create_table(migration, target).await;
+            if stored.is_ok() {
+                stored = target.change_as(&sql, &shown).await;
+            }
         }
         unless_denied(stored)?;
     }
@@ -84,7 +86,7 @@ pub(super) async fn forget(
         literal(&name.schema),
         literal(&name.table)
     );
-    match target.execute(&sql).await {
+    match target.change(&sql).await {
         Err(error) if is_absent(&error) => Ok(()),
         deleted => unless_denied(deleted).map(drop),
     }
@@ -131,28 +133,22 @@ fn row(migration: &Migration, entry: &Entry) -> Option<String> {
     Some(format!("({task}, '{kind}', {target}, {source}, {})", entry.is_managed))
 }
 
-async fn create_table_and_execute(
-    migration: &Migration,
-    target: &mut Inspector,
-    sql: &str,
-) -> Result<()> {
+async fn create_table(migration: &Migration, target: &mut Inspector) -> Result<()> {
     let schema = table(migration).schema;
     let create = synced_object::create_sql(&schema);
-    match target.execute(&create).await {
+    match target.change(&create).await {
         // Only then, because CREATE DATABASE waits for all DDL in the database even if it exists.
         Err(error) if is_absent(&error) => {
             let name = quote_identifier(&schema);
             target
-                .execute(&format!(
+                .change(&format!(
                     "CREATE DATABASE IF NOT EXISTS {name} CHARSET utf8mb4 COLLATE utf8mb4_bin"
                 ))
                 .await?;
-            target.execute(&create).await?;
+            target.change(&create).await
         }
-        created => created?,
+        created => created,
     }
-
-    target.execute(sql).await
 }
 
 /// Both directions of a migration have the same meta schema.

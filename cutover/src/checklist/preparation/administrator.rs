@@ -44,13 +44,12 @@ impl Administrator {
         Ok(Self { session, server, changes_accounts })
     }
 
-    /// An error has `shown` instead of `sql`, which may contain a secret.
+    /// An error and the log have `shown` instead of `sql`, which may contain a secret.
     pub(super) async fn execute(&mut self, sql: &str, shown: &str) -> Result<()> {
-        let Some((number, message)) =
-            self.session.try_execute(sql, "change an account or a setting").await?
-        else {
-            return Ok(());
-        };
+        let change = self.session.begin_change(shown);
+        let refusal = self.session.try_execute(sql, "change an account or a setting").await?;
+        change.answered(refusal.as_ref().map(|(number, _)| *number));
+        let Some((number, message)) = refusal else { return Ok(()) };
 
         let message = if number == SYNTAX_ERROR {
             "the server does not know this syntax"
