@@ -12,6 +12,7 @@ pub(crate) mod counters;
 mod data;
 mod drain;
 mod goal;
+mod inheritance;
 mod lag;
 mod problem;
 mod results;
@@ -27,6 +28,7 @@ pub(crate) use self::results::is_proven;
 pub use self::{
     data::{Data, Effort, check},
     drain::Drain,
+    inheritance::inheritance,
     lag::wait_until_applied,
     problem::{loses_rows, outlasts_validation},
     urgency::{keep_urgent, request_pass},

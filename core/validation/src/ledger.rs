@@ -95,6 +95,15 @@ impl Ledger {
         });
     }
 
+    /// Discards the table's result if it is inherited. A running scan continues.
+    pub fn disinherit(&mut self, name: &TableName) {
+        self.change(name, |table| {
+            if table.inherited.take().is_some() {
+                table.state = TableState::Pending;
+            }
+        });
+    }
+
     /// A change of the table was not compared. A running scan may finish, but another must follow.
     pub fn doubt(&mut self, name: &TableName) {
         self.doubted.insert(name.clone());
@@ -157,6 +166,7 @@ impl Ledger {
         self.change(name, |table| {
             table.state = if is_doubted { TableState::Pending } else { state };
             (table.pass, table.notes, table.cursor) = (pass, notes, None);
+            table.inherited = None;
 
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) =
@@ -249,6 +259,27 @@ mod tests {
         ledger.finish(&name, 1, TableState::Compared, Vec::new());
         assert!(ledger.tables().all(|it| (it.n_rows, it.compared_at) == (5, Some(UnixMillis(1)))));
         assert_eq!([1, 2].map(|pass| ledger.due(Some(pass)).count()), [0, 1]);
+    }
+
+    #[test]
+    fn an_inherited_result_can_be_lost_only_until_the_first_scan() {
+        let name = TableName::new("s", "t");
+        let inherited = TableStatus {
+            state: TableState::Compared,
+            inherited: Some(Vec::new()),
+            ..TableStatus::pending(name.clone(), name.clone())
+        };
+
+        for is_scanned in [false, true] {
+            let mut ledger = Ledger::new(vec![inherited.clone()]);
+            assert_eq!([None, Some(1)].map(|pass| ledger.due(pass).count()), [0, 1]);
+            if is_scanned {
+                ledger.finish(&name, 1, TableState::Compared, Vec::new());
+            }
+
+            ledger.disinherit(&name);
+            assert_eq!(ledger.is_pending(&name), !is_scanned);
+        }
     }
 
     #[test]

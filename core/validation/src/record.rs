@@ -1,17 +1,19 @@
 //! What validation stores in the target's meta schema. Masters write [`Settings`]; the subtask's
 //! validator writes [`Status`], [`TableStatus`] and [`Difference`]s.
 
+mod cascade;
 mod difference;
 mod settings;
 mod status;
 mod target_watch;
 
 pub use self::{
+    cascade::Cascade,
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
     settings::{Budget, Mode, Settings},
     status::{
-        ChangeCounts, DifferenceCounts, Gap, Replicated, Status, TableCounts, TableState,
-        TableStatus, Verdict,
+        ChangeCounts, DifferenceCounts, EXTRA_ROWS_NOTE, Gap, Inheritance, Replicated, Status,
+        TableCounts, TableState, TableStatus, Verdict,
     },
     target_watch::{OtherWriter, TargetPosition, TargetWatch},
 };

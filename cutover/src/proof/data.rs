@@ -10,6 +10,7 @@ use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_fence::ChunkRow;
 use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
+use dm_rules::pattern;
 use dm_runtime::clock;
 use dm_store::fence::{chunk, kept_rows, selection};
 use dm_validation::record::{Status, TargetWatch};
@@ -104,6 +105,10 @@ pub async fn check(
             compared.pending.insert(lock.target.to_string());
             findings.extend((!findings.contains(&finding)).then_some(finding));
         }
+    }
+
+    if migration.options.rollback.is_some() && effort == Effort::Stored {
+        findings.extend(unproven(migration, inventory, &compared.pending));
     }
 
     if findings.is_empty() {
@@ -250,6 +255,26 @@ async fn unfinished(
 
     let of_locks = locks.iter().map(|lock| rollout::finding(migration, lock));
     Ok(problems.iter().map(finding).chain(of_locks).collect())
+}
+
+/// Lists the tables that a rollback has to scan, with the command that does without.
+fn unproven(
+    migration: &Migration,
+    inventory: &Inventory,
+    pending: &BTreeSet<String>,
+) -> Option<Finding> {
+    let problem = ProofProblem::Unproven { tables: list(pending)? };
+
+    let names = inventory.tables.values().map(|table| &table.name);
+    let patterns: Vec<String> = names
+        .filter(|name| pending.contains(&name.to_string()))
+        .map(|name| pattern::escape(&format!("{}.{}", name.schema, name.table)))
+        .chain(migration.options.skipped.iter().cloned())
+        .collect();
+
+    let command =
+        format!("{} --dry-run --skip {}", migration.command(), shell_word(&patterns.join(",")));
+    Some(problem.to_finding(Severity::Pending).with_command(command))
 }
 
 /// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.

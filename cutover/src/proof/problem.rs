@@ -28,6 +28,8 @@ pub(crate) enum ProofProblem {
     Different { tables: String, is_cut_over: bool },
     #[error("tables were not compared: {tables}")]
     Incomplete { tables: String },
+    #[error("the cutover's proof does not hold for these tables any more: {tables}")]
+    Unproven { tables: String },
     #[error("the sources show no table that the task migrates")]
     NoTables,
     #[error("the task is not started on these sources of its file: {sources}")]
@@ -97,6 +99,11 @@ impl Coded for ProofProblem {
             Self::Incomplete { .. } => (
                 60545,
                 "Remove the reasons, or compare these tables yourself and accept this finding.",
+            ),
+            Self::Unproven { .. } => (
+                62617,
+                "The rollback scans them before the outage. If it cannot wait for that, skip them, \
+                 and accept the finding that they were not compared.",
             ),
             Self::Unstarted { .. } => (
                 61532,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dm_cutover::{
-    Result, reverse,
+    Result, proof, reverse,
     write_block::{self, Watch},
 };
 use dm_cutover_machine::{
@@ -140,7 +140,16 @@ pub(super) async fn reverse(
     run.stop_task(&record.opposite, task.source_id.as_str()).await?;
     run.create_source(&task.source_id, &task.source_file).await?;
     let task = reverse::task_file(task, start);
-    run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
+    let request = pb::StartTaskRequest { task, remove_meta: true, ..Default::default() };
+
+    let point = cutover.commit_point.clone().unwrap_or_default();
+    let inheritance = Box::pin(proof::inheritance(&run.migration, &point)).await;
+    let inheritance = inheritance.unwrap_or_else(|error| {
+        warn!(task = %record.opposite, %error, "the reverse task has to scan all tables");
+        None
+    });
+
+    Box::pin(run.start_task(request, inheritance)).await
 }
 
 /// Ends after `watch_ms`, or when a rollback or a new copy begins to write to the former source. A

@@ -18,6 +18,7 @@ use dm_state::{
     record::{CutoverRecord, SubtaskFiles},
 };
 use dm_store::validation::{Setting, ValidationStore};
+use dm_validation::record::Inheritance;
 use futures::future::try_join_all;
 use tokio::sync::watch;
 
@@ -269,9 +270,18 @@ impl Run<'_> {
     }
 
     /// `start-task`, with its precheck.
-    pub(super) async fn start_task(&self, request: pb::StartTaskRequest) -> Result<()> {
-        let started =
-            Box::pin(api::task::start_task::start(self.context, self.leading, request)).await;
+    pub(super) async fn start_task(
+        &self,
+        request: pb::StartTaskRequest,
+        inheritance: Option<Inheritance>,
+    ) -> Result<()> {
+        let started = Box::pin(api::task::start_task::start_inheriting(
+            self.context,
+            self.leading,
+            request,
+            inheritance,
+        ))
+        .await;
         succeeded("start the task", started.map(|response| response.subtasks.sources))
     }
 }

@@ -109,7 +109,9 @@ async fn restart(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
 
             let task = files.task_file.as_str().to_owned();
             let sources = vec![files.source.to_string()];
-            run.start_task(pb::StartTaskRequest { task, sources, ..Default::default() }).await?;
+            let request = pb::StartTaskRequest { task, sources, ..Default::default() };
+            let inheritance = None;
+            run.start_task(request, inheritance).await?;
         }
     }
 

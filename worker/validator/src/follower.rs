@@ -8,6 +8,7 @@
 //! (`judge`) also waits for replication and accounts for concurrent changes, so it can prove a
 //! difference. A table whose changes cannot be compared is *skipped*, and left to a scan.
 
+mod heirs;
 mod sweep;
 
 use std::{
@@ -26,6 +27,7 @@ use dm_validation::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
+pub(crate) use self::heirs::Heirs;
 use crate::{
     binlog::{Binlog, Ddl, ImageReader, Item, RowsEvent},
     catalog::{Catalog, Comparison, Entry},
@@ -61,6 +63,7 @@ struct Follower {
     /// Tables whose changes this iteration does not compare.
     skipped: BTreeSet<TableName>,
     processed: ChangeCounts,
+    heirs: Heirs,
 }
 
 struct Followed {
@@ -78,7 +81,7 @@ struct Pending {
 }
 
 /// Runs until it fails.
-pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
+pub(crate) async fn run(job: Job, from: Location, heirs: Heirs) -> Result<()> {
     let context = Arc::clone(&job.context);
     let mut checkout = context.check_out_for_changes().await?;
 
@@ -90,7 +93,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
 
     let (catalog, tables, skipped, processed) = Default::default();
     let mut follower =
-        Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
+        Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed, heirs };
     let mut thorough_at = Instant::now();
     let mut unreached = None;
 
@@ -147,8 +150,19 @@ impl Follower {
         {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
-                    let Some(entry) = catalog.find(&event.table) else { continue };
-                    self.follow(checkout, entry).await?;
+                    let entry = catalog.find(&event.table);
+                    if let Some(entry) = entry {
+                        self.follow(checkout, entry).await?;
+                    }
+
+                    let followed = entry.and_then(|entry| self.tables.get(&entry.shard.name));
+                    let table_def =
+                        followed.map(|table| &table.comparison.plan.sources[0].side.table_def);
+                    for heir in self.heirs.take_reached(&mut self.binlog, &event, table_def) {
+                        self.job.send(Event::Disinherited(heir)).await;
+                    }
+
+                    let Some(entry) = entry else { continue };
                     match self.add(&entry.shard.name, &event) {
                         Some(n_more) => n_bytes += n_more,
                         None => self.skip(entry.shard.name.clone()),
@@ -157,6 +171,10 @@ impl Follower {
                 Some(Item::Ddl(ddl)) => {
                     for name in ddl.tables_in(&catalog) {
                         self.tables.remove(name);
+                    }
+
+                    for heir in self.heirs.take_altered(&ddl) {
+                        self.job.send(Event::Disinherited(heir)).await;
                     }
 
                     let may_add_table = !matches!(ddl, Ddl::Redefined(_));

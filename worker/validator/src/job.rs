@@ -53,6 +53,8 @@ pub(crate) enum Event {
     Equal(Vec<EqualTable>),
     /// Changes of these tables were not compared.
     Skipped(Vec<TableName>),
+    /// A cascade may have changed this table, so a result that it has inherited no longer holds.
+    Disinherited(TableName),
     Altered(Ddl),
     /// Is answered once the catalog reflects all earlier `Altered` events.
     CatalogWanted(oneshot::Sender<()>),

@@ -14,7 +14,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use dm_validation::{
     reader::Chunk,
-    record::{RowKey, StoredDifference, TableState},
+    record::{EXTRA_ROWS_NOTE, RowKey, StoredDifference, TableState},
     table_plan::{Scope, Server, Traversal},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -205,7 +205,7 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
     }
 
     if let Some(reason) = entry.reason_for_extra_rows(subtask) {
-        notes.push(format!("rows that only the target has are not reported, because {reason}"));
+        notes.push(format!("{EXTRA_ROWS_NOTE}, because {reason}"));
     }
 
     if subtask.is_replicating()

@@ -6,7 +6,12 @@
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
-use super::{Budget, DifferenceState, Mode, OtherWriter, RowKey, TargetPosition, TargetWatch};
+use super::{
+    Budget, Cascade, DifferenceState, Mode, OtherWriter, RowKey, TargetPosition, TargetWatch,
+};
+
+/// Begins the note of a table in which the target may have more rows than the source.
+pub const EXTRA_ROWS_NOTE: &str = "rows that only the target has are not reported";
 
 /// The state of one subtask's validator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +68,13 @@ pub struct Status {
     pub waiting: Option<String>,
     /// Why the last attempt failed. The validator retries by itself.
     pub error: Option<Report>,
+}
+
+/// The records with which the validator of a reverse task begins, instead of scanning all rows.
+#[derive(Debug, Clone)]
+pub struct Inheritance {
+    pub status: Status,
+    pub tables: Vec<TableStatus>,
 }
 
 /// What replication has committed in the target.
@@ -128,6 +140,9 @@ pub struct TableStatus {
     pub replica: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scan_replica: Option<String>,
+    /// Set while the result is [inherited](Inheritance): the cascades that would end it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<Vec<Cascade>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +244,7 @@ impl TableStatus {
             scan_other_writer: None,
             replica: None,
             scan_replica: None,
+            inherited: None,
         }
     }
 

@@ -22,6 +22,8 @@ use dm_state::{
     command::{BumpIncarnation, CreateTask, NewSubtask, ReplaceSubtasks, Sharding},
     record::{ConfigText, DesiredStage, StartArguments},
 };
+use dm_store::validation::ValidationStore;
+use dm_validation::record::Inheritance;
 use tracing::info;
 
 use super::{
@@ -47,6 +49,7 @@ pub(crate) struct CheckedTask {
     start_time: Option<String>,
     /// Settings that have no effect, or will have none in later versions.
     pub(super) warnings: Vec<Warning>,
+    inheritance: Option<Inheritance>,
 }
 
 impl CheckedTask {
@@ -92,7 +95,18 @@ pub(crate) async fn start(
     leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
 ) -> Result<StartedTask, ApiError> {
+    Box::pin(start_inheriting(context, leading, request, None)).await
+}
+
+/// As [`start`]. If the request removes the meta data, validation begins with `inheritance`.
+pub(crate) async fn start_inheriting(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::StartTaskRequest,
+    inheritance: Option<Inheritance>,
+) -> Result<StartedTask, ApiError> {
     let parsed = parse(context, &leading.read().await?, request.task.clone(), &request.start_time)?;
+    let parsed = CheckedTask { inheritance, ..parsed };
     let _latch = context.latches.take(&parsed.task.name)?;
     Box::pin(start_latched(context, leading, parsed, request)).await
 }
@@ -209,6 +223,12 @@ pub(super) async fn start_latched(
     if request.remove_meta {
         remove_meta(leading, &begun, foreign).await?;
         Box::pin(membership::forget_removed(leading, &parsed.subtasks, foreign)).await?;
+
+        if let (Some(inheritance), [subtask]) = (&parsed.inheritance, begun.as_slice()) {
+            let stored =
+                async { ValidationStore::connect(subtask).await?.inherit(inheritance).await };
+            Box::pin(stored).await.map_err(Error::from)?;
+        }
     }
 
     let locks = sharding(&parsed.task);
@@ -413,7 +433,7 @@ pub(crate) fn parse(
     };
     task.check_start(start_time.as_deref())?;
 
-    Ok(CheckedTask { task, text, subtasks, start_time, warnings })
+    Ok(CheckedTask { inheritance: None, task, text, subtasks, start_time, warnings })
 }
 
 /// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of

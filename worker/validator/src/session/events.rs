@@ -102,6 +102,7 @@ impl Session<'_> {
             // The follower could not compare some changes of these tables, so a new scan has to
             // cover them.
             Event::Skipped(tables) => tables.iter().for_each(|table| self.ledger.doubt(table)),
+            Event::Disinherited(table) => self.ledger.disinherit(&table),
             // The follower has read a DDL in the binlog.
             Event::Altered(ddl) => {
                 ddl.tables_in(&self.context.catalog())

@@ -100,6 +100,9 @@ impl Session<'_> {
         }
         self.status.target_watch = reason;
         self.watch_failures.retry_at = Some(Instant::now() + RETRY_PAUSE);
+
+        let names: Vec<_> = self.ledger.tables().map(|table| table.source.clone()).collect();
+        names.iter().for_each(|name| self.ledger.disinherit(name));
     }
 
     fn note_other_writer(

@@ -108,7 +108,8 @@ impl Session<'_> {
         }
 
         self.list().await?;
-        self.jobs.spawn(JobKind::Follower, |job| follower::run(job, start));
+        let heirs = follower::Heirs::of(&self.ledger);
+        self.jobs.spawn(JobKind::Follower, |job| follower::run(job, start, heirs));
 
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_model::{Epoch, TableName, quoting::literal};
 use dm_mysql::Result;
-use dm_validation::record::{Difference, DifferenceState, Status, TableStatus};
+use dm_validation::record::{Difference, DifferenceState, Inheritance, Status, TableStatus};
 use sha2::{Digest, Sha256};
 
 use super::{Selection, ValidationStore, decode, encode};
@@ -38,6 +38,21 @@ impl ValidationStore {
         );
 
         self.write(&sql).await.map(drop)
+    }
+
+    /// Stores the records with which a new subtask begins. It has no effect once a validator has
+    /// made its [`claim`](Self::claim). Without the status, which comes last, no table counts.
+    ///
+    /// # Errors
+    /// The target does not answer, or lacks the meta tables.
+    pub async fn inherit(&mut self, inheritance: &Inheritance) -> Result<()> {
+        let unclaimed = Epoch(0);
+        let table = self.scope.table(VALIDATION);
+        let key = self.scope.key();
+        self.write(&format!("INSERT IGNORE INTO {table} (task, source) VALUES ({key})")).await?;
+
+        self.save_tables(unclaimed, &inheritance.tables).await?;
+        self.save_status(unclaimed, &inheritance.status).await
     }
 
     /// The epoch of the subtask's last takeover.

@@ -1,0 +1,75 @@
+//! Turns the results that the task's validator had at the commit point into the first results of
+//! the reverse task's (ADR 148). The two binlogs swap their roles.
+
+use std::collections::BTreeMap;
+
+use dm_cutover_machine::CommitPoint;
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_validation::record::{
+    Cascade, EXTRA_ROWS_NOTE, Inheritance, Mode, Status, TableState, TableStatus, TargetPosition,
+    TargetWatch,
+};
+
+use crate::{
+    Inventory, Migration, Result,
+    proof::{
+        results,
+        validator::{Validator, has_validated},
+    },
+};
+
+const NOTE: &str = "equal at the cutover; since then, only changed rows were compared";
+
+/// The tables that had the same rows on both sides at `point`. `None` unless the task's validator
+/// has read both binlogs.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn inheritance(
+    migration: &Migration,
+    point: &CommitPoint,
+) -> Result<Option<Inheritance>> {
+    let [source] = migration.sources.as_slice() else { return Ok(None) };
+    let mut validator = Validator::connect(source).await?;
+    let last = validator.store.status().await?;
+
+    let end = point.sources.get(source.id()).filter(|end| has_validated(&last, end));
+    let watched = last.watched.filter(|_| last.target_watch == TargetWatch::On);
+    let (Some((server_uuid, end)), Some(watched)) = (end.cloned(), watched) else {
+        return Ok(None);
+    };
+
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let compared = results::read(migration, &inventory, &mut [validator]).await?.tables;
+    let mut keys = BTreeMap::new();
+    for (name, table) in &inventory.tables {
+        let sql = table.create_sql.as_deref().unwrap_or_default();
+        if let Ok((.., table_def)) = parse_create(sql, SqlMode::default()) {
+            keys.insert(name.clone(), table_def.foreign_keys);
+        }
+    }
+
+    let tables = inventory.tables.iter().zip(compared).filter_map(|((name, table), compared)| {
+        let [shard] = table.shards.as_slice() else { return None };
+        let is_equal = results::is_proven(&compared)
+            && !compared.notes.iter().any(|note| note.starts_with(EXTRA_ROWS_NOTE));
+
+        is_equal.then(|| TableStatus {
+            state: TableState::Compared,
+            n_rows: compared.source_rows,
+            compared_at: last.oldest_comparison,
+            notes: vec![NOTE.to_owned()],
+            inherited: Some(Cascade::reaching(name, &keys)),
+            ..TableStatus::pending(name.clone(), shard.name.clone())
+        })
+    });
+
+    let status = Status {
+        mode: Mode::Full,
+        validated: point.target.clone(),
+        source_uuid: watched.server_uuid,
+        watched: Some(TargetPosition { server_uuid, position: end.position }),
+        ..Status::default()
+    };
+    Ok(Some(Inheritance { status, tables: tables.collect() }))
+}
