@@ -9,6 +9,7 @@ mod advice;
 mod files;
 mod health;
 mod plan;
+mod price;
 mod problem;
 mod readiness;
 

@@ -47,3 +47,6 @@ pub mod writer;
 
 pub use pair::Pair;
 pub use server::{MariaDb, MySql, Server, ServerKind, ServerOptions, Version};
+
+/// The id of the finding that a rollback will lose the target's writes, as after a merge.
+pub const ONLY_DISCARD: &str = "62615-e3b0c44298";

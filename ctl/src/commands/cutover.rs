@@ -8,6 +8,7 @@
 mod follow;
 mod link;
 pub(super) mod prepare;
+mod price;
 mod progress;
 mod rollback;
 mod scripts;
@@ -205,7 +206,19 @@ impl<'a> Invocation<'a> {
         self.conclude(output, &response.msg, &paths)
     }
 
-    async fn start(mut self, options: CutoverOptions) -> Result<CommandOutput> {
+    async fn start(mut self, mut options: CutoverOptions) -> Result<CommandOutput> {
+        let mut ended = Box::pin(self.attend(options.clone())).await?;
+        if let Some(id) = price::ask(&ended).await? {
+            options.revoke.retain(|revoked| *revoked != id);
+            options.accept.push(id);
+            ended = Box::pin(self.attend(options)).await?;
+        }
+
+        self.report(ended, has_succeeded).await
+    }
+
+    /// Starts a cutover, and returns its last status.
+    async fn attend(&mut self, options: CutoverOptions) -> Result<CutoverStatus> {
         let previous = self.link.last().await?.map_or(0, |last| last.id);
         let request = StartCutoverRequest {
             task: self.link.task.clone(),
@@ -217,10 +230,7 @@ impl<'a> Invocation<'a> {
         // A Ctrl-C while the request is on its way must abort the cutover that it starts.
         let interrupts = Interrupts::listen()?;
         let started = self.link.start(request, previous).await?;
-        let ended =
-            follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await?;
-
-        self.report(ended, has_succeeded).await
+        follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await
     }
 
     fn command_texts(&self) -> Vec<pb::TrafficCommand> {

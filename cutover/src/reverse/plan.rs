@@ -6,6 +6,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
     options::Reverse,
     plan::ReverseTask,
+    rollback::Method,
 };
 use dm_cutover_rules::{
     inverse::{Catalog, Coverage, Inverse, invert},
@@ -40,6 +41,8 @@ pub struct RollbackPlan {
     pub item: Item,
     /// `None` if a finding rules it out, even an accepted one.
     pub task: Option<ReverseTask>,
+    /// The best method that a rollback will have.
+    pub method: Method,
 }
 
 /// Plans the reverse task, and runs its precheck. `irreversible` says why triggers or events cannot
@@ -64,6 +67,7 @@ pub async fn plan(
 
     let is_comparable = Box::pin(incomparability(migration, inventory, key)).await?.is_none();
     let source = migration.sources.first().filter(|_| is_comparable);
+    way.method = if is_comparable { Method::Compare } else { Method::Discard };
     way.item.summary =
         format!("{} {}", way.item.summary, if is_comparable { COMPARE } else { DISCARD });
 
@@ -151,6 +155,7 @@ async fn plan_task(
     Ok(RollbackPlan {
         item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings),
         task: Some(task),
+        method: Method::Reverse,
     })
 }
 
@@ -262,7 +267,11 @@ impl RollbackPlan {
             Reverse::IfPossible | Reverse::Required => "No reverse task.",
         };
 
-        Self { item: Item::new(Topic::Rollback, summary, findings), task: None }
+        Self {
+            item: Item::new(Topic::Rollback, summary, findings),
+            task: None,
+            method: Method::Compare,
+        }
     }
 }
 

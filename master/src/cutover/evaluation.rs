@@ -182,6 +182,7 @@ pub(super) async fn evaluate(
         reverse::RollbackPlan {
             item: Item::new(Topic::Rollback, "No task replicates after this rollback.", Vec::new()),
             task: None,
+            method: Method::Compare,
         }
     } else {
         migration.say("the precheck of reverse replication");
@@ -190,6 +191,10 @@ pub(super) async fn evaluate(
 
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         rollback_plan = rollback_plan.with_name_taken(migration);
+    }
+
+    if migration.options.rollback.is_none() {
+        Box::pin(rollback_plan.add_price(migration, &inventory, &data.tables)).await?;
     }
 
     let starts_reverse =
