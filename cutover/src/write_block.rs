@@ -69,6 +69,8 @@
 //! the binlog has been quiet for a while, and checks the transactions and the binlog in the same
 //! way.
 //!
+//! TiDB, which a rollback blocks, has no binlog. Its statement summary takes that place.
+//!
 //! # Limits
 //!
 //! Unless `super_read_only` is on, an administrator can still write to the former source after the
@@ -105,6 +107,7 @@ mod readers;
 mod restriction;
 mod shared_locks;
 mod strays;
+mod trail;
 mod user;
 mod watch;
 

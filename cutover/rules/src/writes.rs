@@ -6,6 +6,8 @@
 //!
 //! `dmctl cutover` uses this to verify that the application has stopped writing to the source.
 
+pub mod summary;
+
 use std::collections::BTreeSet;
 
 use dm_ddl::{EventKind, ParseContext, Piece, StatementKind, Treatment};

@@ -61,7 +61,7 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ser
 
 /// Limits a query of TiDB's `cluster_` tables. The connection cannot be used after the limit has
 /// passed.
-async fn ask_all_tidb_servers<T>(
+pub(crate) async fn ask_all_tidb_servers<T>(
     query: impl Future<Output = dm_mysql::Result<T>>,
 ) -> dm_mysql::Result<T> {
     let problem = BlockProblem::StatusPort { seconds: CLUSTER_PATIENCE.as_secs() };

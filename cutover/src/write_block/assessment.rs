@@ -26,6 +26,7 @@ use crate::{
         grant_tables,
         problem::BlockProblem,
         restriction::{Change, State, locked_accounts},
+        trail::summary,
         user::User,
     },
 };
@@ -133,6 +134,13 @@ pub async fn assess(
         suspects.extend(Box::pin(Suspects::find(&site, &option, server)).await?);
         findings.extend(option.findings.into_iter().chain(site.events.findings));
         findings.extend(lasting_problems(migration, source, server).await?);
+        if server.facts().is_tidb
+            && let Some(reason) = summary::obstacle(server).await?
+        {
+            let unseen = BlockProblem::Unseen { side: source.side(), reason: reason.to_owned() };
+            findings.push(unseen.to_finding(Severity::NotChecked));
+        }
+
         blocks.push(option.block);
     }
 

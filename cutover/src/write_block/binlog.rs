@@ -17,6 +17,7 @@ const PAGE_EVENTS: usize = 500;
 type EventLine = (String, u64, String, u64, u64, Option<Vec<u8>>);
 
 /// How far the binlog has been read.
+#[derive(Clone)]
 pub(crate) struct Cursor {
     pub(crate) server_uuid: String,
     pub(crate) location: Location,

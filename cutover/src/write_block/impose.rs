@@ -24,10 +24,10 @@ use crate::{
     Blockers, Migration, Result, Source,
     write_block::{
         activity::{self, POLL, QUIET_POLL},
-        binlog::{Cursor, Write},
         kill,
         problem::BlockProblem,
         restriction::{Change, State, locked_accounts},
+        trail::Trail,
     },
 };
 
@@ -237,13 +237,7 @@ impl Imposition<'_> {
         let quiet = Duration::from_millis(quiet_ms);
         let start = Instant::now();
 
-        // TiDB has no binlog in which DM could see a write.
-        if server.facts().is_tidb {
-            sleep(quiet).await;
-            return Ok(());
-        }
-
-        let mut cursor = Cursor::at_end(self.source, server).await?;
+        let mut trail = Trail::from_now(self.source, server).await?;
         let mut since = start;
         self.migration
             .say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
@@ -257,9 +251,9 @@ impl Imposition<'_> {
                 return Err(BlockProblem::Lagging { side, lag }.into());
             }
 
-            match cursor.look(self.source, server).await?? {
-                Some(Write { what, position }) if start.elapsed() >= quiet => {
-                    return Err(BlockProblem::Written { side, what, position }.into());
+            match trail.look(self.source, server).await?? {
+                Some(what) if start.elapsed() >= quiet => {
+                    return Err(BlockProblem::Written { side, what }.into());
                 }
                 Some(_) => since = Instant::now(),
                 None if is_over => return Ok(()),

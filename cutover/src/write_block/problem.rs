@@ -2,7 +2,7 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    BinlogPosition, Provider, TaskName,
+    Provider, TaskName,
     error::{Class, Code, Coded, Level, Scope},
     server::check::Violation,
 };
@@ -12,12 +12,15 @@ use crate::Side;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlockProblem {
-    #[error("somebody still writes to {side}: {what} at {position}")]
-    Written { side: Side, what: String, position: BinlogPosition },
+    #[error("somebody still writes to {side}: {what}")]
+    Written { side: Side, what: String },
+    #[error("the former primary {side} was written to after the commit point: {what}")]
+    WrittenLate { side: Side, what: String },
     #[error(
-        "the former primary {side} was written to after the commit point: {what} at {position}"
+        "the statement summary of {side} may not show a write that passes the block, because \
+         {reason}"
     )]
-    WrittenLate { side: Side, what: String, position: BinlogPosition },
+    Unseen { side: Side, reason: String },
     #[error("{side} has uncommitted changes of connection {connection}")]
     Uncommitted { side: Side, connection: u64 },
     #[error("{side} has a prepared XA transaction")]
@@ -139,9 +142,17 @@ impl Coded for BlockProblem {
             Self::WrittenLate { .. } => (
                 60970,
                 "Connect that client to the current primary. Read the former primary's binlog \
-                 from the reported position, and copy the missing changes to the current primary. \
+                 from the reported position (TiDB: look the digest up in \
+                 `cluster_statements_summary_history`), \
+                 and copy the missing changes to the current primary. \
                  Do that before any `validation repair`, which would delete or overwrite these \
                  rows in the former primary.",
+            ),
+            Self::Unseen { .. } => (
+                62605,
+                "Make sure that no administrator's job writes there. DM needs PROCESS, \
+                 `tidb_enable_stmt_summary` with a history, and room for all digests in \
+                 `tidb_stmt_summary_max_stmt_count`.",
             ),
             Self::Uncommitted { .. } => {
                 (60541, "Commit the transaction or roll it back, or KILL its connection.")

@@ -24,11 +24,12 @@ use crate::{
     Failure, Migration, Result, Source,
     write_block::{
         activity::{self, POLL},
-        binlog::{Cursor, Write},
+        binlog::Cursor,
         census::{Census, connect_all},
         kill,
         problem::BlockProblem,
         restriction::{Change, State, describe},
+        trail::{Trail, summary::Summary},
     },
 };
 
@@ -44,7 +45,7 @@ struct Post {
     /// Taken out while it is in use.
     connection: Option<Inspector>,
     /// `None` before the mark, and after the source's late write was reported.
-    cursor: Option<Cursor>,
+    trail: Option<Trail>,
     /// `None` after the commit point.
     census: Option<Census>,
     held: BTreeSet<u64>,
@@ -71,7 +72,7 @@ impl Watch {
         let censuses = Census::take(migration, &mut servers, &tables).await?;
         let post = |(server, census)| Post {
             connection: Some(server),
-            cursor: None,
+            trail: None,
             census: Some(census),
             held: BTreeSet::new(),
         };
@@ -97,8 +98,11 @@ impl Watch {
         migration: &Migration,
     ) -> Result<BTreeMap<SourceId, (String, Location)>> {
         migration.say("the end of the sources' binlogs");
-        let marks =
-            self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.mark(source));
+        let marks = self
+            .0
+            .iter_mut()
+            .zip(&migration.sources)
+            .map(|(post, source)| post.mark(migration, source));
         Ok(try_join_all(marks).await?.into_iter().flatten().collect())
     }
 
@@ -134,12 +138,31 @@ impl Watch {
         };
         let post = |source| Post {
             connection: None,
-            cursor: cursor(source),
+            trail: cursor(source).map(Trail::Binlog),
             census: None,
             held: BTreeSet::new(),
         };
 
         Ok(Self(migration.sources.iter().map(post).collect()))
+    }
+
+    /// What the mark has seen in TiDB, for which a commit point has no position. Empty for another
+    /// source.
+    pub fn marked_summary(&self) -> String {
+        match self.0.first().and_then(|post| post.trail.as_ref()) {
+            Some(Trail::Summary(summary)) => summary.encode(),
+            Some(Trail::Binlog(_)) | None => String::new(),
+        }
+    }
+
+    /// Lets a [resumed](Self::resume) watch continue from a
+    /// [`marked_summary`](Self::marked_summary).
+    #[must_use]
+    pub fn with_summary(mut self, marked: &str) -> Self {
+        if let ([post], Some(summary)) = (&mut self.0[..], Summary::after_commit(marked)) {
+            post.trail = Some(Trail::Summary(summary));
+        }
+        self
     }
 
     /// The first write to each former source that is not the reverse task's, once. A binlog that
@@ -159,7 +182,10 @@ impl Watch {
             match look {
                 Ok(None) => {}
                 Ok(Some(finding)) => {
-                    (post.cursor, post.connection) = (None, None);
+                    let has_gap = post.trail.as_ref().and_then(Trail::gap).is_some();
+                    if finding.severity == Severity::Fatal || !has_gap {
+                        (post.trail, post.connection) = (None, None);
+                    }
                     findings.push(finding);
                 }
                 Err(error) => failure = Some(error),
@@ -171,17 +197,26 @@ impl Watch {
 }
 
 impl Post {
-    async fn mark(&mut self, source: &Source) -> Result<Option<(SourceId, (String, Location))>> {
+    async fn mark(
+        &mut self,
+        migration: &Migration,
+        source: &Source,
+    ) -> Result<Option<(SourceId, (String, Location))>> {
         let mut server = self.take_connection(source).await?;
-        if !server.facts().is_tidb {
-            self.cursor = Some(Cursor::at_end(source, &mut server).await?);
-        }
-        self.connection = Some(server);
+        let trail = Trail::from_now(source, &mut server).await?;
+        let end = match &trail {
+            Trail::Binlog(cursor) => Some((cursor.server_uuid.clone(), cursor.location.clone())),
+            Trail::Summary(_) => None,
+        };
 
-        Ok(self
-            .cursor
-            .as_ref()
-            .map(|it| (source.id().clone(), (it.server_uuid.clone(), it.location.clone()))))
+        // The summary counts a statement when it ends, and would not show its later COMMIT.
+        if let (None, Some(census)) = (&end, &self.census) {
+            await_writers(migration, source, &mut server, census).await?;
+        }
+
+        self.trail = Some(trail);
+        self.connection = Some(server);
+        Ok(end.map(|end| (source.id().clone(), end)))
     }
 
     async fn verify(
@@ -192,8 +227,7 @@ impl Post {
     ) -> Result<()> {
         let side = source.side();
         let mut server = self.take_connection(source).await?;
-        let is_marked = self.cursor.is_some() || server.facts().is_tidb;
-        let (true, Some(census), Some(block)) = (is_marked, &self.census, block) else {
+        let (Some(trail), Some(census), Some(block)) = (&self.trail, &self.census, block) else {
             return Err(BlockProblem::Lifted {
                 side,
                 restriction: "it was never imposed".to_owned(),
@@ -207,22 +241,7 @@ impl Post {
         }
 
         // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
-        let mut open = activity::transactions(&mut server).await?;
-        let sessions = activity::sessions(&mut server).await?;
-        open.retain(|transaction| {
-            match sessions.iter().find(|it| Some(it.id) == transaction.session) {
-                Some(session) if session.is_ending() => transaction.is_prepared,
-                Some(session) => transaction.has_changes && may_write(census, session),
-                None => {
-                    transaction.is_prepared
-                        || (transaction.has_changes && transaction.session.is_some())
-                }
-            }
-        });
-
-        if let Some(problem) = activity::await_end(migration, source, &mut server, open).await? {
-            return Err(problem.into());
-        }
+        let sessions = await_writers(migration, source, &mut server, census).await?;
 
         if block.kind != BlockKind::External {
             let is_intruder = |it: &ServerSession| {
@@ -233,13 +252,9 @@ impl Post {
             return Err(BlockProblem::Lagging { side, lag }.into());
         }
 
-        // A write stays ahead of the cursor, so that a repeated call fails again.
-        if let Some(cursor) = &mut self.cursor {
-            let marked = cursor.location.clone();
-            if let Some(Write { what, position }) = cursor.look(source, &mut server).await?? {
-                cursor.location = marked;
-                return Err(BlockProblem::Written { side, what, position }.into());
-            }
+        // The trail stays at the mark, so that a repeated call fails again.
+        if let Some(what) = trail.clone().look(source, &mut server).await?? {
+            return Err(BlockProblem::Written { side, what }.into());
         }
 
         self.connection = Some(server);
@@ -248,22 +263,22 @@ impl Post {
     }
 
     async fn late_write(&mut self, source: &Source) -> Result<Option<Finding>> {
-        if self.cursor.is_none() {
-            return Ok(None);
-        }
+        // The caller may drop the look at all sources before it has a finding, so the trail moves
+        // only if there is no write.
+        let Some(mut trail) = self.trail.clone() else { return Ok(None) };
+        let had_gap = trail.gap().is_some();
+        let side = source.side();
 
         let mut server = self.take_connection(source).await?;
-        let Some(cursor) = &mut self.cursor else { return Ok(None) };
-        let before = cursor.location.clone();
-        let finding = match cursor.look(source, &mut server).await? {
-            Ok(None) => None,
-            Ok(Some(Write { what, position })) => {
-                // The caller may drop the look at all sources before it has this finding.
-                cursor.location = before;
-                Some(
-                    BlockProblem::WrittenLate { side: source.side(), what, position }
-                        .to_finding(Severity::Fatal),
-                )
+        let finding = match trail.look(source, &mut server).await? {
+            Ok(None) => {
+                let gap = self.trail.insert(trail).gap().filter(|_| !had_gap).map(str::to_owned);
+                gap.map(|reason| {
+                    BlockProblem::Unseen { side, reason }.to_finding(Severity::NotChecked)
+                })
+            }
+            Ok(Some(what)) => {
+                Some(BlockProblem::WrittenLate { side, what }.to_finding(Severity::Fatal))
             }
             Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
         };
@@ -278,6 +293,34 @@ impl Post {
             None => Ok(source.connect().await?),
         }
     }
+}
+
+/// Waits until the transactions have ended that may have changed a migrated table. Returns the
+/// sessions from before the wait.
+async fn await_writers(
+    migration: &Migration,
+    source: &Source,
+    server: &mut Inspector,
+    census: &Census,
+) -> Result<Vec<ServerSession>> {
+    let mut open = activity::transactions(server).await?;
+    let sessions = activity::sessions(server).await?;
+    open.retain(|transaction| {
+        match sessions.iter().find(|it| Some(it.id) == transaction.session) {
+            Some(session) if session.is_ending() => transaction.is_prepared,
+            Some(session) => transaction.has_changes && may_write(census, session),
+            None => {
+                transaction.is_prepared
+                    || (transaction.has_changes && transaction.session.is_some())
+            }
+        }
+    });
+
+    if let Some(problem) = activity::await_end(migration, source, server, open).await? {
+        return Err(problem.into());
+    }
+
+    Ok(sessions)
 }
 
 /// A session of an unknown account may. Where the source is also the target, DM's own sessions

@@ -23,7 +23,7 @@ use tokio::time::sleep;
 use tracing::{error, warn};
 
 use super::{
-    run::{Run, is_task_restarted},
+    run::{Run, SUMMARY, is_task_restarted},
     session,
 };
 use crate::api;
@@ -100,7 +100,7 @@ pub(super) async fn finish(
     run.stop_task(&migration.task, &reverse_source_id(record.opposite.as_str())).await?;
 
     // The former source may be gone already. `Step::Watch` keeps trying, and reports that.
-    if let Ok(mut watch) = Box::pin(Watch::resume(migration, point)).await {
+    if let Ok(mut watch) = Box::pin(resume_watch(run, cutover, point)).await {
         report(run, Box::pin(watch.late_writes(migration)).await.unwrap_or_default()).await?;
     }
 
@@ -179,7 +179,7 @@ pub(super) async fn watch(
         let looked = async {
             let watch = match &mut watch {
                 Some(watch) => watch,
-                None => watch.insert(Box::pin(Watch::resume(migration, point)).await?),
+                None => watch.insert(Box::pin(resume_watch(run, cutover, point)).await?),
             };
             Box::pin(watch.late_writes(migration)).await
         };
@@ -219,6 +219,11 @@ pub(super) async fn watch(
 
         sleep(WATCH_INTERVAL).await;
     }
+}
+
+async fn resume_watch(run: &Run<'_>, cutover: &Cutover, point: &CommitPoint) -> Result<Watch> {
+    let marked = cutover.files.get(SUMMARY).map_or("", String::as_str);
+    Ok(Watch::resume(&run.migration, point).await?.with_summary(marked))
 }
 
 async fn report(run: &Run<'_>, findings: Vec<Finding>) -> Result<()> {

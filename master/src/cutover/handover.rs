@@ -225,7 +225,7 @@ impl Prepared {
         }
         self.ends = Box::pin(self.watch.mark(migration)).await?;
 
-        Ok(())
+        run.store(run::SUMMARY, &self.watch.marked_summary()).await
     }
 
     pub(super) async fn drain(&mut self, run: &Run<'_>) -> Result<()> {

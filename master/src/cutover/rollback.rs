@@ -253,7 +253,7 @@ impl Plan {
                     "Without reverse replication, DM"
                 };
 
-                let mut lines = vec![
+                vec![
                     format!(
                         "Method compare. {reason} makes the rows of {source} equal to those of \
                          {target}, and opens {source}."
@@ -263,15 +263,7 @@ impl Plan {
                          and {limit}. Nothing is lost, unless the checklist names a loss and \
                          `--lose` consents to it."
                     ),
-                ];
-
-                lines.extend(cutover.has_led_to_tidb().then(|| {
-                    "TiDB has no binlog in which DM could see a write past the block: \
-                     stop the jobs of administrators."
-                        .to_owned()
-                }));
-
-                lines
+                ]
             }
             Method::Discard => self.describe_discard(state),
         }

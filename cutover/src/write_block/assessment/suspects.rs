@@ -20,10 +20,10 @@ use crate::{
     Migration, Result, Side,
     write_block::{
         activity::{self, QUIET_POLL},
-        binlog::Cursor,
         census::Census,
         problem::BlockProblem,
         query::rows,
+        trail::Trail,
     },
 };
 
@@ -55,7 +55,8 @@ impl Suspects {
         let mut write = None;
 
         // An event writes without a session of the application.
-        if option.proposal.may_be_root && !site.events.may_write && server.facts().log_bin {
+        let has_trail = server.facts().log_bin || server.facts().is_tidb;
+        if option.proposal.may_be_root && !site.events.may_write && has_trail {
             write = unexplained_write(site, option, server).await?;
         }
 
@@ -111,7 +112,7 @@ impl Suspects {
     }
 }
 
-/// Reads the binlog until the last write is a quiet time old, so an idle source costs no wait. A
+/// Reads the trail until the last write is a quiet time old, so an idle source costs no wait. A
 /// session of the application explains every write.
 async fn unexplained_write(
     site: &Site<'_>,
@@ -119,22 +120,26 @@ async fn unexplained_write(
     server: &mut Inspector,
 ) -> Result<Option<String>> {
     let Site { migration, source, census, .. } = site;
-    let mut cursor = Cursor::at_end(source, server).await?;
+    let mut trail = Trail::from_now(source, server).await?;
     let start = Instant::now();
 
-    let Some(age) = age_of_last_write(site, server).await? else { return Ok(None) };
+    let age = match &trail {
+        Trail::Binlog(_) => age_of_last_write(site, server).await?,
+        Trail::Summary(summary) => summary.age_of_last_write,
+    };
+    let Some(age) = age else { return Ok(None) };
     let wait = Duration::from_millis(migration.options.quiet_ms).saturating_sub(age);
     migration.say(format!("a session of the application, or a quiet time, in {}", source.side()));
 
     loop {
         let is_over = start.elapsed() >= wait;
-        let write = cursor.look(source, server).await??;
+        let write = trail.look(source, server).await??;
 
         if option.proposal.ends_any(&activity::sessions(server).await?, census.logins()) {
             return Ok(None);
         }
         if write.is_some() || is_over {
-            return Ok(write.map(|it| it.what));
+            return Ok(write);
         }
 
         sleep(QUIET_POLL).await;
