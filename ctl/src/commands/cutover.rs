@@ -23,7 +23,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use dm_proto::{
-    cutover::UndoCause,
+    cutover::{StepState, UndoCause},
     pb::{
         self, CheckCutoverRequest, CutoverOp, CutoverOptions, CutoverResponse, CutoverStage,
         CutoverStatus, OperateCutoverRequest, StartCutoverRequest,
@@ -139,7 +139,9 @@ impl<'a> Invocation<'a> {
             Some(Verb::Status(_)) => {
                 let last = self.existing().await?;
                 let is_healthy = |status: &CutoverStatus| {
-                    !has_lasting_finding(status) && !status.is_reverse_broken()
+                    accepts_writes(status)
+                        && !has_lasting_finding(status)
+                        && !status.is_reverse_broken()
                 };
                 return self.report_with(last, is_healthy, Detail::Full).await;
             }
@@ -385,8 +387,19 @@ fn has_succeeded(status: &CutoverStatus) -> bool {
     if status.rehearsal {
         status.stage() == CutoverStage::Undone && status.cause() == Some(UndoCause::Rehearsed)
     } else {
-        (is_finished(status) || follow::is_open(status)) && !has_lasting_finding(status)
+        (is_finished(status) || follow::is_open(status))
+            && accepts_writes(status)
+            && !has_lasting_finding(status)
     }
+}
+
+/// Whether one of the sides is open for the application, as far as the leader knows.
+fn accepts_writes(status: &CutoverStatus) -> bool {
+    let is_due = |step: &pb::CutoverStep| {
+        step.state() == Some(StepState::Running)
+            || (status.stage() == CutoverStage::Undoing && !step.has_begun())
+    };
+    !status.target_unreachable && !status.steps.iter().any(|step| step.in_outage && is_due(step))
 }
 
 /// Whether something has gone wrong after the commit point, such as a write to the former source.
@@ -418,6 +431,7 @@ mod tests {
             (CutoverStatus { superseded: true, ..at(CutoverStage::Done) }, false),
             (at(CutoverStage::Committed), true),
             (CutoverStatus { in_outage: true, ..at(CutoverStage::Committed) }, false),
+            (CutoverStatus { target_unreachable: true, ..at(CutoverStage::Committed) }, false),
             (at(CutoverStage::Undone), false),
             (rehearsal(CutoverStage::Undone, "rehearsed"), true),
             (rehearsal(CutoverStage::Undoing, "rehearsed"), false),

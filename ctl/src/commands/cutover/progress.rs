@@ -24,6 +24,7 @@ const ERASE_LINE: &str = "\r\x1b[K";
 #[derive(Default)]
 pub(super) struct Progress {
     stage: Option<CutoverStage>,
+    is_target_unreachable: bool,
     /// The [`subject`] of the current wait, and when it was first seen.
     wait: Option<(String, Instant)>,
     /// The subjects of the waits that have got their line.
@@ -57,6 +58,13 @@ impl Progress {
             | CutoverStage::Done
             | CutoverStage::Undoing
             | CutoverStage::Undone => {}
+        }
+
+        // The summary then names `rollback`. dmctl keeps waiting, because the target may return.
+        let was_unreachable =
+            std::mem::replace(&mut self.is_target_unreachable, status.target_unreachable);
+        if status.target_unreachable && !was_unreachable && lines.is_empty() {
+            lines.push(status.summary.clone());
         }
 
         let text = activity(status);
