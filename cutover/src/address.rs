@@ -21,6 +21,19 @@ impl Address {
         if lines.is_empty() { lines } else { format!("-- on {self}{lines}") }
     }
 
+    /// `command` for a server with `super_read_only`, which refuses even an administrator's
+    /// changes. `read_only` stays on. Any other command than a script for this server is unchanged.
+    pub fn past_super_read_only(&self, command: &str) -> String {
+        if self.statements(command).all(|sql| sql.starts_with("SET ") || sql.starts_with("KILL ")) {
+            return command.to_owned();
+        }
+
+        let [off, on] = ["OFF", "ON"].map(|value| format!("SET GLOBAL super_read_only = {value};"));
+        self.script(
+            [off].into_iter().chain(self.statements(command).map(str::to_owned)).chain([on]),
+        )
+    }
+
     /// The inverse of [`script`](Self::script). It has none for another server's script, or for a
     /// shell command.
     pub(crate) fn statements<'a>(&self, command: &'a str) -> std::str::Lines<'a> {

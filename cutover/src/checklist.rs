@@ -28,13 +28,13 @@ use dm_cutover_machine::{
 };
 use dm_cutover_rules::{
     Dialects,
+    object::Kind,
     rollback_plan::{reverse_name, reverse_source_id},
     script::{self, Section},
 };
 use dm_model::shell_word;
 use dm_mysql::ServerFacts;
 
-pub(crate) use self::schema::probe;
 pub use self::{
     accounts::application_hashes,
     definitions::check_object,
@@ -53,6 +53,10 @@ use self::{
     objects::{Objects, Occasion},
     schema::Schema,
 };
+pub(crate) use self::{
+    definitions::{definition, stored_objects},
+    schema::probe,
+};
 use crate::{Inventory, Migration, Result};
 
 /// The result of [`review`].
@@ -63,6 +67,8 @@ pub struct Review {
     pub update: ObjectUpdate,
     /// The triggers and events: within each role, in the order of creation.
     pub programs: Vec<Program>,
+    /// The titles of a former source's triggers whose counterparts the application has dropped.
+    pub(crate) retired_triggers: BTreeSet<String>,
     /// Name and text of those that are not empty: `schema`, `objects`, `accounts` and
     /// `restore-source`. They may contain password hashes.
     pub scripts: Vec<(String, String)>,
@@ -135,6 +141,7 @@ pub async fn review(
     Ok(Review {
         items: vec![schema, objects.item(), accounts.item(), settings, statistics],
         programs: objects.programs(),
+        retired_triggers: objects.retired(Kind::Trigger).collect(),
         scripts: scripts
             .map(|(name, sections)| ((*name).to_owned(), script::render(sections)))
             .collect(),

@@ -6,8 +6,9 @@
 //! 2. [`Repair::plan`] evaluates the safeguards, and [`Repair::measure`] compares all rows. Neither
 //!    changes anything.
 //! 3. The caller records in Raft that a repair has begun, and stops the reverse task.
-//!    [`Repair::begin`] drops the former source's triggers, and [`Repair::first_pass`] repairs
-//!    while the application still writes to the target.
+//!    [`Repair::begin`] drops the former source's triggers and relaxes its schema.
+//!    [`Repair::first_pass`] repairs the rows and completes the schema, while the application still
+//!    writes to the target.
 //! 4. The caller blocks the target. [`Repair::finish`] compares and repairs again, and raises the
 //!    counters.
 //! 5. The caller creates the triggers again, and opens the former source.
@@ -19,7 +20,9 @@
 mod counters;
 mod definitions;
 mod problem;
+mod programs;
 mod readiness;
+mod schema_plan;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -37,8 +40,8 @@ use dm_validation::reconciliation::{Mode, TablePair};
 pub use dm_validation::reconciliation::{Request, Tally};
 use tokio::time::Instant;
 
-pub use self::readiness::ineligibility;
-use self::{definitions::Definitions, problem::RepairProblem};
+use self::{definitions::Definitions, problem::RepairProblem, schema_plan::SchemaPlan};
+pub use self::{programs::restore_programs, readiness::ineligibility};
 use crate::{
     Blockers, Failure, Inventory, Migration, Result, Source, checklist, proof,
     write_block::{self, StrayWrites, Strays},
@@ -46,6 +49,11 @@ use crate::{
 
 /// The name of the [`baseline`] among the files of a cutover's record.
 pub const BASELINE: &str = "baseline";
+/// Tells the readers of the former source's binlog that a statement is DM's.
+const MARK: &str = "/* dm:rollback */";
+/// A pass reads its rows at different times, so they may violate a new unique key that the
+/// target's rows never have. Another pass repairs those.
+const MAX_FIRST_PASSES: usize = 3;
 
 /// Runs the job that compares and writes rows.
 pub trait Worker: Sync {
@@ -75,6 +83,7 @@ pub struct Repair {
     /// How the table definitions differed when the repair was planned, in the form of a
     /// [`baseline`].
     differences: BTreeSet<String>,
+    schema: SchemaPlan,
     strays: StrayWrites,
 }
 
@@ -102,8 +111,10 @@ pub async fn baseline(
         return Ok(String::new());
     }
 
-    let definitions = Box::pin(Definitions::compare(migration, inventory)).await?;
-    let mut lines = definitions.differences();
+    let definitions =
+        Box::pin(Definitions::compare(migration, inventory, &BTreeSet::new())).await?;
+    let mut lines = definitions.differences().clone();
+    lines.extend(Box::pin(programs::uses(former_source(migration), inventory)).await?);
     let unproven = compared.iter().filter(|table| !proof::is_proven(table));
     lines.extend(unproven.map(|table| readiness::unproven_line(&table.table)));
 
@@ -134,9 +145,9 @@ impl Repair {
         migration.say("the comparison of the table definitions");
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Failure::unless_empty(Vec::from_iter(ineligibility(migration, &inventory)))?;
-        let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
         let baseline: BTreeSet<String> = recorded.baseline.lines().map(str::to_owned).collect();
-        let mut findings = definitions.findings(migration, &baseline);
+        let definitions = Box::pin(Definitions::compare(migration, &inventory, &baseline)).await?;
+        let (schema, mut findings) = definitions.plan(&baseline, consented);
 
         let source = former_source(migration);
         let tables = definitions.tables().to_vec();
@@ -147,7 +158,9 @@ impl Repair {
             .cloned()
             .collect();
         findings.extend(readiness::of_tables(migration, &inventory, &baseline, consented));
-        findings.extend(Box::pin(readiness::of_server(source, &tables, &triggers)).await?);
+        findings.extend(
+            Box::pin(readiness::of_server(source, &definitions, &schema, &triggers)).await?,
+        );
 
         migration.say(format!(
             "the binlog of {}, in which DM looks for writes since the cutover",
@@ -157,9 +170,9 @@ impl Repair {
             StrayWrites::since(source, recorded.point, without_transactions(&inventory));
         let written = Box::pin(stray_writes(source, &mut strays)).await?;
         findings.extend(written.iter().map(|problem| Finding::of_loss(problem, consented)));
-        let differences = definitions.differences();
+        let differences = definitions.differences().clone();
         let ends_in_2038 = definitions.ends_in_2038();
-        Ok(Self { findings, tables, ends_in_2038, triggers, differences, strays })
+        Ok(Self { findings, tables, ends_in_2038, triggers, differences, schema, strays })
     }
 
     /// What the safeguards have found.
@@ -183,8 +196,8 @@ impl Repair {
     }
 
     /// Lets DM write to the former source, on which `session` is, while `block` keeps the
-    /// application out, and drops the triggers there. The connections that proxies have `held` stay
-    /// open. It can be repeated.
+    /// application out, drops the triggers there, and makes the schema changes that precede the
+    /// rows. The connections that proxies have `held` stay open.
     ///
     /// # Errors
     /// The former source refuses a change, or does not answer.
@@ -206,11 +219,13 @@ impl Repair {
             checklist::remove(session, trigger).await?;
         }
 
-        Ok(())
+        // A job of an earlier attempt must not write to tables whose definitions change.
+        revoke(migration, session).await?;
+        Box::pin(self.schema.relax(migration, session)).await
     }
 
     /// Repairs the former source while the application writes to the target, so that little is left
-    /// for the outage.
+    /// for the outage. Then it adds the new constraints, and drops what the target has dropped.
     ///
     /// # Errors
     /// As [`finish`](Self::finish), except that rows may remain different.
@@ -221,9 +236,19 @@ impl Repair {
         worker: &impl Worker,
     ) -> Result<Tally> {
         let tally = Box::pin(self.write(migration, session, worker, Mode::FirstPass)).await?;
+        let mut n_passes = 1;
+        while let Some(violation) = Box::pin(self.schema.complete(migration, session)).await? {
+            if n_passes == MAX_FIRST_PASSES {
+                return Err(violation.into());
+            }
+
+            n_passes += 1;
+            Box::pin(self.write(migration, session, worker, Mode::FirstPass)).await?;
+        }
+
         // The outage then neither alters tables whose counters stand still, nor reads the binlog of
         // this pass.
-        let inventory = Box::pin(Inventory::read(migration)).await?;
+        let inventory = Box::pin(as_planned(migration, &self.tables, &self.differences)).await?;
         Box::pin(counters::raise(migration, &inventory, session)).await?;
         self.require_no_stray_write(migration).await?;
         Ok(tally)
@@ -244,15 +269,7 @@ impl Repair {
     ) -> Result<Tally> {
         let tables = self.tables.clone();
         let differences = self.differences.clone();
-        let unchanged = async {
-            let inventory = Box::pin(Inventory::read(migration)).await?;
-            let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
-            if definitions.tables() != tables || !definitions.differences().is_subset(&differences)
-            {
-                return Err(Failure::from(RepairProblem::Changed));
-            }
-            Ok(inventory)
-        };
+        let unchanged = as_planned(migration, &tables, &differences);
 
         let written = self.write(migration, session, worker, Mode::FinalPass);
         let (inventory, tally) = tokio::try_join!(Box::pin(unchanged), Box::pin(written))?;
@@ -305,6 +322,21 @@ impl Repair {
 /// An eligible task has exactly one source.
 fn former_source(migration: &Migration) -> &Source {
     &migration.sources[0]
+}
+
+/// Reads the tables, which must be the planned `tables` with no other than the known `differences`.
+async fn as_planned(
+    migration: &Migration,
+    tables: &[TablePair],
+    differences: &BTreeSet<String>,
+) -> Result<Inventory> {
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let definitions = Box::pin(Definitions::compare(migration, &inventory, differences)).await?;
+    if definitions.tables() != tables || !definitions.is_unchanged() {
+        return Err(RepairProblem::Changed.into());
+    }
+
+    Ok(inventory)
 }
 
 /// The writes since the last look.

@@ -252,11 +252,6 @@ impl Cutover {
         self.options.rollback == Some(Method::Compare)
     }
 
-    /// Whether the cutover was committed, and its target is TiDB.
-    pub fn has_led_to_tidb(&self) -> bool {
-        self.commit_point.as_ref().is_some_and(|point| point.target_timestamp.is_some())
-    }
-
     /// Whether a [`Discard`](crate::Discard) has taken this cutover back.
     pub fn is_discarded(&self) -> bool {
         self.commit_point.is_some() && self.undo.is_some()

@@ -5,12 +5,14 @@
 //! difference. A repair is taken from the *translation*: the CREATE TABLE that the full copy would
 //! run. So there is none for what the target cannot have.
 
+pub mod alteration;
 mod columns;
 mod keys;
 mod shown;
 #[cfg(test)]
 mod tests;
 
+use dm_ddl::table::{ForeignKey, Index};
 use dm_model::TableName;
 
 pub use self::shown::ShownTable;
@@ -33,6 +35,21 @@ pub struct SchemaDifference {
     pub text: String,
     /// Clauses of ALTER TABLE. Empty if the target cannot be repaired.
     pub repair: Vec<String>,
+    part: Part,
+}
+
+/// What a [`SchemaDifference`] is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Part {
+    /// `position` ends an ADD or MODIFY, and is empty if the column stays where it is.
+    Column {
+        name: String,
+        position: String,
+    },
+    Index(Index),
+    ForeignKey(ForeignKey),
+    Check(shown::Check),
+    Other,
 }
 
 /// What `target` lacks of any shard, and the restrictions that it has beyond every shard.
@@ -54,18 +71,13 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
         ]
         .concat()
         {
-            if !found.contains(&loss) {
+            if !found.iter().any(|it| it.text == loss.text && it.repair == loss.repair) {
                 found.push(loss);
             }
         }
     }
 
     found
-}
-
-/// The [text](SchemaDifference::text) for a missing column, whose name is quoted.
-pub fn lacks_column(name: &str) -> String {
-    format!("lacks the column {name}")
 }
 
 /// The ALTER TABLE with all repairs, on one line. `None` if there is none.
@@ -94,6 +106,10 @@ fn options(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     ];
     lost.into_iter()
         .filter(|it| it.1)
-        .map(|(text, _)| SchemaDifference { text: text.to_owned(), repair: Vec::new() })
+        .map(|(text, _)| SchemaDifference {
+            text: text.to_owned(),
+            repair: Vec::new(),
+            part: Part::Other,
+        })
         .collect()
 }

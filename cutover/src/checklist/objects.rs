@@ -5,6 +5,7 @@
 //! drops only what it has created or adopted, and in a rollback what has changed since the cutover
 //! (ADR 109).
 
+mod active;
 mod dependencies;
 mod functions;
 mod passive;
@@ -26,8 +27,7 @@ use dm_cutover_machine::{
     rollback::Method,
 };
 use dm_cutover_rules::{
-    Dialects,
-    object::{Creation, Kind, Object, shards::merge_triggers},
+    object::{Creation, Kind, Object},
     routes::Routes,
     script::Section,
 };
@@ -101,6 +101,11 @@ pub(crate) struct Objects {
     /// The target's events that are disabled there and enabled in a source, as after a cutover in
     /// the other direction.
     disabled_events: Vec<Object>,
+    /// The titles of the target's triggers and events whose counterparts the application has
+    /// dropped since the cutover in the other direction.
+    retired: BTreeSet<(Kind, String)>,
+    /// The titles of the target's events that give way to a creatable one.
+    replaced_events: Vec<String>,
     /// Empty if there are several sources, because they have no reverse task.
     restorations: Vec<Restoration>,
     /// DM's user may not read all objects of a source.
@@ -149,22 +154,19 @@ impl Objects {
             ))
             .await?;
 
-        // What only the former source has must not be left out of a later cutover.
-        observed.retain(|entry| entry.source.is_some() || !is_return(migration));
+        let active = active::Comparison::read(
+            migration,
+            &mut target,
+            &in_target,
+            &sources,
+            inventory,
+            &baseline,
+        );
+        let active = Box::pin(active).await?;
         objects.missing = wanted;
-
-        for creation in active(&sources, inventory, &in_target) {
-            let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name)))
-            else {
-                objects.add_missing(creation);
-                continue;
-            };
-
-            // Every server stores the body of a trigger or event as it was written.
-            let differs = creation
-                .differs_from(definitions::definition(&mut target, found).await?, Dialects::Same);
-            existing.push(Existing { creation, found: found.clone(), differs });
-        }
+        active.wanted.into_iter().for_each(|creation| objects.add_missing(creation));
+        objects.retired = active.retired;
+        existing.extend(active.existing);
 
         let mut events = Vec::new();
         for read in sources {
@@ -196,9 +198,13 @@ impl Objects {
         ))
         .await?;
 
-        objects.missing =
-            target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing))
-                .await?;
+        objects.missing = target::with_refusals(
+            migration,
+            &mut target,
+            inventory,
+            std::mem::take(&mut objects.missing),
+        )
+        .await?;
 
         // Other findings have the fix for these.
         let is_reported = |it: &Creation| {
@@ -231,7 +237,19 @@ impl Objects {
 
         if occasion == Occasion::Cutover {
             objects.spare_grants(migration, &mut target, inventory, &in_target).await?;
+            let missing = objects.missing.iter().filter(|it| !is_passive(it));
+            observed.extend(active.observed);
+            observed.extend(missing.map(|it| active::announcement(it, &objects.creatable)));
         }
+
+        // What only the former source has must not be left out of a later cutover.
+        observed.retain(|entry| entry.source.is_some() || !is_return(migration));
+
+        let replaced = objects.creatable.iter().filter(|it| {
+            it.object.kind == Kind::Event
+                && in_target.contains_key(&(Kind::Event, inventory.key(&it.name)))
+        });
+        objects.replaced_events = replaced.map(Creation::title).collect();
 
         objects.update = ObjectUpdate {
             observed,
@@ -298,6 +316,11 @@ impl Objects {
             _ => format!("The cutover {}.", clauses.join("; it ")),
         };
 
+        if !self.retired.is_empty() {
+            let titles = short_list(self.retired.iter().map(|(_, title)| title));
+            summary += &format!(" DM drops {titles}, as the application has.");
+        }
+
         if !self.disabled_events.is_empty() {
             summary += &format!(" It enables {}.", plural(self.disabled_events.len(), "event"));
         }
@@ -328,7 +351,19 @@ impl Objects {
             drop: it.alter_event("DISABLE"),
         });
         let restored = self.restorations.iter().filter_map(Restoration::trigger);
-        created.chain(enabled).chain(restored.map(|it| program(Role::SourceTrigger, it))).collect()
+        let restored = restored.map(|it| program(Role::SourceTrigger, it));
+
+        let dropped = self.retired(Kind::Event).chain(self.replaced_events.clone()).map(|title| {
+            let drop = title.replacen("EVENT", "DROP EVENT IF EXISTS", 1);
+            Program { role: Role::Event, title, create: vec![drop.clone()], drop }
+        });
+
+        dropped.chain(created).chain(enabled).chain(restored).collect()
+    }
+
+    /// The titles of the target's triggers or events that the application no longer has.
+    pub(crate) fn retired(&self, kind: Kind) -> impl Iterator<Item = String> {
+        self.retired.iter().filter(move |(own, _)| *own == kind).map(|(_, title)| title.clone())
     }
 
     /// The views and routines that the target lacks.
@@ -522,7 +557,7 @@ impl Objects {
         idle: Vec<Existing>,
     ) -> Result<()> {
         let differing = idle.iter().filter(|it| it.differs).map(|it| it.creation.clone()).collect();
-        let mut stale = target::with_refusals(target, inventory, differing).await?;
+        let mut stale = target::with_refusals(migration, target, inventory, differing).await?;
         stale.retain(|it| it.refusal.is_none());
 
         for Existing { creation, found, .. } in idle {
@@ -555,34 +590,6 @@ impl Objects {
 
         Ok(())
     }
-}
-
-/// The sources' triggers and events. A merged table gets the triggers of only one shard.
-fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget) -> Vec<Creation> {
-    let mut by_table: BTreeMap<(usize, &TableName), Vec<Creation>> = BTreeMap::new();
-    let mut all = Vec::new();
-    for (source_idx, source) in sources.iter().enumerate() {
-        for creation in source.creations.iter().filter(|it| !is_passive(it)) {
-            match &creation.object.table {
-                Some(table) => {
-                    by_table.entry((source_idx, table)).or_default().push(creation.clone())
-                }
-                None => all.push(creation.clone()),
-            }
-        }
-    }
-
-    let is_in_target =
-        |trigger: &Creation| in_target.contains_key(&(Kind::Trigger, inventory.key(&trigger.name)));
-    for table in inventory.tables.values() {
-        let shards =
-            table.shards.iter().map(|shard| by_table.remove(&(shard.source_idx, &shard.name)));
-        all.extend(merge_triggers(shards.map(Option::unwrap_or_default).collect(), is_in_target));
-    }
-
-    // The triggers of tables that are newer than the inventory.
-    all.extend(by_table.into_values().flatten());
-    all
 }
 
 /// Such as "2 views, 1 trigger".

@@ -12,10 +12,8 @@ use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
 use dm_rules::table_ids::UNCACHED;
 
+use super::MARK;
 use crate::{Blockers, Inventory, Migration, Result, TargetTable, proof::counters};
-
-/// Tells the readers of the former source's binlog that the statement is DM's.
-const MARK: &str = "/* dm:rollback */";
 
 /// `session` is on the former source, which has the target's rows by now.
 pub(super) async fn raise(

@@ -1,53 +1,61 @@
-//! Finds the tables that were created, dropped or altered in the target after the cutover.
+//! Finds the tables that were created, dropped or altered in the target after the cutover, and
+//! plans the same changes for the former source.
 //!
 //! The two sides may differ from the start: a type was translated, or the target has tables and
 //! columns of its own. So the same comparison runs before the cutover, and only what its result
-//! (the *baseline*) lacks is a finding.
+//! (the *baseline*) lacks is a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_cutover_machine::checklist::{Finding, FindingId, Severity};
 use dm_cutover_rules::{
     Dialects,
-    schema::{self, SchemaDifference, Shard, ShownTable},
+    schema::{
+        Shard, ShownTable,
+        alteration::{self, Alteration, Phase},
+    },
     writes::Scope,
 };
 use dm_ddl::{
     CollationPolicy, Feature, SqlMode,
-    table::{Column, Table, parse_create},
+    table::{Table, parse_create},
 };
-use dm_model::{TableName, human::short_list, quoting::quote_identifier};
+use dm_model::{TableName, error::Chain, human::short_list, quoting::quote_identifier};
 use dm_rules::online_ddl::TableKind;
 use dm_translate::Translator;
 use dm_validation::reconciliation::TablePair;
 
-use super::problem::RepairProblem;
+use super::{problem::RepairProblem, schema_plan::SchemaPlan};
 use crate::{Inventory, InventoryTable, Migration, Result, Source, checklist};
 
 /// The comparison of all table definitions of a task with one source, and without merged tables.
+#[derive(Default)]
 pub(super) struct Definitions {
-    /// The tables that both sides have, and that the cutover has not skipped.
+    /// The tables that both sides have or will have, and that the cutover has not skipped.
     tables: Vec<TablePair>,
-    differences: Vec<Difference>,
+    /// Including those of the baseline.
+    differences: BTreeSet<String>,
+    changes: Vec<(TablePair, Change)>,
+    /// By database of the former source.
+    constraint_names: BTreeMap<String, BTreeSet<String>>,
     ends_in_2038: bool,
 }
 
-enum Difference {
-    /// Only the target has the table. `statements` create it in the former source.
-    Created {
-        table: TableName,
-        statements: Vec<String>,
-    },
-    Dropped(TablePair),
-    /// `table` is the name in the former source.
-    Altered {
-        table: TableName,
-        change: SchemaDifference,
-        severity: Severity,
-    },
-    Unparsed {
-        table: TableName,
-    },
+enum Change {
+    /// The statements create the table without its constraints, as it is in the `Sides`.
+    Created(Vec<String>, Box<Sides>),
+    Untranslated(String),
+    Dropped,
+    Altered(Box<Sides>),
+    /// The rows of such a table cannot be compared, however old that is.
+    Unparsed,
+}
+
+/// One table in the target and in the former source.
+struct Sides {
+    current: Shard,
+    former: ShownTable,
+    has_ignored_columns: bool,
 }
 
 /// Translates from the target to the former source.
@@ -56,55 +64,75 @@ struct Comparison<'a> {
     inventory: &'a Inventory,
     translator: Translator,
     dialects: Dialects,
+    /// The former source's databases that the task covers.
+    databases: Vec<String>,
     /// The former source's name of each table of the inventory.
     origins: BTreeMap<&'a TableName, &'a TableName>,
 }
 
 impl Definitions {
-    pub(super) async fn compare(migration: &Migration, inventory: &Inventory) -> Result<Self> {
-        let source = &migration.sources[0];
-        let (source_facts, of_source) = Box::pin(checklist::probe(&source.config.from)).await?;
-        let (target_facts, of_target) = Box::pin(checklist::probe(&migration.target)).await?;
-        let mut origins: BTreeMap<&TableName, &TableName> = BTreeMap::new();
-        for (key, table) in &inventory.tables {
-            origins.extend(table.shards.first().map(|shard| (key, &shard.name)));
+    /// `baseline` are the [`differences`](Self::differences) that are no changes.
+    pub(super) async fn compare(
+        migration: &Migration,
+        inventory: &Inventory,
+        baseline: &BTreeSet<String>,
+    ) -> Result<Self> {
+        let comparison = Box::pin(Comparison::new(migration, inventory)).await?;
+        let ends_in_2038 = comparison.translator.servers.target_lacks(Feature::LateTimestamp);
+        let mut this = Self { ends_in_2038, ..Self::default() };
+
+        for (pair, sql) in Box::pin(comparison.created(migration)).await? {
+            if this.note(&format!("created {}", pair.target), baseline) {
+                let change = comparison.creation(&pair, &sql).unwrap_or(Change::Unparsed);
+                this.tables.push(pair.clone());
+                this.changes.push((pair, change));
+            }
         }
 
-        let comparison = Comparison {
-            source,
-            inventory,
-            translator: Translator::new(of_target, of_source, CollationPolicy::Loose),
-            dialects: checklist::dialects(&target_facts, &source_facts),
-            origins,
-        };
-
-        let mut tables = Vec::new();
-        let mut differences = Box::pin(comparison.created(migration)).await?;
-
         for table in inventory.tables.values() {
-            let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else {
+            let Some(shard) = table.shards.first() else { continue };
+            let former = comparison.former(shard);
+            let names = this.constraint_names.entry(shard.name.schema.clone()).or_default();
+            names.extend(former.iter().flat_map(ShownTable::constraint_names));
+            if migration.skips(&table.name) {
                 continue;
-            };
+            }
 
             let pair = TablePair { source: shard.name.clone(), target: table.name.clone() };
             let Some(sql) = &table.create_sql else {
-                differences.push(Difference::Dropped(pair));
+                if this.note(&format!("dropped {}", pair.target), baseline) {
+                    this.changes.push((pair, Change::Dropped));
+                }
                 continue;
             };
 
-            let unparsed = || vec![Difference::Unparsed { table: table.name.clone() }];
-            differences
-                .extend(comparison.alterations(shard, &table.name, sql).unwrap_or_else(unparsed));
-            tables.push(pair);
+            this.tables.push(pair.clone());
+            let Some(sides) = former.and_then(|former| comparison.sides(&pair, former, sql)) else {
+                this.note(&format!("unparsed {}", pair.target), baseline);
+                this.changes.push((pair, Change::Unparsed));
+                continue;
+            };
+
+            let mut is_altered = false;
+            for text in alteration::differences(&sides.current, &sides.former) {
+                is_altered |= this.note(&altered_line(&pair.source, &text), baseline);
+            }
+            this.changes.extend(is_altered.then_some((pair, Change::Altered(sides))));
             tokio::task::yield_now().await;
         }
 
-        let ends_in_2038 = comparison.translator.servers.target_lacks(Feature::LateTimestamp);
-        Ok(Self { tables, differences, ends_in_2038 })
+        this.tables.sort_by_cached_key(|pair| inventory.key(&pair.target));
+        Ok(this)
     }
 
     pub(super) fn tables(&self) -> &[TablePair] {
         &self.tables
+    }
+
+    /// The former source's tables that the target has dropped.
+    pub(super) fn dropped(&self) -> impl Iterator<Item = &TableName> {
+        let dropped = self.changes.iter().filter(|(_, change)| matches!(change, Change::Dropped));
+        dropped.map(|(pair, _)| &pair.source)
     }
 
     /// Whether the former source's TIMESTAMP range ends in 2038.
@@ -113,87 +141,101 @@ impl Definitions {
     }
 
     /// One line for each difference. The lines are stored in the record of a cutover.
-    pub(super) fn differences(&self) -> BTreeSet<String> {
-        self.differences.iter().map(Difference::line).collect()
+    pub(super) fn differences(&self) -> &BTreeSet<String> {
+        &self.differences
     }
 
-    /// A finding for each table with a difference that is not in `baseline`.
-    pub(super) fn findings(
+    /// Whether every difference is in the baseline.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    /// The statements for the changes, and the findings about those that destroy values or that
+    /// DM cannot make. `baseline` is that of [`compare`](Self::compare).
+    pub(super) fn plan(
         &self,
-        migration: &Migration,
         baseline: &BTreeSet<String>,
-    ) -> Vec<Finding> {
-        let address = migration.sources[0].address();
-        let finding = |severity: Severity, problem: RepairProblem, statements: Vec<String>| {
-            let statements = statements.into_iter().map(|sql| format!("{sql};"));
-            Finding::new(severity, &problem).with_command(address.script(statements))
-        };
-
+        consented: &BTreeSet<FindingId>,
+    ) -> (SchemaPlan, Vec<Finding>) {
+        let mut plan = SchemaPlan::default();
         let mut findings = Vec::new();
-        let mut altered: BTreeMap<&TableName, (Severity, Vec<SchemaDifference>)> = BTreeMap::new();
+        let mut names = self.constraint_names.clone();
 
-        for difference in &self.differences {
-            let (problem, statements) = match difference {
-                // The rows of such a table cannot be compared, however old that is.
-                Difference::Unparsed { table } => {
-                    (RepairProblem::Unparsed { table: table.clone() }, Vec::new())
+        for (TablePair { source, target }, change) in &self.changes {
+            let table = target.clone();
+            let sides = match change {
+                Change::Altered(sides) => sides,
+                Change::Created(statements, sides) => {
+                    statements.iter().for_each(|sql| plan.add(Phase::Extend, source, sql.clone()));
+                    sides
                 }
-                Difference::Created { .. }
-                | Difference::Dropped(_)
-                | Difference::Altered { .. }
-                    if baseline.contains(&difference.line()) =>
-                {
+                Change::Dropped => {
+                    plan.add(Phase::Drop, source, format!("DROP TABLE {source}"));
+                    findings.push(Finding::of_loss(&RepairProblem::Dropped { table }, consented));
                     continue;
                 }
-                Difference::Created { table, statements } => {
-                    (RepairProblem::Created { table: table.clone() }, statements.clone())
+                Change::Untranslated(reason) => {
+                    let problem = RepairProblem::Created { table, reason: reason.clone() };
+                    findings.push(Finding::new(Severity::Fatal, &problem));
+                    continue;
                 }
-                Difference::Dropped(TablePair { source, target }) => (
-                    RepairProblem::Dropped { table: target.clone() },
-                    vec![format!("DROP TABLE {source}")],
-                ),
-                Difference::Altered { table, change, severity } => {
-                    let (highest, changes) =
-                        altered.entry(table).or_insert((*severity, Vec::new()));
-                    *highest = (*highest).max(*severity);
-                    changes.push(change.clone());
+                Change::Unparsed => {
+                    findings
+                        .push(Finding::new(Severity::Fatal, &RepairProblem::Unparsed { table }));
                     continue;
                 }
             };
-            findings.push(finding(Severity::Fatal, problem, statements));
+
+            let is_old = |text: &str| baseline.contains(&altered_line(source, text));
+            let taken = names.entry(source.schema.clone()).or_default();
+            let mut alteration = Alteration::plan(&sides.current, &sides.former, &is_old, taken);
+            plan.alter(source, &alteration.clauses);
+
+            if alteration.suspends_primary_key && sides.has_ignored_columns {
+                let loss = "drops the primary key, and so the ignored columns of changed rows";
+                alteration.losses.push(loss.to_owned());
+            }
+            findings.extend(findings_of(source, &alteration, consented));
         }
 
-        for (table, (severity, changes)) in altered {
-            let texts: Vec<String> = changes.iter().map(|change| change.text.clone()).collect();
-            let problem =
-                RepairProblem::Altered { table: table.clone(), differences: short_list(&texts) };
-            let found = finding(severity, problem, Vec::from_iter(schema::repair(table, &changes)));
-            findings.push(found.about(texts.into_iter().chain([table.to_string()])));
-        }
+        (plan, findings)
+    }
 
-        findings
+    /// Adds a difference, and returns whether `baseline` lacks it.
+    fn note(&mut self, text: &str, baseline: &BTreeSet<String>) -> bool {
+        let line = text.replace(char::is_control, " ");
+        let is_new = !baseline.contains(&line);
+        self.differences.insert(line);
+        is_new
     }
 }
 
-impl Difference {
-    fn line(&self) -> String {
-        let text = match self {
-            Self::Created { table, .. } => format!("created {table}"),
-            Self::Dropped(pair) => format!("dropped {}", pair.target),
-            Self::Altered { table, change, .. } => format!("altered {table} {}", change.text),
-            Self::Unparsed { table } => format!("unparsed {table}"),
-        };
-        text.replace(char::is_control, " ")
+impl<'a> Comparison<'a> {
+    async fn new(migration: &'a Migration, inventory: &'a Inventory) -> Result<Self> {
+        let source = &migration.sources[0];
+        let (source_facts, of_source) = Box::pin(checklist::probe(&source.config.from)).await?;
+        let (target_facts, of_target) = Box::pin(checklist::probe(&migration.target)).await?;
+        let mut databases: Vec<String> = source.connect().await?.query("SHOW DATABASES").await?;
+        databases.retain(|database| source.has_schema(database));
+
+        let mut origins: BTreeMap<&TableName, &TableName> = BTreeMap::new();
+        for (key, table) in &inventory.tables {
+            origins.extend(table.shards.first().map(|shard| (key, &shard.name)));
+        }
+
+        Ok(Self {
+            source,
+            inventory,
+            translator: Translator::new(of_target, of_source, CollationPolicy::Loose),
+            dialects: checklist::dialects(&target_facts, &source_facts),
+            databases,
+            origins,
+        })
     }
-}
 
-impl Comparison<'_> {
-    /// The target's tables that the task would have migrated if the former source had them.
-    async fn created(&self, migration: &Migration) -> Result<Vec<Difference>> {
-        let mut databases: Vec<String> =
-            self.source.connect().await?.query("SHOW DATABASES").await?;
-        databases.retain(|database| self.source.has_schema(database));
-
+    /// The target's tables that the task would have migrated if the former source had them, each
+    /// with its definition.
+    async fn created(&self, migration: &Migration) -> Result<Vec<(TablePair, String)>> {
         let mut target = migration.connect_target().await?;
         let mut found = Vec::new();
         for entry in target.table_names().await? {
@@ -201,33 +243,23 @@ impl Comparison<'_> {
             if is_known || !entry.is_table() || self.source.kind(&entry.name) != TableKind::Real {
                 continue;
             }
-            let Some(origin) = self.origin_of(&entry.name, &databases) else { continue };
+
+            let Some(source) = self.origin_of(&entry.name) else { continue };
             let Some(sql) = target.create_table(&entry.name).await? else { continue };
-
-            let mut statements = Vec::new();
-            if let Ok((piece, _)) =
-                self.translator.translate_create(&without_counter(&sql), &origin.schema)
-            {
-                let database = quote_identifier(&origin.schema);
-                if !databases.contains(&origin.schema) {
-                    statements.push(format!("CREATE DATABASE IF NOT EXISTS {database}"));
-                }
-                statements.extend([format!("USE {database}"), piece.text().replace('\n', " ")]);
-            }
-
-            // The `mysql` client reads these differently from the server.
-            if statements.iter().any(|sql| sql.contains(char::is_control) || sql.contains("\\`")) {
-                statements.clear();
-            }
-            found.push(Difference::Created { table: entry.name, statements });
+            found.push((TablePair { source, target: entry.name }, without_counter(&sql)));
         }
 
         Ok(found)
     }
 
-    /// The name that the task covers and routes to `table`, in one of `databases` or in a new one.
-    fn origin_of(&self, table: &TableName, databases: &[String]) -> Option<TableName> {
-        let schemas = databases.iter().chain([&table.schema]);
+    /// The former source's name for a table of the target: the one that the task covers and routes
+    /// to it.
+    fn origin_of(&self, table: &TableName) -> Option<TableName> {
+        if let Some(known) = self.origins.get(&self.inventory.key(table)) {
+            return Some((*known).clone());
+        }
+
+        let schemas = self.databases.iter().chain([&table.schema]);
         schemas.map(|schema| TableName::new(schema.as_str(), table.table.as_str())).find(|origin| {
             let routed = self.source.rules.router.route_table(origin, self.source.id().as_str());
             self.source.has_table(origin)
@@ -237,70 +269,79 @@ impl Comparison<'_> {
         })
     }
 
-    /// How `shard` differs from the target's table `name`, whose definition is `sql`. `None` if one
-    /// cannot be parsed.
-    fn alterations(
-        &self,
-        shard: &InventoryTable,
-        name: &TableName,
-        sql: &str,
-    ) -> Option<Vec<Difference>> {
-        let servers = &self.translator.servers;
-        let own_sql = &shard.create_sql;
-        let route = |parent: TableName| {
-            self.origins.get(&self.inventory.key(&parent)).map_or(parent, |it| (*it).clone())
+    /// `sql` defines the target's table. `None` if it cannot be parsed.
+    fn creation(&self, pair: &TablePair, sql: &str) -> Option<Change> {
+        let parse = |sql: &str| {
+            ShownTable::parse(sql, &pair.source, &self.translator.servers.target, |parent| parent)
         };
+        let create = match self.translator.translate_create(sql, &pair.source.schema) {
+            Ok((piece, _)) => parse(piece.text()).ok()?.to_unconstrained_sql(&pair.source),
+            Err(error) => return Some(Change::Untranslated(Chain(&error).to_string())),
+        };
+        let sides = self.sides(pair, parse(&create).ok()?, sql)?;
 
-        let migrated = self.source.rules.ignored_columns.create_sql(&shard.name, own_sql).ok()?;
-        let former =
-            ShownTable::parse(&migrated, &shard.name, &servers.target, |parent| parent).ok()?;
+        let database = &pair.source.schema;
+        let first = (!self.databases.contains(database))
+            .then(|| format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(database)));
+        Some(Change::Created(first.into_iter().chain([create]).collect(), sides))
+    }
+
+    /// The former source's table without its ignored columns. `None` if it cannot be parsed.
+    fn former(&self, shard: &InventoryTable) -> Option<ShownTable> {
+        let ignored = &self.source.rules.ignored_columns;
+        let sql = ignored.create_sql(&shard.name, &shard.create_sql).ok()?;
+        ShownTable::parse(&sql, &shard.name, &self.translator.servers.target, |parent| parent).ok()
+    }
+
+    /// `sql` defines the target's table. `None` if it cannot be parsed.
+    fn sides(&self, pair: &TablePair, former: ShownTable, sql: &str) -> Option<Box<Sides>> {
+        let servers = &self.translator.servers;
+        let name = &pair.target;
+        let route = |parent: TableName| self.origin_of(&parent).unwrap_or(parent);
         let table = ShownTable::parse(sql, name, &servers.source, route).ok()?;
         let mut current =
-            [Shard { table, translation: None, dialects: self.dialects, extracted: Vec::new() }];
-        let mut changes = schema::differences(&current, &former);
+            Shard { table, translation: None, dialects: self.dialects, extracted: Vec::new() };
 
         // Most tables are equal, and a translation costs more than the comparison.
-        if !changes.is_empty()
+        if !alteration::differences(&current, &former).is_empty()
             && let Ok((piece, _)) = self.translator.translate_create(sql, &name.schema)
         {
-            current[0].translation =
+            current.translation =
                 ShownTable::parse(piece.text(), name, &servers.target, route).ok();
-            changes = schema::differences(&current, &former);
         }
 
-        // The former source would lose the values of a new column, and keep outdated ones of a
-        // dropped column.
-        let in_source = parse(&migrated)?;
-        let in_target = parse(sql)?;
-        let only_in = |table: &Table, other: &Table| -> Vec<String> {
-            let is_missing = |column: &&Column| {
-                other.column(&column.name).is_none() && column.generated.is_none()
-            };
-            table
-                .columns
-                .iter()
-                .filter(is_missing)
-                .map(|column| quote_identifier(&column.name))
-                .collect()
-        };
-
-        let added = only_in(&in_target, &in_source);
-        let altered =
-            |change, severity| Difference::Altered { table: shard.name.clone(), change, severity };
-        let mut found = Vec::new();
-        for change in changes {
-            let is_added = added.iter().any(|column| change.text == schema::lacks_column(column));
-            found.push(altered(change, if is_added { Severity::Fatal } else { Severity::Blocks }));
-        }
-
-        for column in only_in(&in_source, &in_target) {
-            let text = format!("still has the column {column}");
-            let repair = vec![format!("DROP COLUMN {column}")];
-            found.push(altered(SchemaDifference { text, repair }, Severity::Blocks));
-        }
-
-        Some(found)
+        let has_ignored_columns = !self.source.rules.ignored_columns.of(&pair.source).keeps_all();
+        Some(Box::new(Sides { current, former, has_ignored_columns }))
     }
+}
+
+fn findings_of(
+    table: &TableName,
+    alteration: &Alteration,
+    consented: &BTreeSet<FindingId>,
+) -> Vec<Finding> {
+    let Alteration { losses, remaining, lacks_values, .. } = alteration;
+    let mut findings = Vec::new();
+    if !losses.is_empty() {
+        let problem =
+            RepairProblem::Narrowed { table: table.clone(), losses: losses.join(", and ") };
+        findings.push(Finding::of_loss(&problem, consented));
+    }
+
+    if !remaining.is_empty() {
+        let severity = if *lacks_values { Severity::Fatal } else { Severity::Blocks };
+        let problem =
+            RepairProblem::Altered { table: table.clone(), differences: short_list(remaining) };
+        let subjects = remaining.iter().cloned().chain([table.to_string()]);
+        findings.push(Finding::new(severity, &problem).about(subjects));
+    }
+
+    findings
+}
+
+/// `table` is the name in the former source.
+fn altered_line(table: &TableName, difference: &str) -> String {
+    format!("altered {table} {difference}").replace(char::is_control, " ")
 }
 
 /// Removes the table option AUTO_INCREMENT from a SHOW CREATE TABLE. In TiDB it is the end of the

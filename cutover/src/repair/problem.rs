@@ -29,15 +29,28 @@ pub(super) enum RepairProblem {
          from {since} on"
     )]
     BinlogGone { server: Side, since: BinlogPosition },
-    #[error(
-        "the table {table} was created in the target after the cutover, \
-         and the former source lacks it"
-    )]
-    Created { table: TableName },
-    #[error("the target lacks the table {table}, which the former source has")]
+    #[error("DM cannot translate the target's new table {table} for the former source: {reason}")]
+    Created { table: TableName, reason: String },
+    #[error("the target lacks the table {table}, so the rollback drops it in the former source")]
     Dropped { table: TableName },
-    #[error("a table was altered after the cutover: in the former source, {table} {differences}")]
+    #[error("{table} was altered in the target, so in the former source the rollback {losses}")]
+    Narrowed { table: TableName, losses: String },
+    #[error("DM cannot repeat a schema change: in the former source, {table} {differences}")]
     Altered { table: TableName, differences: String },
+    #[error("cannot change the schema of {table} in the former source: {reason}")]
+    NotAltered { table: TableName, reason: String },
+    #[error("the rollback leaves out {title}, which mentions what the target has dropped: {names}")]
+    Broken { title: String, names: String },
+    #[error(
+        "the former source would get both its own {old}, which the target lacks, and the target's \
+         {new}"
+    )]
+    Unpaired { old: String, new: String },
+    #[error(
+        "{child} has a foreign key to {parents}, but is not repaired, so its rows may lose their \
+         parents"
+    )]
+    Orphans { child: TableName, parents: String },
     #[error("DM cannot parse the definitions of the table {table}")]
     Unparsed { table: TableName },
     #[error("a table was created, dropped or altered during the rollback")]
@@ -98,10 +111,30 @@ impl Coded for RepairProblem {
                 "Create the table in the former source, and the rollback fills it. \
                  Or drop it in the target.",
             ),
-            Self::Dropped { .. } => (
+            Self::Dropped { .. } | Self::Narrowed { .. } => (
                 62644,
-                "Drop the table in the former source, too, or rename it there if it was renamed. \
-                 Or restore it in the target.",
+                "If that is damage, restore it in the target, or keep the former source as it is \
+                 with `--method discard`.",
+            ),
+            Self::NotAltered { .. } => (
+                62690,
+                "Undo that change in the target, or make it in the former source yourself. \
+                 Then repeat the rollback.",
+            ),
+            Self::Broken { .. } => (
+                62691,
+                "Accept this finding, and adapt the program after the rollback. An event stays \
+                 disabled; a trigger is in the cutover's script `restore-source`.",
+            ),
+            Self::Unpaired { .. } => (
+                62692,
+                "If a new trigger replaces an old one, give it the old name in the target. \
+                 Otherwise accept this finding.",
+            ),
+            Self::Orphans { .. } => (
+                62693,
+                "The repair runs no cascade. Accept this finding, and look for rows without a \
+                 parent after the rollback.",
             ),
             Self::Altered { .. } => {
                 (62645, "Alter the table in the former source, or undo the change in the target.")

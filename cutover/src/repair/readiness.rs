@@ -1,6 +1,6 @@
 //! Whether the task, its tables and the former source allow a repair. It only reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::{
     checklist::{Finding, FindingId, Severity},
@@ -13,13 +13,19 @@ use dm_model::{
     privilege::{Databases, Duty},
     quoting::quote_identifier,
 };
-use dm_validation::reconciliation::TablePair;
 
-use super::{definitions, problem::RepairProblem};
+use super::{
+    definitions::{self, Definitions},
+    problem::RepairProblem,
+    schema_plan::SchemaPlan,
+};
 use crate::{Inventory, Migration, Result, Source};
 
 const TRIGGERS: &str =
     "SELECT trigger_schema, trigger_name, event_object_table FROM information_schema.triggers";
+const FOREIGN_KEYS: &str = "SELECT table_schema, table_name, referenced_table_schema, \
+                            referenced_table_name FROM information_schema.key_column_usage \
+                            WHERE referenced_table_name IS NOT NULL";
 
 /// Why the task can never be rolled back by comparison: a row that the target lacks would not be a
 /// deleted one, or a row that it has would not belong to one known table.
@@ -106,9 +112,11 @@ pub(super) fn of_tables(
 /// again.
 pub(super) async fn of_server(
     source: &Source,
-    tables: &[TablePair],
+    definitions: &Definitions,
+    schema: &SchemaPlan,
     droppable: &[Program],
 ) -> Result<Vec<Finding>> {
+    let tables = definitions.tables();
     let mut server = source.connect().await?;
     let mut findings = Vec::new();
     let mut databases = Databases::default().with_meta_schema(&source.config.meta_schema);
@@ -117,6 +125,7 @@ pub(super) async fn of_server(
     let mut duties =
         vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
     duties.extend(server.facts().read_only.then_some(Duty::OverrideReadOnly));
+    duties.extend(schema.adds_foreign_keys().then_some(Duty::CreateForeignKeys));
 
     let grants = server.grants().await?.statements_for(&duties, &databases);
     if !grants.is_empty() {
@@ -149,6 +158,22 @@ pub(super) async fn of_server(
             .script(unknown.iter().map(|trigger| format!("DROP TRIGGER {trigger};")));
         let problem = RepairProblem::Triggers { triggers: short_list(&unknown) };
         findings.push(Finding::new(Severity::Fatal, &problem).with_command(command));
+    }
+
+    let changed: BTreeSet<&TableName> = repaired.into_iter().chain(definitions.dropped()).collect();
+    let mut excluded: BTreeMap<TableName, BTreeSet<TableName>> = BTreeMap::new();
+    let keys: Vec<(String, String, String, String)> = server.query(FOREIGN_KEYS).await?;
+    for (schema, table, parent_schema, parent_table) in keys {
+        let child = TableName::new(schema, table);
+        let parent = TableName::new(parent_schema, parent_table);
+        if changed.contains(&parent) && !changed.contains(&child) {
+            excluded.entry(child).or_default().insert(parent);
+        }
+    }
+
+    for (child, parents) in excluded {
+        let problem = RepairProblem::Orphans { child, parents: short_list(parents) };
+        findings.push(Finding::new(Severity::Blocks, &problem));
     }
 
     Ok(findings)

@@ -9,17 +9,17 @@ use dm_cutover::{
     Inventory, Migration, Result,
     checklist::{self, Fingerprint, ObjectUpdate},
     proof::{self, Data, Effort, TaskStatus},
-    reverse, write_block,
+    repair, reverse, write_block,
 };
 use dm_cutover_machine::{
     Cutover, Step,
     checklist::{Checklist, Finding, Item, Topic},
     options::Reverse,
-    plan::{Plan, Program, Restriction},
+    plan::{Plan, Program, Restriction, Role},
     rollback::Method,
 };
 use dm_cutover_rules::rollback_plan::reverse_name;
-use dm_model::{TaskName, error::Chain};
+use dm_model::{TaskName, error::Chain, quoting::quote_identifier};
 use dm_proto::pb;
 use dm_state::{
     State,
@@ -110,7 +110,7 @@ pub(super) async fn evaluate(
     migration.say("the comparison of schemas, objects, accounts and settings");
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
-    let (target_restrictions, mut of_writers) =
+    let (mut target_restrictions, mut of_writers) =
         Box::pin(write_block::assess_target(migration, inherited(&state, migration))).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     if let Some(lifted) = opposite.as_ref().and_then(|task| state.cutover_in_force(task)) {
@@ -174,10 +174,12 @@ pub(super) async fn evaluate(
         review.scripts.retain(|(name, _)| name != "schema");
         review.items.push(Item::new(
             Topic::Schema,
-            "Data reports the tables that have changed since the cutover.",
+            "The plan has the schema changes since the cutover.",
             Vec::new(),
         ));
-        comparison::add_triggers(&state, migration, &mut review.programs)?;
+
+        let cutover = &comparison::forward_record(&state, migration)?.cutover;
+        repair::restore_programs(cutover, &inventory, &mut review, &mut target_restrictions);
 
         reverse::RollbackPlan {
             item: Item::new(Topic::Rollback, "No task replicates after this rollback.", Vec::new()),
@@ -243,6 +245,12 @@ pub(super) async fn evaluate(
         items.extend(mirror::checklist_item(status.leading, migration));
     }
     items.sort_by_key(|item| item.topic);
+
+    if target_restrictions.contains(&Restriction::SuperReadOnly) {
+        for finding in items.iter_mut().flat_map(|item| &mut item.findings) {
+            finding.command = migration.target_address().past_super_read_only(&finding.command);
+        }
+    }
 
     let running = state
         .subtasks_of_task(&migration.task)
@@ -312,7 +320,7 @@ pub(super) async fn shared_locks(
 }
 
 /// What the cutover in the other direction has imposed on this target. Its migrated events return
-/// as programs, unless it has led to TiDB, which has no events.
+/// as programs, unless the other server never got them, as TiDB cannot.
 fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
     let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else {
@@ -323,9 +331,13 @@ fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);
-    let has_moved =
-        |it: &Restriction| matches!(it, Restriction::DisabledEvent { is_migrated: true, .. });
-    restrictions.filter(|it| record.cutover.has_led_to_tidb() || !has_moved(it)).cloned().collect()
+    let has_moved = |it: &Restriction| {
+        let Restriction::DisabledEvent { name, is_migrated: true, .. } = it else { return false };
+        let mut events = record.cutover.programs.iter().filter(|it| it.role == Role::Event);
+        events.any(|event| event.title.ends_with(&quote_identifier(&name.table)))
+    };
+
+    restrictions.filter(|it| !has_moved(it)).cloned().collect()
 }
 
 pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {

@@ -1,5 +1,5 @@
-//! Decides which views and routines DM may replace or drop, and which of them are up to date
-//! (ADR 109).
+//! Decides which views and stored programs DM may replace or drop, and which of them are up to
+//! date (ADR 109).
 //!
 //! Two servers print the same definition differently, so their texts cannot be compared exactly. DM
 //! instead records a hash of each side's text when the two correspond, and later compares each side
@@ -8,8 +8,8 @@
 use dm_model::TableName;
 use sha2::{Digest, Sha256};
 
-use super::Kind;
-use crate::definition::Definition;
+use super::{Kind, without_spellings};
+use crate::{definition::Definition, tokens::Tokens};
 
 /// An object of one server at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +59,13 @@ impl Version {
                 definition.sql_mode, definition.sql
             ))),
         }
+    }
+
+    /// As [`of`](Self::of), for a trigger or event. An event's status does not count, because a
+    /// write block changes it.
+    pub fn of_active(name: TableName, definition: &Definition) -> Self {
+        let words = Tokens::in_context(&definition.sql, &definition.context()).words();
+        Self { name, hash: hex::encode(Sha256::digest(without_spellings(&words).join("\n"))) }
     }
 
     /// The object `name` while DM changes it.
@@ -114,6 +121,14 @@ impl Baseline {
                 && entry.target.as_ref().is_some_and(|known| known.covers(target))
         });
         entries.find_map(|entry| entry.source.as_ref()).map(|source| &source.name)
+    }
+
+    /// The names in the source and in the target of the objects that DM manages.
+    pub fn pairs(&self, kind: Kind) -> impl Iterator<Item = (&TableName, &TableName)> {
+        let managed =
+            self.entries.iter().filter(move |entry| entry.kind == kind && entry.is_managed);
+        managed
+            .filter_map(|entry| Some((&entry.source.as_ref()?.name, &entry.target.as_ref()?.name)))
     }
 
     /// Whether exactly this is recorded.

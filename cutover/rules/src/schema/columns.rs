@@ -3,7 +3,7 @@
 use dm_ddl::table::{Column, DataType, DefaultValue, print};
 use dm_model::quoting::quote_identifier;
 
-use super::{SchemaDifference, Shard, ShownTable, lacks_column};
+use super::{Part, SchemaDifference, Shard, ShownTable};
 use crate::tokens::Dialects;
 
 /// Whether the order of the columns counts. A merged table cannot have that of all its shards.
@@ -45,7 +45,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
         }
 
         let (text, verb) = match faults {
-            None => (lacks_column(&name), "ADD"),
+            None => (format!("lacks the column {name}"), "ADD"),
             Some(faults) if faults.is_empty() => continue,
             Some(faults) => (format!("has {name} {}", faults.join(" and ")), "MODIFY"),
         };
@@ -53,6 +53,7 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
         found.push(SchemaDifference {
             text,
             repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))),
+            part: Part::Column { name: column.name.clone(), position },
         });
     }
 
@@ -77,6 +78,7 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
                 quote_identifier(&column.name)
             ),
             repair: Vec::from_iter((!is_in_key).then(|| format!("MODIFY {optional}"))),
+            part: Part::Other,
         }
     };
 
@@ -130,7 +132,7 @@ fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>
     Some(faults)
 }
 
-fn type_sql(column: &Column) -> String {
+pub(super) fn type_sql(column: &Column) -> String {
     let attribute = |is_set, text| if is_set { text } else { "" };
     let unsigned = attribute(column.unsigned, " unsigned");
     let zerofill = attribute(column.zerofill, " zerofill");
@@ -138,7 +140,7 @@ fn type_sql(column: &Column) -> String {
 }
 
 /// Whether the type of `other` takes all values of `own`, and returns them alike.
-fn holds(own: &Column, other: &Column) -> bool {
+pub(super) fn holds(own: &Column, other: &Column) -> bool {
     use DataType::{Decimal, Enum, Json, LongText, Set};
 
     if let (Some(from), Some(to)) = (own.data_type.integer_bytes(), other.data_type.integer_bytes())

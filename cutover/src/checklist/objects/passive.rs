@@ -43,7 +43,8 @@ impl Comparison {
         baseline: &Baseline,
         adoption: Adoption,
     ) -> Result<Self> {
-        let mut unmatched = in_migrated_databases(stored, sources, inventory);
+        let passive = stored.iter().filter(|found| found.kind.is_passive());
+        let mut unmatched = in_migrated_databases(passive, sources, inventory);
         let mut this = Self::default();
         for (creation, dialects) in distinct(sources, target.facts()) {
             let kind = creation.object.kind;
@@ -110,18 +111,16 @@ impl Comparison {
     }
 }
 
-/// The target's views and routines in the databases into which the task migrates, by kind and key.
-fn in_migrated_databases(
-    stored: &[Object],
+/// Those of the target's objects in the databases into which the task migrates, by kind and key.
+pub(super) fn in_migrated_databases<'a>(
+    stored: impl Iterator<Item = &'a Object>,
     sources: &[SourceObjects],
     inventory: &Inventory,
 ) -> BTreeMap<(Kind, TableName), Object> {
     let key = |database: &str| inventory.key(&TableName::new(database, "")).schema;
     let databases = sources.iter().flat_map(|source| source.routes.databases.values());
     let databases: BTreeSet<String> = databases.map(|database| key(database)).collect();
-    let migrated = stored
-        .iter()
-        .filter(|found| found.kind.is_passive() && databases.contains(&key(&found.name.schema)));
+    let migrated = stored.filter(|found| databases.contains(&key(&found.name.schema)));
 
     migrated.map(|found| ((found.kind, inventory.key(&found.name)), found.clone())).collect()
 }
@@ -147,7 +146,7 @@ fn distinct(sources: &[SourceObjects], target: &ServerFacts) -> Vec<(Creation, D
 
 /// Whether the sources certainly lack the object. One that a filter or a missing privilege hides is
 /// not gone.
-fn is_gone(sources: &[SourceObjects], kind: Kind, name: &TableName) -> bool {
+pub(super) fn is_gone(sources: &[SourceObjects], kind: Kind, name: &TableName) -> bool {
     let may_have = |source: &SourceObjects| {
         source.hidden.is_some() || source.listed.contains(&(kind, name.clone()))
     };

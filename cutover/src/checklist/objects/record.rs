@@ -104,7 +104,7 @@ async fn entries(server: &mut Inspector, migration: &Migration, task: &str) -> R
 fn entry(
     (kind, schema, name, hash, source_schema, source_name, source_hash, is_managed): Row,
 ) -> Option<Entry> {
-    let kind = [Kind::View, Kind::Function, Kind::Procedure]
+    let kind = [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event]
         .into_iter()
         .find(|known| known.keyword() == kind)?;
     let source_name =

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_cutover_machine::checklist::Finding;
+use dm_cutover_machine::{checklist::Finding, rollback::Method};
 use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
+use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::{
     Product, TableName,
     human::{short_list, short_list_of_clauses},
@@ -14,7 +15,7 @@ use dm_mysql::inspector::Inspector;
 
 use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
 use crate::{
-    Inventory, Migration, Result,
+    Inventory, Migration, Result, TargetTable,
     checklist::{definitions, prepare_command, problem::ChecklistProblem, settings::set_globally},
 };
 
@@ -27,11 +28,18 @@ const INVALID_VIEW: u16 = 1356;
 /// Has the target parse each definition, and sorts them for creation. Changes the session's
 /// `sql_mode`.
 pub(super) async fn with_refusals(
+    migration: &Migration,
     target: &mut Inspector,
     inventory: &Inventory,
     mut objects: Vec<Creation>,
 ) -> Result<Vec<Creation>> {
-    let names = names(&objects);
+    let mut names = names(&objects);
+    if migration.options.rollback == Some(Method::Compare) {
+        // The repair adds tables and columns before any object is created.
+        let growing = inventory.tables.values().filter(|table| lacks_columns(table));
+        names.extend(growing.map(|table| table.name.clone()));
+    }
+
     for creation in objects.iter_mut().filter(|it| it.refusal.is_none()) {
         let key = inventory.key(&creation.name);
         let is_table = inventory.tables.contains_key(&key)
@@ -63,6 +71,14 @@ pub(super) async fn with_refusals(
     }
 
     Ok(in_dependency_order(objects))
+}
+
+/// Whether the target lacks the table, or a column of one of its shards.
+fn lacks_columns(table: &TargetTable) -> bool {
+    let parse = |sql: &str| parse_create(sql, SqlMode::default()).ok().map(|(.., def)| def);
+    let own = table.create_sql.as_deref().and_then(parse).unwrap_or_default();
+    let shards = table.shards.iter().filter_map(|shard| parse(&shard.create_sql));
+    shards.flat_map(|def| def.columns).any(|column| own.column(&column.name).is_none())
 }
 
 /// The names of the views and routines.

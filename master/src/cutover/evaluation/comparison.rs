@@ -16,7 +16,6 @@ use dm_cutover::{
 use dm_cutover_machine::{
     Step,
     checklist::{Finding, Item, Severity, Topic},
-    plan::{Program, Role},
 };
 use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_model::{TaskName, human};
@@ -74,43 +73,12 @@ pub(in crate::cutover) async fn swapped_files(
 }
 
 /// The cutover that the rollback with this `migration` takes back.
-fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRecord>> {
+pub(super) fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRecord>> {
     let name = reverse_name(migration.task.as_str());
     let record = TaskName::parse(name.as_str())
         .ok()
         .and_then(|task| state.revocable_cutover(&task).cloned());
     Ok(record.ok_or(DriverProblem::NotCutOver { task: name })?)
-}
-
-/// Adds the former source's own triggers to the `programs` of the rollback, because the repair
-/// drops them. A reverse task starts only if the target has every trigger, so after one the
-/// target's triggers are the current ones.
-pub(super) fn add_triggers(
-    state: &State,
-    migration: &Migration,
-    programs: &mut Vec<Program>,
-) -> Result<()> {
-    let cutover = &forward_record(state, migration)?.cutover;
-
-    // The target's own trigger, which the rollback only records, has the same title unless the
-    // database was renamed.
-    let is_missing = |trigger: &&Program| {
-        !programs
-            .iter()
-            .any(|program| program.role == Role::Trigger && program.title == trigger.title)
-    };
-
-    let own = cutover
-        .programs
-        .iter()
-        .filter(|it| it.role == Role::SourceTrigger && !cutover.has_entered(Step::Reverse));
-    let own: Vec<_> = own
-        .filter(is_missing)
-        .map(|trigger| Program { role: Role::Trigger, ..trigger.clone() })
-        .collect();
-    programs.splice(..0, own);
-
-    Ok(())
 }
 
 impl Comparison {

@@ -1,0 +1,116 @@
+//! The DDL with which a rollback repeats the target's schema changes in the former source
+//! (ADR 147). All of it runs before the outage, on the leader's fenced session.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_cutover_rules::schema::alteration::Phase;
+use dm_model::{TableName, error::Chain};
+use dm_mysql::{inspector::Inspector, session_setup::WRITING_SQL_MODE};
+
+use super::{MARK, problem::RepairProblem};
+use crate::{Blockers, Migration, Result};
+
+/// Old values that a new type cannot hold are cut. The operator has consented to that, and the
+/// repair overwrites them.
+const CONVERTING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
+/// The errors for rows that violate a unique key, NOT NULL or a CHECK constraint.
+const VIOLATIONS: [u16; 5] = [1062, 1138, 1265, 3819, 4025];
+
+#[derive(Debug, Default)]
+pub(super) struct SchemaPlan {
+    /// In the order of execution.
+    statements: Vec<Statement>,
+    /// How many of those after the repair of the rows have run.
+    n_completed: usize,
+    /// For each table, the clauses of ALTER TABLE that precede the repair of the rows.
+    pub(super) relaxations: BTreeMap<TableName, Vec<String>>,
+}
+
+#[derive(Debug)]
+struct Statement {
+    phase: Phase,
+    table: TableName,
+    sql: String,
+}
+
+impl SchemaPlan {
+    /// Adds a statement for `table` at the end of `phase`.
+    pub(super) fn add(&mut self, phase: Phase, table: &TableName, sql: String) {
+        let idx = self.statements.partition_point(|statement| statement.phase <= phase);
+        self.statements.insert(idx, Statement { phase, table: table.clone(), sql });
+    }
+
+    /// Adds one ALTER TABLE for each phase that has clauses.
+    pub(super) fn alter(&mut self, table: &TableName, clauses: &[(Phase, String)]) {
+        for phase in BTreeSet::from_iter(clauses.iter().map(|(phase, _)| *phase)) {
+            let own = clauses.iter().filter(|(other, _)| *other == phase);
+            let own = Vec::from_iter(own.map(|(_, clause)| clause.clone()));
+            self.add(phase, table, format!("ALTER TABLE {table} {}", own.join(", ")));
+
+            if phase < Phase::Constrain {
+                self.relaxations.entry(table.clone()).or_default().extend(own);
+            }
+        }
+    }
+
+    pub(super) fn adds_foreign_keys(&self) -> bool {
+        self.statements.iter().any(|statement| statement.phase == Phase::Link)
+    }
+
+    /// In the order of execution, each on one line.
+    pub(super) fn statements(&self) -> Vec<String> {
+        let line = |statement: &Statement| statement.sql.replace(char::is_control, " ");
+        self.statements.iter().map(line).collect()
+    }
+
+    /// Executes what precedes the repair of the rows.
+    pub(super) async fn relax(&self, migration: &Migration, session: &mut Inspector) -> Result<()> {
+        for statement in self.statements.iter().filter(|it| it.phase < Phase::Constrain) {
+            let outcome = statement.execute(migration, session).await;
+            outcome.map_err(|error| statement.refusal(&error))?;
+        }
+
+        Ok(())
+    }
+
+    /// Executes the rest. Returns the problem if rows violate a new constraint; the next call
+    /// continues with that statement.
+    pub(super) async fn complete(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+    ) -> Result<Option<RepairProblem>> {
+        let first_idx = self.statements.partition_point(|it| it.phase < Phase::Constrain);
+        while let Some(statement) = self.statements.get(first_idx + self.n_completed) {
+            match statement.execute(migration, session).await {
+                Ok(()) => self.n_completed += 1,
+                Err(error) if error.number().is_some_and(|number| VIOLATIONS.contains(&number)) => {
+                    return Ok(Some(statement.refusal(&error)));
+                }
+                Err(error) => return Err(statement.refusal(&error).into()),
+            }
+        }
+
+        Ok(None)
+    }
+}
+
+impl Statement {
+    /// Foreign keys are not checked: the tables are of different times until the final pass.
+    async fn execute(
+        &self,
+        migration: &Migration,
+        session: &mut Inspector,
+    ) -> dm_mysql::Result<()> {
+        migration.say_held_up(format!("the schema change of {}", self.table), Blockers::Sources);
+        let mode = if self.phase == Phase::Extend { CONVERTING_SQL_MODE } else { WRITING_SQL_MODE };
+
+        session.execute(&format!("SET foreign_key_checks = 0, sql_mode = '{mode}'")).await?;
+        session.change_schema(&format!("{MARK} {}", self.sql)).await?;
+        session.execute("SET foreign_key_checks = DEFAULT, sql_mode = ''").await
+    }
+
+    fn refusal(&self, error: &dm_mysql::Error) -> RepairProblem {
+        RepairProblem::NotAltered { table: self.table.clone(), reason: Chain(error).to_string() }
+    }
+}
