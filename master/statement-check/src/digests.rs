@@ -106,6 +106,6 @@ pub(crate) fn is_own(digest: &str, sample: &str) -> bool {
     !is_write
         && (sample.is_empty()
             || sample.contains("`.`")
-            || sample.contains("`.\t")
+            || sample.contains(".\t")
             || sample.ends_with("..."))
 }

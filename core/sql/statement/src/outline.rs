@@ -192,10 +192,11 @@ impl Outline {
                 tokens[idx - 2].text = routed.schema;
             } else if !is_qualifier {
                 // Directly after a dot, a server would accept a reserved word that it refuses from
-                // the application.
-                let gap = if tokens[idx].class == Class::Word { "\t" } else { "" };
+                // the application; TiDB also after spaces. And if a name touches the dot and a
+                // keyword such as `user` follows, TiDB takes the next number for a name.
+                let dot = if tokens[idx].class == Class::Word { " .\t" } else { "." };
                 let qualified =
-                    format!("{}.{gap}{}", quote_identifier(&routed.schema), tokens[idx].to_sql());
+                    format!("{}{dot}{}", quote_identifier(&routed.schema), tokens[idx].to_sql());
                 tokens[idx] = Token::new(Class::Verbatim, qualified);
             }
         }

@@ -162,7 +162,7 @@ fn tables_and_qualifiers_are_routed() {
         ),
         (
             "SELECT /*+ MAX_EXECUTION_TIME(0) */ users.id FROM posts users",
-            "SELECT `users`.`id` FROM `store`.\tposts users",
+            "SELECT `users`.`id` FROM `store` .\tposts users",
         ),
         ("INSERT INTO users(id) VALUES (1)", "INSERT INTO `store`.`people` (id) VALUES(1)"),
         ("DELETE u FROM users u", "SELECT NULL FROM `store`.`people` u"),
