@@ -79,7 +79,7 @@ pub async fn checklist_item(
     let found = report.findings.iter().map(|it| {
         let severity = match it.cause.effect {
             Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
-            Effect::FullScan => Severity::Warning,
+            Effect::FullScan | Effect::Guess => Severity::Warning,
         };
         let finding =
             Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));

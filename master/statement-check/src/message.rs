@@ -114,7 +114,7 @@ fn effect(effect: Effect) -> StatementEffect {
         Effect::Refused => StatementEffect::Refused,
         Effect::DifferentAnswer => StatementEffect::DifferentAnswer,
         Effect::FullScan => StatementEffect::FullScan,
-        Effect::Schema => StatementEffect::Schema,
+        Effect::Schema | Effect::Guess => StatementEffect::Schema,
     }
 }
 

@@ -70,9 +70,10 @@ impl<S: TaskStatus> Run<'_, S> {
 
         let tables = Vec::from_iter(catalog.pairs.values());
         let is_new = has_uuid(target.facts()) && !has_uuid(self.server.facts());
-        if let Some(cause) =
-            if is_new { uuid::type_is_new(&tables) } else { uuid::type_is_lost(&tables) }
-        {
+        let cause = if is_new { uuid::type_is_new(&tables) } else { uuid::type_is_lost(&tables) };
+
+        // A rollback leads to the server for which the application has written its UUIDs.
+        if let Some(cause) = cause.filter(|_| migration.options.rollback.is_none()) {
             tally.add_cause(cause);
         }
 

@@ -40,7 +40,7 @@ pub struct Count {
 #[derive(Debug, Clone)]
 pub struct Finding {
     pub cause: Cause,
-    /// 0 for [`Effect::Schema`].
+    /// 0 for [`Effect::Schema`] and [`Effect::Guess`].
     pub count: Count,
     /// The five kinds with the most calls.
     pub statements: Vec<Statement>,
@@ -65,6 +65,8 @@ pub enum Effect {
     FullScan,
     /// The table definitions predict a failure that the source's workload cannot show.
     Schema,
+    /// As `Schema`, but only a column's type suggests that the application is affected.
+    Guess,
 }
 
 /// One digest: a statement without its values.

@@ -24,12 +24,12 @@ pub fn type_is_lost(tables: &[&TablePair]) -> Option<Cause> {
     let fix = fix("with", "True")
         + ". Before a Django migration adds a UUIDField, but after the cutover, remove that line, \
            and the dashes with REPLACE() under foreign_key_checks = 0.";
-    Some(Cause::new(Effect::Schema, text, fix))
+    Some(Cause::new(effect(tables), text, fix))
 }
 
 /// The finding for a target that has the type UUID, while its source has not.
 pub fn type_is_new(tables: &[&TablePair]) -> Option<Cause> {
-    let is_django = tables.iter().any(|it| it.name.table == "django_migrations");
+    let is_django = is_django(tables);
     let may_be_uuid = |it: &ColumnPair| it.target.data_type == DataType::Char { n_chars: 32 };
     let columns = names(tables, |it| {
         may_be_uuid(it)
@@ -41,7 +41,15 @@ pub fn type_is_new(tables: &[&TablePair]) -> Option<Cause> {
          {columns}"
     );
 
-    Some(Cause::new(Effect::Schema, text, fix("without", "False")))
+    Some(Cause::new(effect(tables), text, fix("without", "False")))
+}
+
+fn is_django(tables: &[&TablePair]) -> bool {
+    tables.iter().any(|table| table.name.table == "django_migrations")
+}
+
+fn effect(tables: &[&TablePair]) -> Effect {
+    if is_django(tables) { Effect::Schema } else { Effect::Guess }
 }
 
 fn fix(with: &str, is_native: &str) -> String {
