@@ -32,7 +32,7 @@ use tracing::info;
 use crate::{
     analysis::{self, Job, Work},
     catalog::Rules,
-    connection::{Outcome, Server},
+    connection::{Broken, Connection, Outcome, Server},
     limits::{PAUSE, PAUSE_EVERY, TIME_LIMIT},
     pool::{Failure, Need, Pool},
     sequence::Reservation,
@@ -285,17 +285,33 @@ impl Shared {
             self.count(|tally| tally.add_refused_set(set, setup, error));
         }
 
-        let _turn = self.turn.read().await;
-        let (outcome, health) = if self.stop.is_cancelled() {
-            (Outcome::Untried("the mirror has ended".to_owned()), Ok(()))
-        } else {
-            Box::pin(connection.attempt(trial)).await
-        };
+        let (mut outcome, mut health) = self.attempt(&mut connection, trial).await;
+        if let (Outcome::Accepted, Some(lookup)) = (&outcome, trial.lookup()) {
+            (outcome, health) = self.attempt(&mut connection, lookup).await;
+
+            // The application never sends this query, and may lack the privilege for it.
+            if matches!(outcome, Outcome::Refused(_)) {
+                outcome = Outcome::Accepted;
+            }
+        }
+
         if health.is_ok() {
             pool.give_back(connection);
         }
 
         Ok(outcome)
+    }
+
+    async fn attempt(
+        &self,
+        connection: &mut Connection,
+        trial: &Trial,
+    ) -> (Outcome, Result<(), Broken>) {
+        let _turn = self.turn.read().await;
+        if self.stop.is_cancelled() {
+            return (Outcome::Untried("the mirror has ended".to_owned()), Ok(()));
+        }
+        Box::pin(connection.attempt(trial)).await
     }
 
     fn count(&self, change: impl FnOnce(&mut Tally)) {
@@ -337,7 +353,7 @@ impl Shared {
 async fn explain(pool: &Pool, example: &Example) -> Result<Table, Failure> {
     let mut connection = Box::pin(pool.take(&example.setup, Need::State)).await?;
     connection.restore(&example.setup.sets).await?;
-    let plan = connection.explain(&example.trial).await?;
+    let plan = connection.explain(example.trial.lookup().unwrap_or(&example.trial)).await?;
     connection.close().await;
     Ok(plan)
 }

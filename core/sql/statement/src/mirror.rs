@@ -5,6 +5,7 @@
 //! tokens, and later calls only insert their values. `session` has the rules for SET and for
 //! transaction statements.
 
+mod lookup;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -75,7 +76,32 @@ impl<C: Catalog> Rules<C> {
             Some(_) => session::trial(&tokens, &sample()).map(Decision::Send),
         };
 
-        decision.unwrap_or_else(Decision::Untried)
+        match decision {
+            Ok(Decision::Send(trial)) if matches!(trial.method, Method::Prepare { .. }) => {
+                Decision::Send(Trial { lookup: self.lookup(&tokens, database, settings), ..trial })
+            }
+            decision => decision.unwrap_or_else(Decision::Untried),
+        }
+    }
+
+    /// See [`Trial::lookup`].
+    fn lookup(
+        &mut self,
+        tokens: &[Token],
+        database: &str,
+        settings: &Settings,
+    ) -> Option<Box<Trial>> {
+        let query = lookup::query(tokens)?;
+        let sample = || Sample {
+            sql: Sql::new(print(&query)),
+            form: Form::Complete,
+            settings: settings.clone(),
+        };
+
+        match self.decide_data(&query, database, sample).ok()? {
+            Decision::Send(trial) => (trial.method == Method::Read).then(|| Box::new(trial)),
+            Decision::Unrelated | Decision::Untried(_) => None,
+        }
     }
 
     fn decide_data(
@@ -128,7 +154,12 @@ impl<C: Catalog> Rules<C> {
         outline.tokens = without_values(&outline.tokens);
         let digest = Digest::new(database, sample.pattern(), &method, sample.has_secrets(database));
 
-        Ok(Decision::Send(Trial { sql: Sql::new(outline.to_sql(Clone::clone)), method, digest }))
+        Ok(Decision::Send(Trial {
+            sql: Sql::new(outline.to_sql(Clone::clone)),
+            method,
+            digest,
+            lookup: None,
+        }))
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) fn trial(tokens: &[Token], sample: &Sample) -> Result<Trial, Untried>
     }
 
     let digest = Digest::new("", sample.pattern(), &method, false);
-    Ok(Trial { sql: Sql::new(sql), method, digest })
+    Ok(Trial { sql: Sql::new(sql), method, digest, lookup: None })
 }
 
 fn transaction(tokens: &[Token]) -> Option<(String, Method)> {

@@ -85,6 +85,28 @@ fn writes_and_locking_reads_are_only_prepared() {
 }
 
 #[test]
+fn the_search_of_a_write_or_a_locking_read_becomes_a_plain_read() {
+    for (sql, expected) in [
+        (
+            "UPDATE IGNORE users SET a = (SELECT 1 LIMIT 2) WHERE b = 3",
+            "NULL FROM users WHERE b = 3",
+        ),
+        ("UPDATE users u, users v SET a = @a", "NULL FROM users u, users v"),
+        ("DELETE FROM users ORDER BY a LIMIT 1", "NULL FROM users ORDER BY a LIMIT 1"),
+        ("DELETE FROM users WHERE a = 'b' RETURNING a", "NULL FROM users WHERE a = 'b'"),
+        ("SELECT a FROM users LIMIT 1 FOR UPDATE SKIP LOCKED", "a FROM users LIMIT 1"),
+        ("SELECT 1, (SELECT a FROM users LOCK IN SHARE MODE)", "1, (SELECT a FROM users)"),
+        ("INSERT INTO users SELECT a FROM users ON DUPLICATE KEY UPDATE a = 1", "a FROM users"),
+        ("INSERT INTO users VALUES (1)", ""),
+        ("DELETE FROM users WHERE a = @a", ""),
+    ] {
+        let trial = trials(&[sql]).remove(0).expect(sql);
+        let lookup = trial.lookup().map_or("", Trial::sql).replace("`shop` .\t", "");
+        assert_eq!(lookup.trim_start_matches("SELECT "), expected);
+    }
+}
+
+#[test]
 fn what_drivers_set_is_sent() {
     let statements = [
         "SET NAMES 'utf8mb4' COLLATE 'utf8mb4_unicode_520_ci'",

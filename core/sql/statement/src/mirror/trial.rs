@@ -13,6 +13,7 @@ pub struct Trial {
     pub(super) sql: Sql,
     pub(super) method: Method,
     pub(super) digest: Arc<Digest>,
+    pub(super) lookup: Option<Box<Self>>,
 }
 
 /// How a statement is tried.
@@ -66,6 +67,12 @@ impl Trial {
 
     pub fn method(&self) -> &Method {
         &self.method
+    }
+
+    /// For a write or a locking read: the [`Method::Read`] that finds the same rows. `None` if it
+    /// searches for none, or its search is no plain read.
+    pub fn lookup(&self) -> Option<&Self> {
+        self.lookup.as_deref()
     }
 
     pub fn digest(&self) -> &Digest {
