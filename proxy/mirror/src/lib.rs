@@ -30,6 +30,7 @@
 mod analysis;
 mod catalog;
 mod connection;
+mod control;
 mod limits;
 mod mirror;
 mod pool;

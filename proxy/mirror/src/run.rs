@@ -33,6 +33,7 @@ use crate::{
     analysis::{self, Job, Work},
     catalog::Rules,
     connection::{Broken, Connection, Outcome, Server},
+    control::Control,
     limits::{PAUSE, PAUSE_EVERY, TIME_LIMIT},
     pool::{Failure, Need, Pool},
     sequence::Reservation,
@@ -70,6 +71,7 @@ struct Shared {
     sessions: Handle,
     /// The side that the clients use.
     side: Side,
+    control: Control,
     tally: Mutex<Tally>,
     renewed_at: Mutex<Instant>,
     /// An executor shares it while it uses a connection, and a pause has it alone.
@@ -98,16 +100,19 @@ impl Run {
         let (job_tx, job_rx) = unbounded_channel();
         analysis::start(rules, inputs, job_tx)?;
 
+        let stop = CancellationToken::new();
+        let source = Pool::new(Server { sessions: sessions.clone(), side }, stop.clone());
         let shared = Arc::new(Shared {
             tap: tap.clone(),
             intake: Arc::new(Intake::new(percent, queue)),
             sessions: sessions.clone(),
             side,
+            control: Control::new(source),
             tally: Mutex::default(),
             renewed_at: Mutex::new(Instant::now()),
             turn: RwLock::default(),
             finish: CancellationToken::new(),
-            stop: CancellationToken::new(),
+            stop,
             done: CancellationToken::new(),
             interruption: OnceLock::new(),
         });
@@ -282,7 +287,9 @@ impl Shared {
         let mut connection = Box::pin(pool.take(setup, need)).await?;
         let refused = connection.restore(&setup.sets).await?;
         for (set, error) in &refused {
-            self.count(|tally| tally.add_refused_set(set, setup, error));
+            if !self.control.refuses(set, setup, error.code).await {
+                self.count(|tally| tally.add_refused_set(set, setup, error));
+            }
         }
 
         let (mut outcome, mut health) = self.attempt(&mut connection, trial).await;
@@ -297,6 +304,13 @@ impl Shared {
 
         if health.is_ok() {
             pool.give_back(connection);
+        }
+
+        if let Outcome::Refused(error) = &outcome
+            && self.control.refuses(trial, setup, error.code).await
+        {
+            let reason = "outside the client's session, the source refuses the statement too";
+            return Ok(Outcome::Untried(reason.to_owned()));
         }
 
         Ok(outcome)
@@ -321,8 +335,7 @@ impl Shared {
         }
     }
 
-    /// The only use of the source. It has one connection there at a time, because the clients may
-    /// need their account's others.
+    /// Has one connection to the source at a time, as [`Control`] has.
     async fn read_plans(&self) {
         let began = Instant::now();
         let examples = self.tally.lock().worst(N_PLANS);
