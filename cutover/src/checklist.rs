@@ -44,7 +44,7 @@ pub use self::{
     objects::{Adoption, ObjectUpdate},
     preparation::{Consent, Preparation, Preview},
     program::{create, remove},
-    proxies::review_proxies,
+    proxies::{require_tls, review_proxies},
     settings::session_differences,
     statistics::analyze,
 };

@@ -150,17 +150,17 @@ impl Gatekeeper {
     }
 
     async fn on_hold(&mut self, hold: Hold, result: HoldResult) {
-        let named = |mut sessions: Vec<dm_proxy_sessions::Report>| {
-            sessions.truncate(MAX_NAMED);
-            sessions.iter_mut().for_each(|it| it.tables.clear());
-            sessions.into_iter().map(client_session).collect()
+        let brief = |session: dm_proxy_sessions::Report| {
+            client_session(dm_proxy_sessions::Report { tables: Vec::new(), ..session })
         };
+        let named = |sessions: Vec<_>| sessions.into_iter().take(MAX_NAMED).map(brief).collect();
 
         self.holding = None;
         match result {
-            Ok(Held { connections, closed }) => {
+            Ok(Held { connections, closed, losing_tls }) => {
                 self.gate.on_held(hold);
                 (self.outcome.held_connections, self.outcome.closed) = (connections, named(closed));
+                self.outcome.losing_tls = losing_tls.into_iter().map(brief).collect();
             }
             Err(obstacles) => {
                 let actions = self.gate.on_hold_failed(hold);

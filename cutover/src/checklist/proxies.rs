@@ -23,7 +23,7 @@ use self::{
     problem::{Obstacle, ProxyProblem},
     remainder::Remainder,
 };
-use crate::{Inventory, Migration, Result, checklist::ObjectUpdate};
+use crate::{Failure, Inventory, Migration, Result, checklist::ObjectUpdate};
 
 /// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks`
 /// are the accounts that DM has locked in the target and will unlock. The cutover applies `update`
@@ -77,9 +77,8 @@ pub async fn review_proxies(
             remainder.used_by(session).map(Obstacle::StaysBehind),
             login(session).filter(|_| !awaits_unlock),
             pin(session, &migration.options).filter(|_| !awaits_object),
-            session.loses_tls.then_some(Obstacle::Plaintext),
         ];
-        if obstacles.iter().all(Option::is_none) {
+        if obstacles.iter().all(Option::is_none) && !session.loses_tls {
             n_movable += 1;
             n_untried += usize::from(awaits_unlock);
             n_early += usize::from(awaits_object);
@@ -88,18 +87,8 @@ pub async fn review_proxies(
         obstacles.into_iter().flatten().for_each(|it| groups.entry(it).or_default().push(*session));
     }
 
-    findings.extend(groups.into_iter().map(|(obstacle, sessions)| {
-        let name = |it: &ClientSession| {
-            format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection)
-        };
-
-        // Connections come and go, so the operator accepts the obstacle for these accounts.
-        let values: Vec<String> =
-            sessions.iter().map(|it| format!("{} {obstacle}", it.user)).collect();
-        let sessions = short_list(sessions.into_iter().map(name));
-        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions })
-            .about(values)
-    }));
+    findings.extend(groups.into_iter().map(|(obstacle, sessions)| finding(obstacle, &sessions)));
+    findings.extend(lost_tls(sessions.iter().copied()));
 
     let names = short_list(proxies.iter().map(|(name, _)| name));
     if sessions.is_empty() {
@@ -130,6 +119,37 @@ pub async fn review_proxies(
     }
 
     Ok(Some(Item::new(Topic::Proxies, summary, findings)))
+}
+
+/// Checks `sessions`, which may have begun after the checklist.
+///
+/// # Errors
+/// One would lose TLS, and no operator has accepted that for its user name.
+pub fn require_tls(options: &Options, sessions: &[ClientSession]) -> Result<()> {
+    let mut findings = lost_tls(sessions.iter());
+    findings.retain(|finding| !finding.is_among(&options.accepted));
+    Failure::unless_empty(findings)
+}
+
+/// One finding for each user name, so that its id does not depend on who else is connected.
+fn lost_tls<'a>(sessions: impl Iterator<Item = &'a ClientSession>) -> Vec<Finding> {
+    let mut by_user = BTreeMap::<_, Vec<_>>::new();
+    for session in sessions.filter(|session| session.loses_tls) {
+        by_user.entry(&session.user).or_default().push(session);
+    }
+    by_user.values().map(|sessions| finding(Obstacle::Plaintext, sessions)).collect()
+}
+
+fn finding(obstacle: Obstacle, sessions: &[&ClientSession]) -> Finding {
+    let name = |ClientSession { user, address, connection, .. }: &ClientSession| {
+        format!("{user:.100} from {address:.100} (connection {connection})")
+    };
+
+    // Connections come and go, so the operator accepts the obstacle for these accounts.
+    let values =
+        Vec::from_iter(sessions.iter().map(|session| format!("{} {obstacle}", session.user)));
+    let sessions = short_list(sessions.iter().copied().map(name));
+    Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions }).about(values)
 }
 
 /// What rules proxies out, whatever their sessions do.

@@ -43,6 +43,7 @@ struct Stopped {
     instances: BTreeSet<String>,
     connections: BTreeSet<u64>,
     closed: Vec<String>,
+    losing_tls: Vec<ClientSession>,
 }
 
 /// Lets each attached proxy try its sessions on the target. Returns its name, and its census or why
@@ -92,6 +93,7 @@ pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
     loop {
         let waited = began.elapsed();
         let (instances, sessions) = standbys(run).await?;
+        checklist::require_tls(options, &sessions)?;
 
         // Nobody knows when a statement ends. One that this wait has seen from its start, or that
         // is older than a hold may last, is assumed to go on. Waiting for younger ones too might
@@ -157,7 +159,7 @@ pub(super) async fn hold(
             run.migration.say(obstacle.as_ref().unwrap_or(&missing));
         });
         let reason = match timeout(limit, stopped).await {
-            Ok(Ok(Stopped { instances, connections, closed }))
+            Ok(Ok(Stopped { instances, connections, closed, losing_tls }))
                 if instances.is_subset(&prepared) =>
             {
                 if !closed.is_empty() {
@@ -166,6 +168,8 @@ pub(super) async fn hold(
                     run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)]))
                         .await?;
                 }
+
+                checklist::require_tls(&run.migration.options, &losing_tls)?;
                 return Ok((Event::Held { attempt, instances }, connections));
             }
             Ok(Ok(_)) => "a dm-proxy that has just attached".to_owned(),
@@ -224,6 +228,7 @@ async fn stopped(
                     stopped.instances.insert(proxy.instance_uuid.clone());
                     stopped.connections.extend(&link.report.held_connections);
                     stopped.closed.extend(link.report.closed.iter().map(describe));
+                    stopped.losing_tls.extend_from_slice(&link.report.losing_tls);
                 }
                 Some(link)
                     if link.status.obeys(&directive) && link.status.phase == Phase::Forwarding =>

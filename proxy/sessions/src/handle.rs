@@ -38,6 +38,8 @@ pub struct Held {
     /// The sessions that [`Policy::closes_pinned`] has ended. The server may still run their last
     /// statement.
     pub closed: Vec<Report>,
+    /// One session of each user name that [would lose TLS](Report::loses_tls).
+    pub losing_tls: Vec<Report>,
 }
 
 impl Handle {
@@ -195,8 +197,13 @@ impl Attempt {
             .filter(|entry| entry.stage == Stage::Login)
             .for_each(Entry::evict);
 
+        let reports = registry.entries.values().map(|entry| &entry.report);
+        let mut losing_tls = Vec::from_iter(reports.filter(|report| report.loses_tls).cloned());
+        losing_tls.sort_by(|one, other| one.user.cmp(&other.user));
+        losing_tls.dedup_by(|one, other| one.user == other.user);
+
         let connections = registry.entries.values().map(|entry| entry.report.connection);
-        Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed })
+        Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed, losing_tls })
     }
 
     /// Only this lets a held session or a login through, so none passes once the hold has its

@@ -13,7 +13,6 @@ use dm_proxy_gate::{Hold, Policy};
 use dm_proxy_protocol::{Pin, Snapshot, Step};
 use futures::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
 
 use crate::{
     error::{End, Result},
@@ -249,14 +248,6 @@ impl<'a> Session<'a> {
             }
         };
 
-        // The checklist has not seen a session that began after it.
-        if self.pump.is_encrypted() && !connection.socket.stream.is_tls() {
-            warn!(
-                user = self.pump.identity.user(),
-                "session continues without TLS, which its new server lacks"
-            );
-        }
-
         self.standby = Standby::former(self.pump.switch(connection));
         self.registration.shared.lock().counters.n_moved += 1;
         self.publish(0, Stage::Unchecked, started);
@@ -278,7 +269,7 @@ impl<'a> Session<'a> {
     fn stage(&self, pin: Option<Pin>) -> Stage {
         match (pin, self.standby.verdict.clone()) {
             (Some(pin), _) | (None, Some(Err(Failure::Pinned(pin)))) => Stage::Pinned(pin),
-            (None, Some(Ok(()) | Err(Failure::Locked(_)))) => Stage::Ready,
+            (None, Some(Ok(()) | Err(Failure::Locked { .. }))) => Stage::Ready,
             (None, Some(Err(Failure::Denied(_)))) => Stage::Denied,
             (None, Some(Err(Failure::Unavailable(_)))) => Stage::Unavailable,
             (None, None) => Stage::Unchecked,
@@ -289,7 +280,9 @@ impl<'a> Session<'a> {
         let Self { registration, pump, standby } = self;
         let login_error = match &standby.verdict {
             Some(Err(
-                Failure::Locked(error) | Failure::Denied(error) | Failure::Unavailable(error),
+                Failure::Locked { error, .. }
+                | Failure::Denied(error)
+                | Failure::Unavailable(error),
             )) => Some(error.clone()),
             Some(Ok(()) | Err(Failure::Pinned(_))) | None => None,
         };

@@ -54,8 +54,8 @@ pub(crate) struct StandbyConnection {
 pub(crate) enum Failure {
     #[error(transparent)]
     Pinned(Pin),
-    #[error("{0}")]
-    Locked(String),
+    #[error("{error}")]
+    Locked { error: String, is_plaintext: bool },
     #[error("{0}")]
     Denied(String),
     #[error("{0}")]
@@ -123,13 +123,14 @@ impl Standby {
         self.connection.as_ref().map(|connection| connection.id.into())
     }
 
-    /// Whether it has a connection without TLS.
+    /// Whether it has a connection without TLS, or will get one when its account is unlocked.
     pub(crate) fn is_plaintext(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| !connection.socket.stream.is_tls())
+            || matches!(self.verdict, Some(Err(Failure::Locked { is_plaintext: true, .. })))
     }
 
     pub(crate) fn is_locked(&self) -> bool {
-        matches!(self.verdict, Some(Err(Failure::Locked(_))))
+        matches!(self.verdict, Some(Err(Failure::Locked { .. })))
     }
 
     /// Whether it has a connection that a new login can replace.
@@ -180,8 +181,14 @@ async fn trial(
         // Short sessions must not pile up logins behind a slow server.
         let turn = abandoned.run_until_cancelled(shared.standby_logins.acquire()).await;
         let _turn = turn.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))?;
-        let login =
-            shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
+        let (login, status) =
+            shared.options.authenticator.attempt(identity, shared.options.server(side)).await?;
+        if let Some(error) = status.as_ref().err().filter(|error| error.is_locked()) {
+            let is_plaintext = !login.stream.is_tls();
+            return Err(Failure::Locked { error: error.to_string(), is_plaintext });
+        }
+        status?;
+
         let socket = Socket::new(login.stream);
         let state = dm_proxy_protocol::Standby::new(Dialect::of(&login.version));
 
@@ -211,9 +218,7 @@ async fn trial(
 
 impl From<crate::login::Error> for Failure {
     fn from(error: crate::login::Error) -> Self {
-        if error.is_locked() {
-            Self::Locked(error.to_string())
-        } else if error.is_unavailable() {
+        if error.is_unavailable() {
             Self::Unavailable(error.to_string())
         } else {
             Self::Denied(error.to_string())

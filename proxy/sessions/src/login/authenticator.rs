@@ -152,6 +152,17 @@ impl Authenticator {
     /// # Errors
     /// The password is unknown, the server refuses it, or the server lacks what the session uses.
     pub async fn connect(&self, identity: &Identity, server: &Server) -> Result<Connection> {
+        let (connection, status) = self.attempt(identity, server).await?;
+        Ok(Connection { status: status?, ..connection })
+    }
+
+    /// As [`Self::connect`], but also returns a connection on which the server has refused the
+    /// login. The second value has the status flags, or the refusal.
+    pub(crate) async fn attempt(
+        &self,
+        identity: &Identity,
+        server: &Server,
+    ) -> Result<(Connection, Result<u16>)> {
         let secret = self
             .secret(identity)
             .ok_or_else(|| Error::cannot_answer(&identity.login.proof.plugin))?;
@@ -249,7 +260,7 @@ async fn repeat(
     original: &HandshakeResponse,
     secret: &Secret,
     server: &Server,
-) -> Result<Connection> {
+) -> Result<(Connection, Result<u16>)> {
     let greeted = Greeted::open(server).await?;
     if let Some(feature) = Feature::obstacle(original, &greeted.greeting) {
         return greeted.abandon(Error::Feature(feature)).await;
@@ -271,7 +282,7 @@ async fn repeat(
     let status = challenge.pass(secret).await;
     challenge.finish().await;
 
-    Ok(Connection { status: status?, ..connection })
+    Ok((connection, status))
 }
 
 impl fmt::Debug for Authenticator {
