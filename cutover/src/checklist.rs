@@ -45,7 +45,7 @@ pub use self::{
     preparation::{Consent, Preparation, Preview},
     program::{create, remove},
     proxies::{require_tls, review_proxies},
-    settings::session_differences,
+    settings::{Recorded, session_differences},
     statistics::analyze,
 };
 use self::{
@@ -82,9 +82,8 @@ pub struct Review {
 }
 
 /// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the
-/// target and will unlock. `is_set_by_sessions` says whether all recorded sessions set a variable
-/// by themselves. `covers_writes_to` says whether the item Statements has tried the application's
-/// writes to the view with this unqualified name.
+/// target and will unlock. `covers_writes_to` says whether the item Statements has tried the
+/// application's writes to the view with this unqualified name.
 ///
 /// # Errors
 /// A server does not answer. A missing privilege is a finding.
@@ -92,7 +91,7 @@ pub async fn review(
     migration: &Migration,
     inventory: &Inventory,
     own_locks: &[Account],
-    is_set_by_sessions: &(dyn Fn(&str) -> bool + Sync),
+    recorded: &Recorded<'_>,
     covers_writes_to: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Review> {
     migration.say("the comparison of schemas, objects, accounts and settings");
@@ -113,22 +112,16 @@ pub async fn review(
         Result::Ok((fingerprint, objects, accounts))
     };
 
-    let of_tables = async {
-        let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
-        Result::Ok((
-            item,
-            repairs,
-            settings::review(migration, inventory, collations, is_set_by_sessions).await?,
-        ))
-    };
-
     let (of_objects, of_tables, statistics) = tokio::try_join!(
         Box::pin(of_objects),
-        Box::pin(of_tables),
+        Box::pin(schema::review(migration, inventory)),
         Box::pin(statistics::review(migration, inventory))
     )?;
     let (fingerprint, objects, accounts) = of_objects;
-    let (schema, repairs, settings) = of_tables;
+    let Schema { item: schema, repairs, collations } = of_tables;
+    let settings =
+        Box::pin(settings::review(migration, inventory, &objects.in_sources, collations, recorded))
+            .await?;
 
     let scripts: [(&str, Vec<Section>); 4] = [
         ("schema", repairs),
@@ -154,15 +147,14 @@ pub async fn review(
 
 /// The shell command that runs a script in the target, from the folder in which dmctl saves it.
 fn script_command(migration: &Migration, script: &str) -> String {
-    let server = &migration.target.servers()[0];
     let file = format!("{}-{script}.sql", migration.task);
+    format!("{} < {}", client_command(migration), shell_word(&file))
+}
 
-    format!(
-        "mysql --binary-mode -h {} -P {} -u root -p < {}",
-        shell_word(&server.host),
-        server.port,
-        shell_word(&file)
-    )
+/// The shell command that runs its input in the target.
+fn client_command(migration: &Migration) -> String {
+    let server = &migration.target.servers()[0];
+    format!("mysql --binary-mode -h {} -P {} -u root -p", shell_word(&server.host), server.port)
 }
 
 /// The `dmctl prepare` for the migration's accounts. It names the task that the operator knows, and

@@ -3,73 +3,27 @@
 //! A setting differs only if the application's statements could fail or give other results. A
 //! larger limit or a more lenient check is no difference.
 
+mod application;
+mod probes;
+mod timestamps;
+mod variables;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::standard_name;
 use dm_model::{Product, quoting::definition_literal};
 
-/// Variables that change results, and must be equal.
-const EQUAL: [&str; 14] = [
-    "transaction_isolation",
-    "tx_isolation",
-    "autocommit",
-    "auto_increment_increment",
-    "auto_increment_offset",
-    "block_encryption_mode",
-    "default_week_format",
-    "div_precision_increment",
-    "foreign_key_checks",
-    "ft_min_word_len",
-    "innodb_ft_min_token_size",
-    "lc_time_names",
-    "sql_auto_is_null",
-    "sql_safe_updates",
-];
-
-/// Limits that must not shrink.
-const LIMITS: [&str; 6] = [
-    "max_allowed_packet",
-    "group_concat_max_len",
-    "max_sp_recursion_depth",
-    "wait_timeout",
-    "innodb_lock_wait_timeout",
-    "sql_select_limit",
-];
-
-/// Time limits that must not shrink, for which 0 means none.
-const TIME_LIMITS: [&str; 2] = ["max_execution_time", "max_statement_time"];
-/// Variables that only a restart changes.
-const STATIC: [&str; 2] = ["ft_min_word_len", "innodb_ft_min_token_size"];
-
-/// Variables that TiDB shows and may accept, each with the only values by which it acts.
-const VALUES_OF_TIDB: [(&str, &[&str]); 4] = [
-    ("transaction_isolation", &["REPEATABLE-READ", "READ-COMMITTED"]),
-    ("lc_time_names", &["en_US"]),
-    ("sql_auto_is_null", &["OFF"]),
-    ("sql_safe_updates", &["OFF"]),
-];
+pub use self::{
+    application::{ApplicationSql, Use},
+    probes::TIME_ZONE_TABLES,
+};
 
 /// Modes that only refuse statements. The target may lack them.
 const REFUSING_MODES: [&str; 4] =
     ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
 
-/// Modes that change the meaning of statements, and exist in every product.
-const COMMON_MODES: [&str; 11] = [
-    "STRICT_TRANS_TABLES",
-    "ALLOW_INVALID_DATES",
-    "ANSI_QUOTES",
-    "HIGH_NOT_PRECEDENCE",
-    "IGNORE_SPACE",
-    "NO_AUTO_VALUE_ON_ZERO",
-    "NO_BACKSLASH_ESCAPES",
-    "NO_UNSIGNED_SUBTRACTION",
-    "PAD_CHAR_TO_FULL_LENGTH",
-    "PIPES_AS_CONCAT",
-    "REAL_AS_FLOAT",
-];
-
-/// The same for modes that only MariaDB has.
-const MARIADB_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
+/// Modes that concern only DDL and GRANT. Any other mode may change the meaning of a statement.
+const DDL_MODES: [&str; 3] = ["NO_AUTO_CREATE_USER", "NO_DIR_IN_CREATE", "NO_ENGINE_SUBSTITUTION"];
 /// Modes that stand for several others, which the server lists, too.
 const COMBINATION_MODES: [&str; 2] = ["ANSI", "TRADITIONAL"];
 
@@ -86,12 +40,17 @@ pub struct Settings {
     pub connection_collation: String,
     /// The status variable `Max_used_connections`.
     pub n_peak_connections: u64,
+    /// Those of [`ApplicationSql::probes`] that are true.
+    pub passed_probes: BTreeSet<String>,
+    /// Those of the sources' [modes](Self::modes) that this server does not know.
+    pub refused_modes: BTreeSet<String>,
 }
 
 /// A setting of the target that may break the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingDifference {
-    pub variable: &'static str,
+    pub variable: String,
+    pub used: Use,
     /// What identifies the difference, if `text` omits a value or has one that changes by itself.
     pub values: Option<String>,
     /// Continues "in db2:3306/shop, …", which names the target.
@@ -100,9 +59,17 @@ pub struct SettingDifference {
     pub assignment: Option<String>,
 }
 
+impl SettingDifference {
+    fn new(variable: &str, text: impl Into<String>, assignment: Option<String>) -> Self {
+        let variable = variable.to_owned();
+        Self { variable, used: Use::Always, values: None, text: text.into(), assignment }
+    }
+}
+
 /// What the migration shows about the settings on which the application depends.
-#[derive(Debug, Clone, Default)]
-pub struct Usage {
+#[derive(Default)]
+pub struct Usage<'a> {
+    pub sql: ApplicationSql<'a>,
     /// The collation of each text column: in the source, and in the target.
     pub collations: BTreeSet<(String, String)>,
     /// The name of a migrated table or database has a capital letter.
@@ -113,7 +80,7 @@ pub struct Usage {
     pub is_return: bool,
 }
 
-impl Usage {
+impl Usage<'_> {
     /// Another collation of the columns that had `own`, if a session with `other` would not match
     /// them. Comparing such a column with a user variable or a CAST then fails with error 1267.
     fn unmatched(&self, own: &str, other: &str) -> Option<&str> {
@@ -133,18 +100,10 @@ impl Settings {
         found.extend(self.server_collation(target, usage));
         found.extend(self.init_connect(target));
         found.extend(target.optimistic_transactions());
-
-        let equal =
-            EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
-        let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_return));
-
-        // Some versions have both names of the isolation level.
-        let is_alias = |name: &str| {
-            name == "tx_isolation" && target.variables.contains_key("transaction_isolation")
-        };
-        found.extend(
-            variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)),
-        );
+        found.extend(target.variables.keys().filter_map(|name| self.variable(target, name, usage)));
+        found.extend(self.failed_probes(target, &usage.sql));
+        found.extend(self.null_timestamps(target, &usage.sql));
+        found.retain(|difference| !usage.is_return || difference.used != Use::Undetermined);
 
         let limit = target.value("max_connections").and_then(|it| it.parse::<u64>().ok());
         if let Some(limit) = limit.filter(|limit| (1..self.n_peak_connections).contains(limit)) {
@@ -157,10 +116,8 @@ impl Settings {
             let assignment =
                 Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
             found.push(SettingDifference {
-                variable: "max_connections",
                 values: Some(limit.to_string()),
-                text,
-                assignment,
+                ..SettingDifference::new("max_connections", text, assignment)
             });
         }
 
@@ -168,12 +125,7 @@ impl Settings {
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
         if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
             let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
-            found.push(SettingDifference {
-                variable: "lower_case_table_names",
-                values: None,
-                text,
-                assignment: None,
-            });
+            found.push(SettingDifference::new("lower_case_table_names", text, None));
         }
 
         found
@@ -198,57 +150,15 @@ impl Settings {
         self.variables.get(name).or_else(|| self.variables.get(alias)).map(String::as_str)
     }
 
-    fn variable(&self, target: &Self, name: &'static str) -> Option<SettingDifference> {
-        let own = self.value(name)?;
-        let other = target.variables.get(name)?;
-        let is_lacking =
-            |(variable, values): &(&str, &[&str])| *variable == name && !values.contains(&own);
-        if target.product == Product::TiDb && VALUES_OF_TIDB.iter().any(is_lacking) {
-            let text = format!("`{name}` = {own} has no effect, even where TiDB accepts it");
-            return Some(SettingDifference {
-                variable: name,
-                values: None,
-                text,
-                assignment: None,
-            });
-        }
-
-        let size = |value: &str| match value.parse::<f64>() {
-            Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
-            size => size.ok(),
-        };
-
-        // TiDB shows the variables of features that it lacks, which the other items report.
-        let is_unused = target.product == Product::TiDb
-            && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
-        let differs = if EQUAL.contains(&name) {
-            !own.eq_ignore_ascii_case(other)
-        } else {
-            size(other)? < size(own)?
-        };
-        let literal =
-            if own.parse::<f64>().is_ok() { own.to_owned() } else { definition_literal(own) };
-
-        (differs && !is_unused).then(|| SettingDifference {
-            variable: name,
-            values: None,
-            text: format!("`{name}` is {other} instead of {own}"),
-            assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
-        })
-    }
-
     /// The default of clusters that were created before TiDB 3.0.8.
     fn optimistic_transactions(&self) -> Option<SettingDifference> {
         self.value("tidb_txn_mode")
             .filter(|mode| mode.eq_ignore_ascii_case("optimistic") || mode.is_empty())?;
-        Some(SettingDifference {
-            variable: "tidb_txn_mode",
-            values: None,
-            text:
-                "transactions are optimistic: COMMIT fails where the source would wait for a lock"
-                    .to_owned(),
-            assignment: Some("tidb_txn_mode = 'pessimistic'".to_owned()),
-        })
+        Some(SettingDifference::new(
+            "tidb_txn_mode",
+            "transactions are optimistic: COMMIT fails where the source would wait for a lock",
+            Some("tidb_txn_mode = 'pessimistic'".to_owned()),
+        ))
     }
 
     /// It can override every other setting. Only a plain SET is proposed, because a failure would
@@ -257,13 +167,13 @@ impl Settings {
         let [own, other] = [self, target]
             .map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
         let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
+        let text = "`init_connect` differs from the source's";
+        let assignment = (is_set && other.is_empty())
+            .then(|| format!("init_connect = {}", definition_literal(own)));
 
         (!own.eq_ignore_ascii_case(other)).then(|| SettingDifference {
-            variable: "init_connect",
             values: Some(format!("{own:?} {other:?}")),
-            text: "`init_connect` differs from the source's".to_owned(),
-            assignment: (is_set && other.is_empty())
-                .then(|| format!("init_connect = {}", definition_literal(own))),
+            ..SettingDifference::new("init_connect", text, assignment)
         })
     }
 
@@ -290,19 +200,21 @@ impl Settings {
             _ => self.value("time_zone").filter(|it| *it != "SYSTEM").map(str::to_owned),
         };
 
-        (self.offsets_seconds != target.offsets_seconds).then(|| SettingDifference {
-            variable: "time_zone",
-            values: None,
-            text: format!("`time_zone` is {} instead of {}", describe(target), describe(self)),
-            assignment: zone.map(|zone| format!("time_zone = {}", definition_literal(&zone))),
-        })
+        let text = format!("`time_zone` is {} instead of {}", describe(target), describe(self));
+        let assignment = zone.map(|zone| format!("time_zone = {}", definition_literal(&zone)));
+        (self.offsets_seconds != target.offsets_seconds)
+            .then(|| SettingDifference::new("time_zone", text, assignment))
     }
 
     fn sql_mode(&self, target: &Self) -> Option<SettingDifference> {
         let own = self.modes();
         let other = target.modes();
-        let changes_meaning =
-            |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
+        let changes_meaning = |mode: &&str| {
+            // MySQL and MariaDB each have a mode to treat fractions of seconds as the other does.
+            let is_imitation = mode.ends_with("_FRACTIONAL") && self.product != target.product;
+            let others = [&REFUSING_MODES[..], &DDL_MODES, &COMBINATION_MODES];
+            !is_imitation && !others.iter().any(|modes| modes.contains(mode))
+        };
         let added = other
             .difference(&own)
             .copied()
@@ -317,20 +229,17 @@ impl Settings {
 
         let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
         let modes: Vec<&str> = kept.chain(&lost).copied().collect();
-        let is_possible =
-            target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
+        let is_possible = !lost.iter().any(|mode| target.refused_modes.contains(*mode));
 
-        (!parts.is_empty()).then(|| SettingDifference {
-            variable: "sql_mode",
-            values: None,
-            text: format!("`sql_mode` {}", parts.join(", and ")),
-            assignment: is_possible
-                .then(|| format!("sql_mode = {}", definition_literal(&modes.join(",")))),
-        })
+        let text = format!("`sql_mode` {}", parts.join(", and "));
+        let assignment =
+            is_possible.then(|| format!("sql_mode = {}", definition_literal(&modes.join(","))));
+        (!parts.is_empty()).then(|| SettingDifference::new("sql_mode", text, assignment))
     }
 
-    /// The target's tables are transactional, so both strict modes are the same.
-    fn modes(&self) -> BTreeSet<&str> {
+    /// The parts of `sql_mode`. The target's tables are transactional, so both strict modes are the
+    /// same.
+    pub fn modes(&self) -> BTreeSet<&str> {
         let modes =
             self.value("sql_mode").unwrap_or_default().split(',').filter(|it| !it.is_empty());
         modes.map(|it| if it == "STRICT_ALL_TABLES" { "STRICT_TRANS_TABLES" } else { it }).collect()
@@ -358,7 +267,7 @@ impl Settings {
         };
 
         let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
-        Some(SettingDifference { variable: "collation_connection", values: None, text, assignment })
+        Some(SettingDifference::new("collation_connection", text, assignment))
     }
 
     /// Some drivers adopt it for their connections, with its charset.
@@ -367,15 +276,10 @@ impl Settings {
             .map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
         let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
 
-        Some(SettingDifference {
-            variable: "collation_server",
-            values: None,
-            text: format!("`collation_server` is {other} instead of {wanted}"),
-            assignment: Some(format!(
-                "collation_server = {}",
-                definition_literal(&wanted.replace("utf8mb3", "utf8"))
-            )),
-        })
+        let text = format!("`collation_server` is {other} instead of {wanted}");
+        let literal = definition_literal(&wanted.replace("utf8mb3", "utf8"));
+        let assignment = format!("collation_server = {literal}");
+        Some(SettingDifference::new("collation_server", text, Some(assignment)))
     }
 }
 
@@ -391,6 +295,8 @@ mod tests {
             offsets_seconds: vec![0, 0],
             connection_collation: "utf8mb4_general_ci".to_owned(),
             n_peak_connections: 100,
+            passed_probes: BTreeSet::new(),
+            refused_modes: ["ORACLE".to_owned()].into(),
         }
     }
 
@@ -426,7 +332,7 @@ mod tests {
             (
                 "wait_timeout=20 max_execution_time=0",
                 "wait_timeout=9 max_execution_time=5",
-                "wait_timeout = 20; max_execution_time = 0",
+                "max_execution_time = 0; wait_timeout = 20",
             ),
             (
                 "tx_isolation=READ-COMMITTED",
@@ -439,6 +345,61 @@ mod tests {
             ("lower_case_table_names=1", "lower_case_table_names=0", "-"),
         ] {
             assert_eq!(fixes(&server(source), &server(target)), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_variable_without_a_rule_is_named_unless_it_is_harmless_or_more_lenient() {
+        let source = server("new_thing=A innodb_strict_mode=OFF max_a=5 max_b=5 port=1 old=OFF");
+        let target = server("new_thing=B innodb_strict_mode=ON max_a=4 max_b=6 port=2 old=0 own=1");
+        assert_eq!(
+            source.unknown_differences(&target),
+            ["innodb_strict_mode", "max_a", "new_thing"]
+        );
+    }
+
+    #[test]
+    fn a_known_difference_is_judged_by_its_use() {
+        let uses = |statement: &str, is_complete| {
+            let mut sql = ApplicationSql::new(&[statement], is_complete);
+            let table = dm_model::TableName::new("shop", "t");
+            sql.add_table(&table, "CREATE TABLE `t` (`id` int, `at` timestamp NOT NULL)");
+
+            let source = Settings {
+                product: Product::MariaDb,
+                passed_probes: sql.probes().into_iter().collect(),
+                ..server("group_concat_max_len=9")
+            };
+            let usage = Usage { sql, ..Usage::default() };
+            let found = source.differences(&server("group_concat_max_len=4"), &usage);
+            Vec::from_iter(found.into_iter().map(|difference| difference.used))
+        };
+
+        for sql in [
+            "SELECT GROUP_CONCAT(id) FROM t",
+            "SELECT CONVERT_TZ(IF(a, b, c), '+00:00', _utf8mb4'Asia/Tokyo')",
+            "SELECT `CONVERT_TZ` ( `at` , ?, ... )",
+            "LOAD DATA LOCAL INFILE 'a' INTO TABLE u",
+            "INSERT INTO shop.t VALUES (1, NOW()), (IF(a, b, c), NULL)",
+            "REPLACE `t` (`at`, id) VALUE (NULL, 1)",
+            "UPDATE t SET id = 1, t.at = NULL",
+        ] {
+            assert!(matches!(uses(sql, true)[..], [Use::By(_)]), "{sql}");
+        }
+
+        for sql in ["INSERT INTO t VALUES (...)", "INSERT t SELECT * FROM u", "UPDATE t SET at = ?"]
+        {
+            assert_eq!(uses(sql, true), [Use::Undetermined], "{sql}");
+        }
+
+        for sql in [
+            "SELECT 'group_concat(', CONVERT_TZ(at, '+00:00', '+01:00') FROM t WHERE at = NULL",
+            "INSERT INTO t VALUES (NULL, '2020-01-01')",
+            "INSERT INTO t (id) VALUES (NULL)",
+            "UPDATE u SET at = NULL",
+        ] {
+            assert_eq!(uses(sql, true), [], "{sql}");
+            assert_eq!(uses(sql, false), vec![Use::Undetermined; 3], "{sql}");
         }
     }
 

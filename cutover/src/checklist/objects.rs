@@ -90,6 +90,8 @@ type Lacking = BTreeMap<String, BTreeSet<String>>;
 pub(crate) struct Objects {
     /// In the order of the migration's sources.
     pub(crate) routes: Vec<Routes>,
+    /// All that the task migrates, whether or not the target has them.
+    pub(crate) in_sources: Vec<Creation>,
     /// The quoted definers of the objects that the target has or can take.
     pub(crate) definers: BTreeSet<String>,
     pub(crate) irreversible: Vec<String>,
@@ -177,6 +179,7 @@ impl Objects {
             };
 
             events.extend(read.creations.iter().filter(|it| is_affected(it)).cloned());
+            objects.in_sources.extend(read.creations);
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
             objects.findings.extend(read.hidden);

@@ -27,7 +27,7 @@ use self::administrator::{Administrator, with_login};
 use crate::{
     Address, Inventory, Migration, Result,
     checklist::{
-        Adoption, ObjectPlan,
+        Adoption, ObjectPlan, Recorded,
         accounts::{Accounts, Terms, problem::AccountProblem},
         objects::{Objects, Occasion},
         schema, settings,
@@ -41,8 +41,8 @@ pub struct Preparation<'a> {
     /// The accounts that DM has locked in the target.
     pub own_locks: &'a [plan::Account],
     pub adoption: Adoption,
-    /// As for [`review`](super::review). DM does not offer to change such a setting.
-    pub is_set_by_sessions: &'a (dyn Fn(&str) -> bool + Sync),
+    /// DM does not offer to change a variable that all sessions set by themselves.
+    pub recorded: &'a Recorded<'a>,
 }
 
 /// What remains to be done. Only `script` contains secrets.
@@ -89,13 +89,18 @@ impl Preparation<'_> {
         let migration = self.migration;
         let verified = BTreeSet::new();
         let inventory = Box::pin(Inventory::read(migration)).await?;
-        let accounts = Box::pin(self.accounts(&inventory, &verified)).await?;
+        let (accounts, stored) = Box::pin(self.accounts(&inventory, &verified)).await?;
         let objects = Box::pin(ObjectPlan::preview(migration, &inventory, self.adoption)).await?;
         let collations = Box::pin(schema::review(migration, &inventory)).await?.collations;
-        let of_settings =
-            Box::pin(settings::review(migration, &inventory, collations, self.is_set_by_sessions))
-                .await?
-                .findings;
+        let of_settings = Box::pin(settings::review(
+            migration,
+            &inventory,
+            &stored.in_sources,
+            collations,
+            self.recorded,
+        ))
+        .await?
+        .findings;
 
         let mut findings = [accounts.obstacles(), objects.findings].concat();
         let server = migration.target_address();
@@ -103,7 +108,10 @@ impl Preparation<'_> {
         let is_open = |finding: &&Finding| {
             finding.severity >= Severity::Blocks && !finding.is_among(accepted)
         };
-        let open = findings.iter().chain(&of_settings).filter(is_open);
+        let is_offered = |finding: &&Finding| {
+            migration.options.rollback.is_none() && !finding.is_among(accepted)
+        };
+        let open = findings.iter().filter(is_open).chain(of_settings.iter().filter(is_offered));
         let settings = BTreeSet::from_iter(open.flat_map(|finding| assignments(finding, &server)));
 
         findings.retain(|finding| {
@@ -172,7 +180,7 @@ impl Preparation<'_> {
 
         if administrator.changes_accounts {
             let verified = BTreeSet::from_iter(passwords.into_keys());
-            let accounts = Box::pin(self.accounts(&inventory, &verified)).await?;
+            let (accounts, _) = Box::pin(self.accounts(&inventory, &verified)).await?;
             change_accounts(&mut administrator, &accounts.plan, &BTreeMap::new()).await?;
         }
 
@@ -183,13 +191,13 @@ impl Preparation<'_> {
         self,
         inventory: &Inventory,
         verified: &BTreeSet<String>,
-    ) -> Result<Accounts> {
+    ) -> Result<(Accounts, Objects)> {
         let objects =
             Box::pin(Objects::read(self.migration, inventory, Occasion::Preview, self.adoption))
                 .await?;
         let terms =
             Terms { own_locks: self.own_locks, adopts: self.adoption == Adoption::Adopt, verified };
-        Box::pin(Accounts::read(self.migration, inventory, &objects, terms)).await
+        Ok((Box::pin(Accounts::read(self.migration, inventory, &objects, terms)).await?, objects))
     }
 }
 

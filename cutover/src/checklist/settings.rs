@@ -6,32 +6,54 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
-use dm_cutover_rules::settings::{SettingDifference, Settings, Usage};
+use dm_cutover_rules::{
+    object::Creation,
+    settings::{ApplicationSql, SettingDifference, Settings, TIME_ZONE_TABLES, Usage, Use},
+};
 use dm_model::{
     Product,
     error::{Class, Code, Coded, Level, Scope},
+    human::first_of,
+    quoting::definition_literal,
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Inventory, Migration, Result, Side,
-    checklist::{is_return, problem::ChecklistProblem},
+    checklist::{client_command, is_return, problem::ChecklistProblem},
 };
 
 /// Offsets are compared weekly for a year, because zones begin their daylight saving time in
 /// different weeks.
 const N_WEEKS: u64 = 53;
 const WEEK_SECONDS: u64 = 7 * 24 * 3600;
+/// How many variables of unknown effect a finding names.
+const MAX_NAMED: usize = 30;
 
-/// What the operator should know, although it does not block.
+/// What the item Statements has seen of the application. The default is nothing.
+#[derive(Default)]
+pub struct Recorded<'a> {
+    /// Samples of its statements. They contain values, which must not reach a finding.
+    pub statements: Vec<&'a str>,
+    /// There are statements, and the recording has no gaps.
+    pub is_complete: bool,
+    /// The variables that all its sessions set by themselves.
+    pub own_variables: Vec<&'a str>,
+}
+
+/// The findings that no assignment of a variable fixes.
 #[derive(Debug, thiserror::Error)]
 enum SettingNote {
     #[error("in {side}, {difference}, but all recorded sessions set it by themselves")]
     SetBySessions { side: Side, difference: String },
-    #[error(
-        "the server changes from {from} to {to}, and drivers choose their SQL when they connect"
-    )]
-    OtherProduct { from: Product, to: Product },
+    #[error("the server changes from {from} to {to}, {consequences}")]
+    OtherProduct { from: Product, to: Product, consequences: String },
+    #[error("in {side}, {difference}")]
+    TimeZones { side: Side, difference: String },
+    #[error("in {side}, variables differ whose effect DM does not know: {names}")]
+    Unknown { side: Side, names: String },
+    #[error("in {side}, {difference}; DM cannot determine whether the application depends on it")]
+    Undetermined { side: Side, difference: String },
 }
 
 impl Coded for SettingNote {
@@ -47,39 +69,53 @@ impl Coded for SettingNote {
                 "Restart the application after the switch, also behind a proxy. Frameworks such as \
                  Django and SQLAlchemy detect the server once, and keep using its dialect.",
             ),
+            Self::TimeZones { .. } => {
+                (61722, "Load the time zone tables: run the command on that server's host.")
+            }
+            Self::Unknown { .. } => {
+                (61723, "Compare them with SHOW GLOBAL VARIABLES on both servers.")
+            }
+            Self::Undetermined { .. } => {
+                (61724, "Record the application for `dmctl check-statements TASK --log FILE`.")
+            }
         };
 
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
 
-/// `collations`: as in [`Usage`]. `is_set_by_sessions`: as for [`review`](super::review).
+/// `collations`: as in [`Usage`].
 pub(crate) async fn review(
     migration: &Migration,
     inventory: &Inventory,
+    objects: &[Creation],
     collations: BTreeSet<(String, String)>,
-    is_set_by_sessions: &(dyn Fn(&str) -> bool + Sync),
+    recorded: &Recorded<'_>,
 ) -> Result<Item> {
-    let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let mut server = migration.connect_target().await?;
-    let target = read(&mut server, now_seconds).await?;
     let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
     let usage = Usage {
+        sql: application_sql(inventory, objects, recorded),
         collations,
         has_capitals: shards.any(|it| it.name.to_string().contains(char::is_uppercase)),
         is_merged: migration.sources.len() > 1,
         is_return: is_return(migration),
     };
 
+    let probes = usage.sql.probes();
+    let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let mut server = migration.connect_target().await?;
+    let mut target = read(&mut server, now_seconds, &probes).await?;
+
     let mut differences: Vec<SettingDifference> = Vec::new();
+    let mut unknown = BTreeSet::new();
     let mut other_product = None;
 
     for source in &migration.sources {
-        let settings = read(&mut source.connect().await?, now_seconds).await?;
-        if settings.product != target.product {
-            other_product =
-                Some(SettingNote::OtherProduct { from: settings.product, to: target.product });
-        }
+        let settings = read(&mut source.connect().await?, now_seconds, &probes).await?;
+        target.refused_modes = refused_modes(&mut server, &settings).await?;
+        other_product =
+            other_product.or((settings.product != target.product).then_some(settings.product));
+        unknown.extend(settings.unknown_differences(&target).into_iter().map(str::to_owned));
 
         for difference in settings.differences(&target, &usage) {
             if !differences.contains(&difference) {
@@ -88,44 +124,101 @@ pub(crate) async fn review(
         }
     }
 
-    // A difference that was accepted for the cutover must not stand in the way of a rollback.
-    let severity =
-        if migration.options.rollback.is_some() { Severity::Warning } else { Severity::Blocks };
-    let finding = |SettingDifference { variable, values, text: difference, assignment }| {
-        let side = migration.target_side();
-        if is_set_by_sessions(variable) {
-            return Finding::new(
-                Severity::Warning,
-                &SettingNote::SetBySessions { side, difference },
-            );
-        }
+    // What may follow from the change of product, and has no fix in the server, shares its warning.
+    let (inherent, separate): (Vec<_>, Vec<_>) = differences.into_iter().partition(|difference| {
+        let has_fix = difference.assignment.is_some() || difference.variable == TIME_ZONE_TABLES;
+        other_product.is_some() && difference.used == Use::Undetermined && !has_fix
+    });
+    let to_finding = |difference| finding(migration, server.facts(), recorded, difference);
+    let mut findings = Vec::from_iter(separate.into_iter().map(to_finding));
 
-        let values = format!("{variable} {}", values.as_ref().unwrap_or(&difference));
-        let finding = match assignment {
-            Some(assignment) => ChecklistProblem::Setting { side, difference }.with_sql(
-                severity,
-                &migration.target_address(),
-                [set_globally(server.facts(), &assignment)],
-            ),
-            None => ChecklistProblem::SettingBeyondReach { side, difference }.finding(severity),
+    if let Some(from) = other_product {
+        let mut clauses = vec!["and drivers choose their SQL when they connect".to_owned()];
+        clauses.extend(inherent.into_iter().map(|difference| difference.text));
+        let note = SettingNote::OtherProduct {
+            from,
+            to: target.product,
+            consequences: clauses.join("; "),
         };
+        findings.push(Finding::new(Severity::Warning, &note));
+    }
 
-        finding.about([values])
+    if !unknown.is_empty() && !usage.is_return {
+        let note = SettingNote::Unknown {
+            side: migration.target_side(),
+            names: first_of(MAX_NAMED, unknown),
+        };
+        findings.push(Finding::new(Severity::Warning, &note));
+    }
+
+    let summary = "Compared the global variables and the behaviour of new sessions.";
+    Ok(Item::new(Topic::Settings, summary, findings))
+}
+
+fn application_sql<'a>(
+    inventory: &'a Inventory,
+    objects: &'a [Creation],
+    recorded: &Recorded<'a>,
+) -> ApplicationSql<'a> {
+    let mut sql = ApplicationSql::new(&recorded.statements, recorded.is_complete);
+    for (_, table) in inventory.source_tables() {
+        sql.add_table(&table.name, &table.create_sql);
+    }
+
+    for Creation { object, original, .. } in objects {
+        let subject = format!("{} {}", object.kind.keyword().to_lowercase(), object.name);
+        sql.add(subject, &original.sql, &original.server);
+    }
+
+    sql
+}
+
+fn finding(
+    migration: &Migration,
+    target: &ServerFacts,
+    recorded: &Recorded<'_>,
+    difference: SettingDifference,
+) -> Finding {
+    let SettingDifference { variable, used, values, text, assignment } = difference;
+    let side = migration.target_side();
+    if recorded.own_variables.contains(&variable.as_str()) {
+        return Finding::new(
+            Severity::Warning,
+            &SettingNote::SetBySessions { side, difference: text },
+        );
+    }
+
+    // A difference that was accepted for the cutover must not stand in the way of a rollback.
+    let blocks = used != Use::Undetermined && migration.options.rollback.is_none();
+    let severity = if blocks { Severity::Blocks } else { Severity::Warning };
+    let values = format!("{variable} {}", values.as_ref().unwrap_or(&text));
+    let difference = match &used {
+        Use::By(subject) => format!("{text}, which affects {subject}"),
+        Use::Always | Use::Undetermined => text,
     };
 
-    let drivers = other_product.map(|note| Finding::new(Severity::Warning, &note));
-    let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of \
-                   new sessions.";
+    let finding = if let Some(assignment) = assignment {
+        let sql = [set_globally(target, &assignment)];
+        ChecklistProblem::Setting { side, difference }.with_sql(
+            severity,
+            &migration.target_address(),
+            sql,
+        )
+    } else if variable == TIME_ZONE_TABLES {
+        let client = client_command(migration);
+        Finding::new(severity, &SettingNote::TimeZones { side, difference })
+            .with_command(format!("mysql_tzinfo_to_sql /usr/share/zoneinfo | {client} mysql"))
+    } else if used == Use::Undetermined {
+        Finding::new(severity, &SettingNote::Undetermined { side, difference })
+    } else {
+        ChecklistProblem::SettingBeyondReach { side, difference }.finding(severity)
+    };
 
-    Ok(Item::new(
-        Topic::Settings,
-        summary,
-        differences.into_iter().map(finding).chain(drivers).collect(),
-    ))
+    finding.about([values])
 }
 
 /// The variables of [`Settings::session_differences`], each with the statement that aligns the
-/// target, if there is one. `collations`: as in [`Usage`]. Changes the time zone of both sessions.
+/// target, if there is one. `collations`: as in [`Usage`]. Changes the settings of both sessions.
 ///
 /// # Errors
 /// A server does not answer.
@@ -133,10 +226,12 @@ pub async fn session_differences(
     source: &mut Inspector,
     target: &mut Inspector,
     collations: BTreeSet<(String, String)>,
-) -> Result<BTreeMap<&'static str, Option<String>>> {
+) -> Result<BTreeMap<String, Option<String>>> {
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let own = read(source, now_seconds).await?;
-    let other = read(target, now_seconds).await?;
+    let own = read(source, now_seconds, &[]).await?;
+    let mut other = read(target, now_seconds, &[]).await?;
+    other.refused_modes = refused_modes(target, &own).await?;
+
     let found =
         own.session_differences(&other, &Usage { collations, ..Usage::default() }).into_iter();
 
@@ -151,8 +246,26 @@ pub(crate) fn set_globally(server: &ServerFacts, assignment: &str) -> String {
     format!("SET {} {assignment};", if persists { "PERSIST" } else { "GLOBAL" })
 }
 
-/// Changes the session's time zone.
-async fn read(server: &mut Inspector, now_seconds: u64) -> dm_mysql::Result<Settings> {
+/// The modes of `source` that `target` does not know. Changes the session's `sql_mode`.
+async fn refused_modes(target: &mut Inspector, source: &Settings) -> Result<BTreeSet<String>> {
+    let mut refused = BTreeSet::new();
+    for mode in source.modes() {
+        let sql = format!("SET sql_mode = {}", definition_literal(mode));
+        if target.try_execute(&sql, "try an SQL mode").await?.is_some() {
+            refused.insert(mode.to_owned());
+        }
+    }
+
+    target.execute("SET sql_mode = ''").await?;
+    Ok(refused)
+}
+
+/// Changes the session's time zone and `sql_mode`.
+async fn read(
+    server: &mut Inspector,
+    now_seconds: u64,
+    probes: &[String],
+) -> dm_mysql::Result<Settings> {
     let variables: Vec<(String, Option<Vec<u8>>)> = server.query("SHOW GLOBAL VARIABLES").await?;
     let text =
         |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
@@ -160,7 +273,17 @@ async fn read(server: &mut Inspector, now_seconds: u64) -> dm_mysql::Result<Sett
         server.query("SHOW GLOBAL STATUS LIKE 'Max_used_connections'").await?;
 
     // The task's `session` may have set another collation.
-    server.execute("SET NAMES utf8mb4, time_zone = @@global.time_zone").await?;
+    server.execute("SET NAMES utf8mb4, time_zone = @@global.time_zone, sql_mode = ''").await?;
+
+    let mut passed_probes = BTreeSet::new();
+    for condition in probes {
+        let sql = format!("SELECT 1 FROM DUAL WHERE {condition}");
+        if server.try_execute(&sql, "probe its behaviour").await?.is_none()
+            && !server.query::<u8>(&sql).await?.is_empty()
+        {
+            passed_probes.insert(condition.clone());
+        }
+    }
 
     let offsets = (0..N_WEEKS).map(|week| now_seconds + week * WEEK_SECONDS).map(|time| {
         format!(
@@ -180,5 +303,7 @@ async fn read(server: &mut Inspector, now_seconds: u64) -> dm_mysql::Result<Sett
             .await?
             .concat(),
         n_peak_connections: peak.first().map_or(0, |(_, count)| *count),
+        passed_probes,
+        refused_modes: BTreeSet::new(),
     })
 }

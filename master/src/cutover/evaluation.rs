@@ -150,7 +150,6 @@ pub(super) async fn evaluate(
         .await
     };
 
-    let is_set_by_sessions = |name: &str| recorded.is_set_by_sessions(name);
     let covers_writes_to = |name: &str| recorded.covers_writes_to(name);
 
     // The statements take seconds, and the review's fingerprint notices only the DDL that follows
@@ -162,7 +161,7 @@ pub(super) async fn evaluate(
         migration,
         &inventory,
         &own_locks,
-        &is_set_by_sessions,
+        &dm_statement_check::recorded(&recorded),
         &covers_writes_to,
     ))
     .await?;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use dm_cutover::{Inventory, Migration, proof::TaskStatus};
+use dm_cutover::{Inventory, Migration, checklist::Recorded, proof::TaskStatus};
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
 use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
@@ -112,6 +112,15 @@ pub async fn checklist_item(
     }
 
     (item, report)
+}
+
+/// The evidence of `report` for the item Settings.
+pub fn recorded(report: &Report) -> Recorded<'_> {
+    Recorded {
+        statements: report.samples.iter().map(|sample| sample.sql.reveal()).collect(),
+        is_complete: report.has_all_statements(),
+        own_variables: report.own_variables.unwrap_or_default().names(),
+    }
 }
 
 /// Adds the findings of `earlier` that an incomplete check has not reached.

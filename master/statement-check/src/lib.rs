@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use self::run::Run;
 pub use self::{
     catalog::mirror_catalog,
-    item::checklist_item,
+    item::{checklist_item, recorded},
     job::{Job, Jobs, Throttles, decode_log, decode_proxied},
     message::Detail,
 };

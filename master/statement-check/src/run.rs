@@ -332,7 +332,12 @@ fn add_sessions(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
         let is_opaque = matches!(analysis, None | Some(Analysis::Unchecked(_)));
         let has_table = WRITE_VERBS.contains(&verb) || pattern.contains("FROM");
         let may_use_task = analysis.as_ref().is_some_and(uses_task) || (is_opaque && has_table);
-        if may_use_task && !(kind.database.is_empty() && is_own(verb, sample.sql.reveal())) {
+        if kind.database.is_empty() && is_own(verb, sample.sql.reveal()) {
+            continue;
+        }
+
+        tally.add_sample((*sample).clone());
+        if may_use_task {
             tally.add_sessions(kind.own_variables);
         }
     }

@@ -221,9 +221,14 @@ pub(crate) async fn the_plan_back_has_only_what_has_changed(shop: &Shop<'_>) -> 
         .await?;
 
     let inventory = ok(Inventory::read(&back).await)?;
-    let review =
-        ok(Box::pin(checklist::review(&back, &inventory, &own_locks, &|_| false, &|_| false))
-            .await)?;
+    let review = ok(Box::pin(checklist::review(
+        &back,
+        &inventory,
+        &own_locks,
+        &Default::default(),
+        &|_| false,
+    ))
+    .await)?;
     ensure!(item(&review, Topic::Accounts).findings.iter().any(|finding| finding.code == DIFFERS));
     ensure!(ok(Box::pin(preparation.apply(&consent("new"))).await)?.is_complete());
     ensure!(write(shop.source, "new").await.is_err(), "the write block is lifted");
@@ -269,7 +274,7 @@ async fn apply(shop: &Shop<'_>, adoption: Adoption, password: &str) -> Result<Pr
 }
 
 fn preparation(migration: &Migration, adoption: Adoption) -> Preparation<'_> {
-    Preparation { migration, own_locks: &[], adoption, is_set_by_sessions: &|_| false }
+    Preparation { migration, own_locks: &[], adoption, recorded: Box::leak(Box::default()) }
 }
 
 /// As with `--admin root`, and the application's `password`.

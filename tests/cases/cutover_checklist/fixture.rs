@@ -123,7 +123,8 @@ pub(crate) fn migration(
 
 pub(crate) async fn review(migration: &Migration) -> Result<Review> {
     let inventory = ok(Inventory::read(migration).await)?;
-    ok(Box::pin(checklist::review(migration, &inventory, &[], &|_| false, &|_| false)).await)
+    ok(Box::pin(checklist::review(migration, &inventory, &[], &Default::default(), &|_| false))
+        .await)
 }
 
 /// Changes the target's views and routines as a cutover does.

@@ -40,6 +40,11 @@ impl Variables {
         self.0 & bit(name) != 0
     }
 
+    /// The names of the members, including the older name of the isolation level.
+    pub fn names(self) -> Vec<&'static str> {
+        NAMES.into_iter().chain(["tx_isolation"]).filter(|name| self.contains(name)).collect()
+    }
+
     /// The variables that both sets have.
     #[must_use]
     pub fn intersection(self, other: Self) -> Self {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_config::db::Password;
 use dm_cutover::{
     Inventory,
-    checklist::{Adoption, Consent, Preparation, Preview},
+    checklist::{Adoption, Consent, Preparation, Preview, Recorded},
 };
 use dm_cutover_machine::{EventRefusal, Options, rollback::Method};
 use dm_cutover_rules::rollback_plan::reverse_name;
@@ -56,7 +56,7 @@ pub(crate) async fn prepare(
         migration: &migration,
         own_locks: &own_locks,
         adoption,
-        is_set_by_sessions: &|_| false,
+        recorded: &Recorded::default(),
     };
     let mut preview = Box::pin(preparation.preview()).await.map_err(failed)?;
 
@@ -80,9 +80,10 @@ pub(crate) async fn prepare(
         recorded = Some(Box::pin(check).await.1);
     }
 
-    let is_set_by_sessions =
-        |name: &str| recorded.as_ref().is_some_and(|report| report.is_set_by_sessions(name));
-    let preparation = Preparation { is_set_by_sessions: &is_set_by_sessions, ..preparation };
+    // A recording can miss a monthly job, so a setting is offered even if nothing has used it yet.
+    let evidence = recorded.as_ref().map(dm_statement_check::recorded).unwrap_or_default();
+    let evidence = Recorded { is_complete: false, ..evidence };
+    let preparation = Preparation { recorded: &evidence, ..preparation };
     if request.dry_run {
         if recorded.is_some() {
             preview = Box::pin(preparation.preview()).await.map_err(failed)?;

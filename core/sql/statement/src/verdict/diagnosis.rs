@@ -48,7 +48,7 @@ pub struct ErrorReply {
 #[derive(Debug, Clone, Default)]
 pub struct Target {
     /// The global variables that differ, each with the statement that aligns it, if there is one.
-    pub settings: BTreeMap<&'static str, Option<String>>,
+    pub settings: BTreeMap<String, Option<String>>,
     pub collations: BTreeSet<String>,
     /// `None` for other products.
     pub tidb: Option<TiDb>,

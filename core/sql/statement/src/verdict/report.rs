@@ -1,8 +1,8 @@
-//! The result of a check. Only an [`Example`] has values of the application.
+//! The result of a check. Only an [`Example`] and the samples have values of the application.
 
 use std::collections::BTreeSet;
 
-use dm_workload::Variables;
+use dm_workload::{Form, Sample, Variables};
 
 /// What a check found, and how much of the workload it covers.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +23,8 @@ pub struct Report {
     /// The variables that every session had set by itself when it used the task's tables. `None`
     /// without such a session.
     pub own_variables: Option<Variables>,
+    /// All that concern the task, whether or not they were checked.
+    pub samples: Vec<Sample>,
     /// Some statements of the application were not recorded.
     pub(super) has_unknown_statements: bool,
     /// The words of the unchecked statements that may write, in lower case.
@@ -119,9 +121,11 @@ impl Report {
         }
     }
 
-    /// Whether all recorded sessions set this variable by themselves.
-    pub fn is_set_by_sessions(&self, variable: &str) -> bool {
-        self.own_variables.is_some_and(|variables| variables.contains(variable))
+    /// Whether the application was recorded, and `samples` has the whole text of all its digests.
+    pub fn has_all_statements(&self) -> bool {
+        self.own_variables.is_some()
+            && !self.has_unknown_statements
+            && self.samples.iter().all(|sample| sample.form != Form::Truncated)
     }
 
     /// Whether the report would have a finding if the target refused the application's writes to

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use dm_workload::Variables;
+use dm_workload::{Sample, Variables};
 
 use crate::verdict::{
     Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked, report::words,
@@ -107,6 +107,11 @@ impl Tally {
     pub fn add_sessions(&mut self, own: Variables) {
         self.report.own_variables =
             Some(self.report.own_variables.map_or(own, |others| others.intersection(own)));
+    }
+
+    /// See [`Report::samples`].
+    pub fn add_sample(&mut self, sample: Sample) {
+        self.report.samples.push(sample);
     }
 
     /// Adds a finding without statements.

@@ -1,0 +1,136 @@
+//! Behaviour that no comparison of variables shows. A probe is a condition without tables that both
+//! servers evaluate. It matters if it holds in the source, and is false or fails in the target.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::lexer::TokenKind;
+
+use super::{ApplicationSql, SettingDifference, Settings, Use, application::Text};
+
+/// The [`SettingDifference::variable`] of a target that lacks named time zones.
+pub const TIME_ZONE_TABLES: &str = "time zone tables";
+/// They stand for the zones that the application computes, or names in unknown statements.
+const COMMON_ZONES: [&str; 3] = ["America/New_York", "Europe/Berlin", "UTC"];
+/// Each costs a round trip.
+const MAX_ZONES: usize = 20;
+
+/// A behaviour in which stock servers differ, so that only its use is reported.
+struct Probe {
+    condition: &'static str,
+    is_used_by: fn(&Text<'_>) -> bool,
+    text: &'static str,
+    assignment: Option<&'static str>,
+}
+
+const PROBES: [Probe; 4] = [
+    Probe {
+        condition: "@@global.max_recursive_iterations > 1000",
+        is_used_by: |text| text.has("with recursive"),
+        text: "recursive queries may be limited to 1,000 iterations",
+        assignment: None,
+    },
+    Probe {
+        condition: "@@global.local_infile",
+        is_used_by: |text| text.has("local infile"),
+        text: "LOAD DATA LOCAL is disabled",
+        assignment: Some("local_infile = ON"),
+    },
+    Probe {
+        condition: "'a' REGEXP '[[:<:]]a'",
+        is_used_by: |text| contains(text, "[[:<:]]") || contains(text, "[[:>:]]"),
+        text: r"a regular expression needs \b instead of [[:<:]] and [[:>:]]",
+        assignment: None,
+    },
+    Probe {
+        condition: r"REGEXP_REPLACE('a', '(a)', '\\1') = 'a'",
+        is_used_by: |text| text.has("regexp_replace (") && contains(text, r"\\1"),
+        text: r"REGEXP_REPLACE needs $1 instead of \1",
+        assignment: None,
+    },
+];
+
+impl ApplicationSql<'_> {
+    /// The conditions for [`Settings::passed_probes`]. They need backslash escapes.
+    pub fn probes(&self) -> Vec<String> {
+        let used = PROBES.iter().filter(|probe| self.texts.iter().any(probe.is_used_by));
+        let of_zones = self.zones().into_iter().map(|zone| knows(&zone));
+        used.map(|probe| probe.condition.to_owned()).chain(of_zones).collect()
+    }
+
+    fn zones(&self) -> BTreeSet<String> {
+        let named = BTreeSet::from_iter(self.texts.iter().flat_map(zones).flatten());
+        named.into_iter().take(MAX_ZONES).chain(COMMON_ZONES.map(str::to_owned)).collect()
+    }
+}
+
+impl Settings {
+    pub(super) fn failed_probes(
+        &self,
+        target: &Self,
+        sql: &ApplicationSql<'_>,
+    ) -> Vec<SettingDifference> {
+        let is_lost = |condition: &str| {
+            self.passed_probes.contains(condition) && !target.passed_probes.contains(condition)
+        };
+
+        let mut found = Vec::new();
+        for probe in PROBES.iter().filter(|probe| is_lost(probe.condition)) {
+            if let Some(used @ Use::By(_)) = sql.find(probe.is_used_by) {
+                let assignment = probe.assignment.map(str::to_owned);
+                let difference = SettingDifference::new(probe.condition, probe.text, assignment);
+                found.push(SettingDifference { used, ..difference });
+            }
+        }
+
+        let mut lost = sql.zones();
+        lost.retain(|zone| is_lost(&knows(zone)));
+        let may_be_lost = |zone: Option<String>| zone.is_none_or(|zone| lost.contains(&zone));
+        if !lost.is_empty()
+            && let Some(used) = sql.find(|text| zones(text).into_iter().any(may_be_lost))
+        {
+            let text = "named time zones are missing, so CONVERT_TZ returns NULL";
+            found.push(SettingDifference {
+                used,
+                ..SettingDifference::new(TIME_ZONE_TABLES, text, None)
+            });
+        }
+
+        found
+    }
+}
+
+fn knows(zone: &str) -> String {
+    format!("CONVERT_TZ('2020-01-01', '+00:00', '{zone}') IS NOT NULL")
+}
+
+/// The zones in calls of CONVERT_TZ and in `SET time_zone`, without offsets. A name is safe within
+/// quotes. `None` stands for a computed zone.
+fn zones(text: &Text<'_>) -> Vec<Option<String>> {
+    let tokens = &text.tokens;
+    let calls = text.after("convert_tz (").map(|idx| tokens.list(idx..tokens.len()));
+    let assigned = ["set time_zone =", "session time_zone =", "@ time_zone ="]
+        .into_iter()
+        .flat_map(|phrase| text.after(phrase))
+        .filter(|idx| tokens.kind(*idx) == Some(TokenKind::Text));
+
+    // A literal ends its argument, and may follow a charset introducer.
+    let arguments = calls.flat_map(|arguments| arguments.into_iter().skip(1));
+    let last_tokens = arguments.map(|argument| argument.end.saturating_sub(1)).chain(assigned);
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/_+-".contains(letter);
+
+    let mut zones = Vec::new();
+    for idx in last_tokens {
+        let name = tokens.unquoted(idx);
+        if tokens.kind(idx) != Some(TokenKind::Text) {
+            zones.push(None);
+        } else if name.chars().all(is_plain) {
+            zones.push(Some(name));
+        }
+    }
+
+    zones
+}
+
+fn contains(text: &Text<'_>, part: &str) -> bool {
+    text.tokens.slice(0..text.tokens.len()).contains(part)
+}
