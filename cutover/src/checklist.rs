@@ -8,6 +8,7 @@
 mod accounts;
 mod definitions;
 mod fingerprint;
+mod known;
 mod missed_events;
 mod object_plan;
 mod objects;
@@ -39,6 +40,7 @@ pub use self::{
     accounts::application_hashes,
     definitions::check_object,
     fingerprint::Fingerprint,
+    known::{discount_known, list_known},
     missed_events::missed_events,
     object_plan::ObjectPlan,
     objects::{Adoption, ObjectUpdate},

@@ -124,6 +124,11 @@ pub(crate) async fn review(
         }
     }
 
+    // A rollback recognizes the differences that the cutover has recorded by their text.
+    if migration.options.rollback.is_some() {
+        differences.iter_mut().for_each(|difference| difference.used = Use::Always);
+    }
+
     // What may follow from the change of product, and has no fix in the server, shares its warning.
     let (inherent, separate): (Vec<_>, Vec<_>) = differences.into_iter().partition(|difference| {
         let has_fix = difference.assignment.is_some() || difference.variable == TIME_ZONE_TABLES;

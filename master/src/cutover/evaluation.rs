@@ -12,7 +12,7 @@ use dm_cutover::{
     repair, reverse, write_block,
 };
 use dm_cutover_machine::{
-    Cutover, Step,
+    Cutover, Options, Step,
     checklist::{Checklist, Finding, Item, Topic},
     options::Reverse,
     plan::{Plan, Program, Restriction, Role},
@@ -157,14 +157,20 @@ pub(super) async fn evaluate(
     let mut inventory = Box::pin(Inventory::read(migration)).await?;
     data.add_locks(migration, &mut inventory, status);
 
-    let mut review = Box::pin(checklist::review(
-        migration,
-        &inventory,
-        &own_locks,
-        &dm_statement_check::recorded(&recorded),
-        &covers_writes_to,
-    ))
-    .await?;
+    // A rollback compares the settings as `known_findings` has, so that it recognizes them.
+    let usage = match migration.options.rollback {
+        Some(_) => checklist::Recorded::default(),
+        None => dm_statement_check::recorded(&recorded),
+    };
+
+    let mut review =
+        Box::pin(checklist::review(migration, &inventory, &own_locks, &usage, &covers_writes_to))
+            .await?;
+    let arrival = opposite.as_ref().and_then(|task| state.revocable_cutover(task));
+    if let Some(known) = arrival.and_then(|record| record.cutover.files.get(run::KNOWN)) {
+        checklist::discount_known(&mut review.items, known);
+    }
+
     let key = status.context.secret_key.as_ref();
     let mut rollback_plan = if compares {
         // The repair knows how the two sides differed at the cutover, so only its verdict on the
@@ -271,6 +277,28 @@ pub(super) async fn evaluate(
         fingerprint: review.fingerprint,
         strangers: review.strangers,
     })
+}
+
+/// What the checklist of a rollback would find now, before the cutover of `record`, whose review
+/// has found `strangers`.
+pub(super) async fn known_findings(
+    context: &Context,
+    record: &CutoverRecord,
+    strangers: Vec<String>,
+) -> Result<String> {
+    let files = [Box::pin(comparison::swapped_files(context, record)).await?];
+    let options = Options { rollback: Some(Method::Reverse), ..Options::default() };
+    let mut back =
+        run::migration(context, &record.opposite, &files, options, watch::Sender::default())?;
+    back.sources[0].strangers = strangers;
+
+    let inventory = Box::pin(Inventory::read(&back)).await?;
+    let own_locks = [];
+    let recorded = checklist::Recorded::default();
+    let covers_writes_to = |_: &str| true;
+    let review = checklist::review(&back, &inventory, &own_locks, &recorded, &covers_writes_to);
+
+    Ok(checklist::list_known(&Box::pin(review).await?.items))
 }
 
 /// Names the transactions that hold up `work`. The driver does that only for the waits of its own

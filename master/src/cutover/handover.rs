@@ -21,9 +21,10 @@ use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_state::record::{CutoverRecord, SubtaskFiles};
 use futures::future::try_join_all;
+use tracing::info;
 
 use super::{
-    evaluation::{Evaluation, LocalStatus, comparison::Comparison, data, evaluate},
+    evaluation::{Evaluation, LocalStatus, comparison::Comparison, data, evaluate, known_findings},
     primaries::Primaries,
     problem::DriverProblem,
     proxies,
@@ -120,6 +121,17 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
             &Box::pin(repair::baseline(migration, &inventory, &tables)).await?,
         )
         .await?;
+    }
+
+    let may_return = migration.options.rollback.is_none() && !migration.options.is_rehearsal;
+    if let Some(record) = run.record().filter(|_| checklist.is_ready() && may_return) {
+        migration.say("the comparison of the servers for a later rollback");
+        match Box::pin(known_findings(run.context, &record, strangers)).await {
+            Ok(known) => run.store(run::KNOWN, &known).await?,
+            Err(reason) => {
+                info!(task = %migration.task, %reason, "no findings recorded for a rollback")
+            }
+        }
     }
 
     let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();

@@ -35,6 +35,8 @@ use crate::{
 pub(super) const PART_BYTES: usize = 256 << 10;
 /// The file of a record that lists the accounts which only its target had, one on each line.
 pub(super) const STRANGERS: &str = "strangers";
+/// The file of a cutover that lists what a rollback's checklist would have found before it.
+pub(super) const KNOWN: &str = "known-findings";
 /// The file of a rollback from TiDB that has the counters of its statement summary.
 pub(super) const SUMMARY: &str = "statement-summary";
 

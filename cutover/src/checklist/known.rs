@@ -1,0 +1,54 @@
+//! Lets the checklist of a rollback judge only what has changed since the cutover (ADR 148).
+//!
+//! While the application still runs on the source, the cutover compares the servers as a rollback
+//! would. What it finds then cannot be a reason to refuse the return, or to change that server.
+
+use std::collections::BTreeSet;
+
+use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+
+/// The items that only compare two servers. The others plan changes.
+const TOPICS: [Topic; 3] = [Topic::Schema, Topic::Accounts, Topic::Settings];
+/// The advice to restart the application holds for every move to another product.
+const OTHER_PRODUCT: u32 = 61721;
+
+/// One line for each finding of `items`, which a review with the sides swapped has returned.
+pub fn list_known(items: &[Item]) -> String {
+    let compared = items.iter().filter(|item| TOPICS.contains(&item.topic));
+    Vec::from_iter(compared.flat_map(|item| &item.findings).filter_map(identity)).join("\n")
+}
+
+/// Removes the warnings that are in `known`, a result of [`list_known`]. A known finding that would
+/// block becomes a warning, because the application may have come to rely on the difference.
+pub fn discount_known(items: &mut [Item], known: &str) {
+    let known: BTreeSet<&str> = known.lines().collect();
+    let is_known =
+        |finding: &Finding| identity(finding).is_some_and(|line| known.contains(line.as_str()));
+
+    for item in items {
+        item.findings.retain(|finding| finding.severity == Severity::Blocks || !is_known(finding));
+
+        for finding in item.findings.iter_mut().filter(|finding| is_known(finding)) {
+            *finding = Finding {
+                severity: Severity::Warning,
+                fix: "The servers differed in this way before the cutover. Change nothing, unless \
+                      the application has come to rely on it."
+                    .to_owned(),
+                command: String::new(),
+                id: None,
+                ..finding.clone()
+            };
+        }
+    }
+}
+
+/// `None` if the finding counts however old it is.
+fn identity(finding: &Finding) -> Option<String> {
+    match finding.severity {
+        Severity::Blocks => finding.id.as_ref().map(ToString::to_string),
+        Severity::Warning if finding.code != OTHER_PRODUCT => {
+            Some(finding.text.replace(char::is_control, " "))
+        }
+        Severity::Warning | Severity::NotChecked | Severity::Pending | Severity::Fatal => None,
+    }
+}
