@@ -55,7 +55,7 @@ async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
             task,
             "--block=external",
             "--quiet-time=200ms",
-            "--accept-items=schema,settings",
+            "--accept-items=schema,settings,rollback",
         ])
         .await
 }

@@ -125,7 +125,9 @@ async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> 
     client.until(&tab("differences"), "data-state=\"repaired\"").await?;
     ensure!(it.target.text("SELECT v FROM app.`<xss>` WHERE id = 1").await? == "<xss>private");
 
-    client.post("/dashboard/action", &dry_run).await?.expect(&["data-action=\"cutover\""])?;
+    // The task merges tables.
+    let accepting = [&dry_run[..], &[("accept", dm_tests::ONLY_DISCARD)]].concat();
+    client.post("/dashboard/action", &accepting).await?.expect(&["data-action=\"cutover\""])?;
     let review =
         format!("/dashboard/action?{}", encode([("do", "cutover"), dry_run[1], dry_run[2]]));
     client.confirm(&client.get(&review).await?).await?;

@@ -112,7 +112,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         "--block=external",
         "--quiet-time=200ms",
         "--recompare",
-        "--accept-items=settings",
+        "--accept-items=settings,rollback",
     ];
     let ready = || async {
         let report = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?;

@@ -11,7 +11,7 @@ use super::fixture::{App, TABLES};
 
 const CUTOVER: [&str; 3] = ["cutover", "app", "--max-downtime=60s"];
 const EXTERNAL: [&str; 2] = ["--block=external", "--quiet-time=200ms"];
-const ACCEPT: &str = "--accept-items=settings,accounts";
+const ACCEPT: &str = "--accept-items=settings,accounts,rollback";
 
 /// The items Data and Schema of a dry run.
 struct Report {

@@ -75,7 +75,8 @@ async fn from_the_urls_to_the_cutover(target: impl Into<Version>) -> Result<()> 
     let run = declare(&app, run, "units").await?;
 
     // TiDB's default `sql_mode` and collation are not MariaDB's.
-    let mut cutover = vec!["cutover", "app", "--yes", "--max-downtime=1m"];
+    let mut cutover =
+        vec!["cutover", "app", "--yes", "--max-downtime=1m", "--accept", dm_tests::ONLY_DISCARD];
     cutover.extend((app.target().version() == Version::TIDB).then_some("--accept-items=settings"));
     for words in [vec!["prepare", "app", "--yes", "--admin=root"], cutover] {
         let line = app.dmctl().with_finding_ids(&words).await?.join(" ");
