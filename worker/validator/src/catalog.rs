@@ -161,6 +161,11 @@ impl Entry {
         self.group.len() > 1 || self.has_unknown_shards || self.has_removed_shards
     }
 
+    /// Whether it is merged, and no column identifies its rows.
+    pub(crate) fn is_unmarked(&self) -> bool {
+        self.is_merged() && self.shard.extracted.is_empty()
+    }
+
     /// The scope that covers this table's own rows.
     pub(crate) fn own_scope(&self) -> Scope {
         if self.is_merged() { Scope::Shard } else { Scope::Table }

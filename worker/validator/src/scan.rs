@@ -8,6 +8,7 @@
 
 pub(crate) mod bundle;
 pub(crate) mod chunk;
+pub(crate) mod orphans;
 mod recheck;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -62,6 +63,10 @@ pub(crate) async fn run(
                 return Ok(());
             }
         }
+    }
+
+    if cursor.as_ref().is_none_or(|cursor| matches!(cursor, (0, None))) {
+        Box::pin(orphans::record(&job, &comparisons[0])).await?;
     }
 
     let traversals: Vec<_> = comparisons

@@ -29,8 +29,8 @@ pub use self::{differences::Selection, overview::Overview};
 use crate::{
     error::StoreError,
     fence::{
-        ensure_meta_tables,
-        tables::{PROGRESS, TABLE_CHECK, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
+        ensure_meta_tables, row_owner,
+        tables::{PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
     },
 };
 
@@ -96,6 +96,13 @@ impl ValidationStore {
     /// Switches to the records of another subtask in the same meta schema.
     pub fn switch_to(&mut self, subtask: &SubtaskId) {
         self.scope.subtask.clone_from(subtask);
+    }
+
+    /// Records that the rows with these [hashes](row_owner) are those of `shard`. It needs no
+    /// epoch, because an outdated record only makes a cascade leave its row to a repair.
+    pub async fn record_owner(&mut self, shard: &TableName, hashes: &[String]) -> Result<()> {
+        let sql = row_owner::insert(&self.scope.table(ROW_OWNER), &self.scope.key(), shard, hashes);
+        self.write(&sql).await.map(drop)
     }
 
     pub async fn settings(&mut self) -> Result<Settings> {

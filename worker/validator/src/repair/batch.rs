@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::SubtaskConfig;
 use dm_copy_plan::copy::{Copy, Verb};
-use dm_model::quoting::quote_identifier;
 use dm_row::mapping::Spec;
 use dm_store::fence::SqlWrite;
 use dm_validation::{
@@ -28,6 +27,7 @@ use crate::{
     context::Checkout,
     error::{Error, Result},
     hold::{Hold, RepairTarget},
+    scan::orphans,
     servers::Isolation,
     subtask::{OWN, Subtask},
 };
@@ -215,20 +215,7 @@ impl<'a> Batch<'a> {
             let routed = rules.router.route_table(&parent, subtask.config.id.source.as_str());
             let Some(routed) = routed.ok().filter(|_| is_migrated) else { continue };
 
-            let mut present = Vec::new();
-            let mut equal = Vec::new();
-            for (column, referenced) in key.columns.iter().zip(&key.parent_columns) {
-                let column = format!("{}.{}", entry.shard.target, quote_identifier(column));
-                present.push(format!("{column} IS NOT NULL"));
-                equal.push(format!("dm_parent.{} = {column}", quote_identifier(referenced)));
-            }
-
-            conditions.push(format!(
-                "({} AND NOT EXISTS (SELECT 1 FROM {} AS dm_parent WHERE {}))",
-                present.join(" AND "),
-                routed.table,
-                equal.join(" AND ")
-            ));
+            conditions.push(orphans::condition(&entry.shard.target, key, &routed.table));
         }
 
         Ok(conditions.join(" OR "))

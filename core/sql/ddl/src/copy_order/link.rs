@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use dm_model::TableName;
+use dm_model::{
+    TableName,
+    quoting::{literal, quote_identifier},
+};
 
 use crate::table::{ForeignKey, IndexOn, ReferentialAction, Table};
 
@@ -98,6 +101,16 @@ impl Link {
     /// stands for all children of a parent.
     pub fn recorded_columns(&self) -> Vec<String> {
         self.row_key().unwrap_or_else(|| self.key.columns.clone())
+    }
+
+    /// The SQL expression that identifies a child row in `dm_row_owner`, and so a stored format.
+    /// The target computes it, so all shards agree on it, whatever their types and charsets are.
+    pub fn row_hash(&self) -> String {
+        let hex = |name: &String| format!("HEX(CAST({} AS BINARY))", quote_identifier(name));
+        let values = Vec::from_iter(self.recorded_columns().iter().map(hex)).join(", ");
+        let table = literal(&self.target.to_string().to_lowercase());
+
+        format!("LEFT(SHA2(CONCAT_WS(',', {table}, {values}), 256), 32)")
     }
 
     /// Whether at most one row of `parent` can have the referenced values.

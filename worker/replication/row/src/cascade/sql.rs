@@ -7,7 +7,7 @@
 //! that the next level of the cascade references.
 
 use dm_ddl::table::{DataType, of_collation};
-use dm_model::quoting::{literal, push_quoted, quote_identifier};
+use dm_model::quoting::{push_quoted, quote_identifier};
 
 use super::{CascadeAction, CascadeStep};
 use crate::agreement::{Agreement, between};
@@ -29,7 +29,7 @@ impl CascadeStep {
                 Some(_) | None => quoted,
             }
         };
-        let hash = self.link.is_unmarked().then(|| self.row_hash());
+        let hash = self.link.is_unmarked().then(|| self.link.row_hash());
         let columns = self.reads.iter().map(selected).chain(hash).collect::<Vec<_>>().join(", ");
         let head = format!("SELECT {columns} FROM {}", self.link.target);
 
@@ -64,18 +64,8 @@ impl CascadeStep {
 
     /// The DELETE or UPDATE of only those rows whose hashes are these literals.
     pub fn write_sql_of(&self, hashes: &[String]) -> Vec<u8> {
-        let only = format!(" AND {} IN ({})", self.row_hash(), hashes.join(","));
+        let only = format!(" AND {} IN ({})", self.link.row_hash(), hashes.join(","));
         [self.write_sql(), only.into_bytes()].concat()
-    }
-
-    /// Identifies a row in `dm_row_owner`, so it is a stored format. The target computes it, and
-    /// therefore all shards agree on it, whatever their column types and charsets are.
-    fn row_hash(&self) -> String {
-        let hex = |name: &String| format!("HEX(CAST({} AS BINARY))", quote_identifier(name));
-        let values = Vec::from_iter(self.link.recorded_columns().iter().map(hex)).join(", ");
-        let table = literal(&self.link.target.to_string().to_lowercase());
-
-        format!("LEFT(SHA2(CONCAT_WS(',', {table}, {values}), 256), 32)")
     }
 
     /// A statement to run first, if the target's collation may merge keys. It fails with error 1242

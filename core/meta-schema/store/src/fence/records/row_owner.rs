@@ -1,5 +1,6 @@
 //! The shards of those child rows of merged tables whose parent row does not prove their shard
-//! (`dm_row_owner`, ADR 139). A record commits with its row.
+//! (`dm_row_owner`, ADR 139). Replication commits a record with its row, and validation adds those
+//! of older rows.
 //!
 //! In all functions, `shard` is a table of this source, and `hashes` are one or more SQL literals,
 //! each of which stands for a target table and a key.
@@ -22,12 +23,16 @@ pub fn query(target: &FenceTarget, shard: &TableName, hashes: &[String]) -> Stri
 
 /// Records that the rows are those of `shard`.
 pub fn put(target: &FenceTarget, shard: &TableName, hashes: &[String]) -> String {
-    let owner = format!("{}, {}, {}", target.key(), literal(&shard.schema), literal(&shard.table));
+    insert(&target.table(ROW_OWNER), &target.key(), shard, hashes)
+}
+
+/// As [`put`]. `subtask` has the literals of the task and the source.
+pub(crate) fn insert(table: &str, subtask: &str, shard: &TableName, hashes: &[String]) -> String {
+    let owner = format!("{subtask}, {}, {}", literal(&shard.schema), literal(&shard.table));
     let values = Vec::from_iter(hashes.iter().map(|hash| format!("({owner}, {hash})")));
 
     format!(
-        "INSERT IGNORE INTO {} (task, source, src_schema, src_table, row_hash) VALUES {}",
-        target.table(ROW_OWNER),
+        "INSERT IGNORE INTO {table} (task, source, src_schema, src_table, row_hash) VALUES {}",
         values.join(",")
     )
 }
