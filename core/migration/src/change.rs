@@ -149,10 +149,7 @@ impl Change {
         }
         if !leaving.is_empty() {
             let names = short_list(&leaving);
-            self.lines.push(format!(
-                "- {names}: no longer replicated; the target keeps the rows, unless a merged \
-                 table is repaired or copied again"
-            ));
+            self.lines.push(format!("- {names}: no longer replicated; the target keeps the rows"));
         }
 
         Ok(!(joining.is_empty() && self.added.is_empty()))

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::{SourceId, TableName};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     CaseSensitivity, Error, Regexes,
@@ -20,7 +21,21 @@ use crate::{
 
 /// Compiled rules of sources that are not ours. The default has none.
 #[derive(Debug, Clone, Default)]
-pub struct OtherSources(Vec<SourceRules>);
+pub struct OtherSources {
+    rules: Vec<SourceRules>,
+    /// Those of all sources, including ours.
+    pub excluded: BTreeSet<ExcludedShard>,
+}
+
+/// A source table that the task has stopped migrating, and whose rows remain in its target table.
+/// It is stored as JSON, so names of fields must not change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ExcludedShard {
+    /// In lower case.
+    pub target: TableName,
+    pub source: SourceId,
+    pub table: TableName,
+}
 
 /// The rules of one source, read with or without case.
 #[derive(Debug, Clone)]
@@ -46,6 +61,20 @@ impl SourceRules {
         } else {
             Reachability::None
         }
+    }
+
+    /// What `table` leaves behind if the task stops migrating it. `None` if these rules do not
+    /// migrate it, or if it is a reference table, which belongs to its present origin.
+    pub fn exclude(&self, table: TableName) -> Option<ExcludedShard> {
+        let target = self.router.route_table(&table, self.source.as_str()).ok()?.table;
+        let is_shard =
+            self.allowed.allows_table(&table) && self.router.reference_rule(&target).is_none();
+
+        is_shard.then(|| ExcludedShard {
+            target: folded(&target),
+            source: self.source.clone(),
+            table,
+        })
     }
 
     fn may_use(&self, target: &TableName) -> bool {
@@ -84,7 +113,7 @@ impl OtherSources {
             }
         }
 
-        Ok(Self(compiled))
+        Ok(Self { rules: compiled, excluded: BTreeSet::new() })
     }
 
     /// Applies the task's `reference-tables` to the rules of each source.
@@ -93,44 +122,50 @@ impl OtherSources {
     /// A pattern is not valid.
     pub fn with_references(self, rules: &[reference::Rule]) -> Result<Self, Error> {
         let mut compiled = Vec::new();
-        for SourceRules { source, allowed, router, case, left_in } in self.0 {
+        for SourceRules { source, allowed, router, case, left_in } in self.rules {
             let router = router.with_references(rules, source.as_str(), case)?;
             let allowed = allowed.without_copies(&router);
             compiled.push(SourceRules { source, allowed, router, case, left_in });
         }
 
-        Ok(Self(compiled))
+        Ok(Self { rules: compiled, excluded: self.excluded })
     }
 
     /// Adds the rules of a source that has left the task, and whose rows remain in `targets`.
     pub fn add_removed(&mut self, removed: Self, targets: &BTreeSet<TableName>) {
-        for rules in removed.0 {
+        for rules in removed.rules {
             let left_in = Some(targets.iter().map(folded).collect());
-            self.0.push(SourceRules { left_in, ..rules });
+            self.rules.push(SourceRules { left_in, ..rules });
         }
+    }
+
+    /// Whether the target table may have rows of an [`ExcludedShard`].
+    pub fn has_excluded(&self, target: &TableName) -> bool {
+        let target = folded(target);
+        self.excluded.iter().any(|shard| shard.target == target)
     }
 
     /// Empty in a task with one source.
     pub fn rules(&self) -> &[SourceRules] {
-        &self.0
+        &self.rules
     }
 
     /// The highest reachability of this target table from any other source.
     pub fn way_to(&self, target: &TableName) -> Reachability {
-        self.0.iter().map(|rules| rules.way_to(target)).max().unwrap_or(Reachability::None)
+        self.rules.iter().map(|rules| rules.way_to(target)).max().unwrap_or(Reachability::None)
     }
 
     /// Whether another source has a route with this table as its explicit `target-table`; see
     /// [`Router::names_table`].
     pub fn name_table(&self, target: &TableName) -> bool {
-        self.0
+        self.rules
             .iter()
             .any(|rules| rules.may_use(target) && rules.router.names_table(target, &rules.allowed))
     }
 
     /// The highest reachability of this target database from any other source.
     pub fn way_to_schema(&self, target: &str) -> Reachability {
-        self.0
+        self.rules
             .iter()
             .map(|it| it.router.way_to_schema(target, &it.allowed))
             .max()

@@ -311,6 +311,8 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
     let mut kept = BTreeMap::new();
     let mut removed = BTreeMap::new();
     let present: Vec<_> = migration.sources.iter().map(|source| source.id().clone()).collect();
+    let fold = |name: &TableName| name.to_string().to_lowercase();
+    let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
 
     // The status names only some tables with duplicates, and none once a finished task has lost its
     // worker.
@@ -326,13 +328,26 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         for gone in selection::removed_sources(&mut conn, &target, &present).await? {
             let sql = selection::forget_sql(&target, &gone.id);
             let problem = ProofProblem::RemovedSource {
-                id: gone.id.clone(),
-                address: gone.address,
+                shard: format!("source {} ({})", gone.id, gone.address),
                 tables: list(&gone.targets).unwrap_or_else(|| "the target".to_owned()),
             };
 
             let script = migration.target_address().script([sql]);
             removed.insert(gone.id, problem.to_finding(Severity::Warning).with_command(script));
+        }
+
+        let last = selection::load(&mut conn, &target).await?;
+        let mut excluded = last.map(|last| last.excluded).unwrap_or_default();
+        excluded.retain(|shard| migrated.contains(&fold(&shard.target)));
+        if let Some(tables) = list(BTreeSet::from_iter(excluded.iter().map(|shard| &shard.target)))
+        {
+            let names = human::short_list(excluded.iter().map(|shard| &shard.table));
+            let shard = format!("a part of source {} ({names})", source.id());
+            let finding =
+                ProofProblem::RemovedSource { shard, tables }.to_finding(Severity::Warning);
+            let script =
+                migration.target_address().script([selection::forget_excluded_sql(&target)]);
+            removed.insert(source.id().clone(), finding.with_command(script));
         }
 
         let _closed = conn.disconnect().await;
@@ -350,8 +365,6 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
     ];
 
     // An entry outlives its table. As in validation, it applies to every spelling of the name.
-    let fold = |name: &TableName| name.to_string().to_lowercase();
-    let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
     kept.retain(|name, _| migrated.contains(&fold(name)));
 
     let kept_rows = list(kept.keys())

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
-    SourceId, TableName,
+    TableName,
     error::{Class, Code, Coded, Level, Scope},
     human::short_list,
 };
@@ -66,8 +66,8 @@ pub(crate) enum ProofProblem {
     Rollout { table: TableName, shards: String, ddl: String },
     #[error("{table} is in a shard-DDL lock. {reason}")]
     Locked { table: TableName, reason: String },
-    #[error("source {id} ({address}) was removed from the task, and its rows stay in {tables}")]
-    RemovedSource { id: SourceId, address: String, tables: String },
+    #[error("{shard} was removed from the task, and its rows stay in {tables}")]
+    RemovedSource { shard: String, tables: String },
 }
 
 impl ProofProblem {
@@ -167,10 +167,11 @@ impl Coded for ProofProblem {
             }
             Self::RemovedSource { .. } => (
                 61530,
-                "Check that the application no longer writes to that server, which the cutover \
-                 neither blocks nor compares. Validation does not report extra rows in these \
+                "Check that the application no longer writes to that shard, which the cutover \
+                 may not block, and does not compare. \
+                 Validation does not report extra rows in these \
                  tables. Only if those rows must be deleted, run the statement, \
-                 add `--recompare`, and repair the differences.",
+                 pause and resume the task, add `--recompare`, and repair the differences.",
             ),
         };
 

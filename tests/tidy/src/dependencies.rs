@@ -129,6 +129,7 @@ pub const LAWS: &[Law] = &[
             "dm-mysql",
             "dm-original-checkpoint",
             "dm-projection",
+            "dm-rules",
             "dm-runtime",
             "dm-validation",
         ],

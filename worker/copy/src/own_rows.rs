@@ -93,8 +93,10 @@ pub(crate) async fn conditions(
             || (shards == Shards::Any
                 && config.is_sharded()
                 && others.way_to(target) == Reachability::Route);
-        let writers =
-            OtherWriters { in_this_source: false, in_other_sources: is_shared.then_some(others) };
+        let writers = OtherWriters {
+            in_this_source: others.has_excluded(target),
+            in_other_sources: is_shared.then_some(others),
+        };
 
         marks.distinguish(&rules.router, table, target, writers)
     });

@@ -73,7 +73,9 @@ impl Round<'_> {
         }
 
         let with_feeders = routed.into_iter().map(|(entry, target)| {
-            let has_others = self.ownership.others.way_to(&target.table) != Reachability::None;
+            let others = &self.ownership.others;
+            let has_others = others.way_to(&target.table) != Reachability::None
+                || others.has_excluded(&target.table);
             let is_alone = !has_others && n_feeders.get(&target.table) == Some(&1);
             let identity = identities.remove(&entry.name).unwrap_or_default();
 

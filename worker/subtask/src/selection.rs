@@ -2,9 +2,12 @@
 //! (ADR 142).
 
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_model::error::{Report, Retry};
+use dm_model::{
+    SourceId, TableName,
+    error::{Report, Retry},
+};
 use dm_mysql::Purpose;
-use dm_store::fence::selection::{Selection, removed_sources};
+use dm_store::fence::selection::{Selection, excluded_shards, removed_sources};
 
 use crate::{end::EarlyEnd, ownership::Ownership};
 
@@ -12,33 +15,46 @@ use crate::{end::EarlyEnd, ownership::Ownership};
 pub fn current(ownership: &Ownership) -> Selection {
     let Ownership { config, others, .. } = ownership;
     let removed = others.rules().iter().filter(|rules| rules.is_removed());
+    let excluded = others.excluded.iter().filter(|shard| shard.source == config.id.source);
 
     Selection {
         rules: CopyRules::of(config),
         address: config.from.address(),
         is_shard: config.is_sharded() || !others.rules().is_empty(),
         removed: removed.map(|rules| rules.source.clone()).collect(),
+        excluded: excluded.cloned().collect(),
     }
 }
 
-/// Adds the sources that have left the task to [`Ownership::others`]. Their target tables then stay
-/// merged, so no DDL, cascade, copy or repair takes their rows for those of this source.
+/// Adds the sources and shards that have left the task to [`Ownership::others`]. Their target
+/// tables then stay merged, so no DDL, cascade, copy or repair takes their rows for this source's.
 ///
 /// # Errors
 /// The meta tables cannot be read.
 pub async fn recall_removed_sources(ownership: &mut Ownership) -> Result<(), EarlyEnd> {
-    let Ownership { config, others, target, .. } = ownership;
+    let Ownership { config, others, target, rules: own, .. } = ownership;
     let present = Vec::from_iter(others.rules().iter().map(|rules| rules.source.clone()));
 
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-    let removed = removed_sources(&mut conn, target, &present).await;
-    let _closed = conn.disconnect().await;
+    let removed = removed_sources(&mut conn, target, &present).await?;
 
-    for source in removed? {
+    for source in removed {
         let rules = source.rules.of_other_source(&source.id, &config.reference_tables);
         let rules = rules.map_err(|error| Report::of(&error, Retry::Never))?;
         others.add_removed(rules, &source.targets);
     }
+
+    let is_excluded = |source: &SourceId, table: &TableName| {
+        let mut of_source = others.rules().iter().filter(|rules| rules.source == *source);
+        if *source == config.id.source {
+            !own.block_allow.allows_table(table)
+        } else {
+            !of_source.any(|rules| rules.allowed.allows_table(table))
+        }
+    };
+    others.excluded =
+        excluded_shards(&mut conn, target, &config.reference_tables, is_excluded).await?;
+    let _closed = conn.disconnect().await;
 
     Ok(())
 }

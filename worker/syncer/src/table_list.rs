@@ -41,6 +41,18 @@ pub(super) async fn complete(
             table_list::merged_targets(config, existing.map(|(table, _)| table));
     }
 
+    // The last shard of a table must still spare the rows of one that the task has excluded.
+    let source = config.source.as_str();
+    let tables = begin.replicated.iter().chain(begin.table_defs.iter().map(|row| &row.table));
+    for table in tables.take_while(|_| !ownership.others.excluded.is_empty()) {
+        if let Ok(route) = config.router.route_table(table, source)
+            && config.block_allow.allows_table(table)
+            && ownership.others.has_excluded(&route.table)
+        {
+            config.merges.targets.insert(route.table);
+        }
+    }
+
     Ok(())
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct Entry {
     pub(crate) group: Arc<[Shard]>,
     /// Whether a source without a subtask may have written to the target table too.
     pub(crate) has_unknown_shards: bool,
-    /// The target has rows of a source that has left the task.
+    /// The target has rows of a source or a table that has left the task.
     has_removed_shards: bool,
     /// The source's estimates.
     pub(crate) n_rows: u64,
@@ -123,7 +123,8 @@ impl Catalog {
                     && rules.way_to(&shard.target) != Reachability::None
             });
             let has_unknown_shards = absent.clone().any(|rules| !rules.is_removed());
-            let has_removed_shards = absent.any(|rules| rules.is_removed());
+            let has_removed_shards = absent.any(|rules| rules.is_removed())
+                || subtask.others.has_excluded(&shard.target);
 
             let name = shard.name.clone();
             let group = Arc::clone(&groups[&target_of(&shard)]);
@@ -189,7 +190,7 @@ impl Entry {
                 "the target has kept rows that a DDL removed from the source",
             ),
             (self.has_unknown_shards, "the task is not started on all of its sources"),
-            (self.has_removed_shards, "the target keeps the rows of a removed source"),
+            (self.has_removed_shards, "the target keeps the rows of a removed shard"),
         ];
 
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))

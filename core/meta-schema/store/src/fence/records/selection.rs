@@ -10,6 +10,7 @@ use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::Existence;
 use dm_model::{SourceId, TableName, quoting::literal};
 use dm_mysql::{Error, Result, catalog::schema, error_number};
+use dm_rules::{other_sources::ExcludedShard, reference};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,9 @@ pub struct Selection {
     pub is_shard: bool,
     /// The sources that had left the task by then.
     pub removed: BTreeSet<SourceId>,
+    /// The source's tables that only earlier rules have selected.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub excluded: BTreeSet<ExcludedShard>,
 }
 
 /// A source that has left its task.
@@ -103,6 +107,57 @@ pub async fn removed_sources(
     }
 
     Ok(removed)
+}
+
+/// The tables that any shard of the task has migrated, and for which `is_excluded` holds now. A
+/// source need not have run with its new rules yet. `references` are the task's present ones.
+///
+/// # Errors
+/// As [`load`].
+pub async fn excluded_shards(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    references: &[reference::Rule],
+    is_excluded: impl Fn(&SourceId, &TableName) -> bool,
+) -> Result<BTreeSet<ExcludedShard>> {
+    let condition = format!("task = {}", literal(target.subtask.task.as_str()));
+    let mut selections = read(conn, target, &condition).await?;
+    selections.retain(|_, selection| selection.is_shard);
+    let mut shards = BTreeSet::new();
+    if selections.is_empty() {
+        return Ok(shards);
+    }
+
+    let mut stored = table_def::tables_of_task(conn, target).await?;
+    for (source, Selection { rules, excluded, .. }) in selections {
+        let mut tables = stored.remove(&source).unwrap_or_default().tables;
+        let id = SourceId::parse(source).map_err(corrupt)?;
+        tables.retain(|table, existence| *existence != Existence::Gone && is_excluded(&id, table));
+
+        for former in rules.of_other_source(&id, references).map_err(corrupt)?.rules() {
+            shards.extend(tables.keys().filter_map(|table| former.exclude(table.clone())));
+            shards.extend(
+                excluded
+                    .iter()
+                    .filter(|shard| {
+                        is_excluded(&id, &shard.table)
+                            && former.router.reference_rule(&shard.target).is_none()
+                    })
+                    .cloned(),
+            );
+        }
+    }
+
+    Ok(shards)
+}
+
+/// As [`forget_sql`], for the excluded shards of the subtask's source.
+pub fn forget_excluded_sql(target: &FenceTarget) -> String {
+    format!(
+        "UPDATE {} SET {COLUMN} = JSON_REMOVE({COLUMN}, '$.excluded') WHERE {};",
+        target.table(FACT),
+        target.condition()
+    )
 }
 
 /// The statement with which an operator declares that the target needs no rows of a removed source.
