@@ -140,6 +140,12 @@ async fn reference_tables_arrive_once(target: impl Into<Version>, flags: &str) -
     app.target_has(NAMES, "Germany,France,Italy").await?;
 
     let output = app.update(&line, &entries("s_2")).await?;
+    ensure!(output.contains("would lose 1 row"), "{output}");
+    let discard =
+        ["DELETE FROM m.countries WHERE code = 'it'", "UPDATE m.countries SET title = ''"];
+    app.shop.target.execute(&discard).await?;
+
+    let output = app.update(&line, &entries("s_2")).await?;
     ensure!(output.contains("new origin"), "{output}");
     app.target_has(NAMES, "Germany,France").await?;
     app.on(1..3, "INSERT INTO countries VALUES ('pl', 'Poland')").await?;

@@ -61,6 +61,10 @@ async fn shards_and_tables_join_and_leave(target: impl Into<Version>) -> Result<
     app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "would lose 1 row")?;
 
     app.on(1, "INSERT INTO countries VALUES ('it', 'Italy')").await?;
+    app.on(2, "INSERT INTO countries VALUES ('pl', 'Poland')").await?;
+    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "1 row that the target lacks")?;
+
+    app.on(2, "DELETE FROM countries WHERE code = 'pl'").await?;
     let run = app.migrate_shards(&[1], &format!("--yes {flag}"))?.prints("Resumed").await?;
     app.target_has("SELECT COUNT(*) FROM app.countries WHERE name = 'Italy'", "1").await?;
     app.target_has("SELECT COUNT(*) FROM app.countries", "3").await?;

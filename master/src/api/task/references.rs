@@ -6,9 +6,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_config::SubtaskConfig;
-use dm_model::{Flavor, SourceId, SubtaskId, TableName};
+use dm_model::{Flavor, SourceId, SubtaskId, TableName, human};
 use dm_mysql::{Connector, Purpose, schema};
 use dm_precheck::gather::meta_tables;
+use dm_preflight::count_lost_keys;
 use dm_rules::reference::{Role, Rule};
 use dm_state::{State, record::DesiredStage};
 use dm_store::source_position;
@@ -47,7 +48,7 @@ pub(super) async fn adopted(
 /// before and after it.
 ///
 /// # Errors
-/// An entry is removed, or a target table would not have exactly one origin.
+/// An entry is removed, or a target table would lose a key or not have exactly one origin.
 pub(super) async fn check_update(
     pairs: &[(SubtaskConfig, SubtaskConfig)],
 ) -> Result<Vec<TableName>, ApiError> {
@@ -58,7 +59,7 @@ pub(super) async fn check_update(
     let mut supplied = Vec::new();
     for (old, new) in pairs {
         for table in adopted(old, new).await? {
-            supplied.push(target_of(new, &table)?.to_string().to_lowercase());
+            supplied.push((target_of(new, &table)?.to_string().to_lowercase(), new, table));
         }
     }
 
@@ -82,11 +83,25 @@ pub(super) async fn check_update(
         }
 
         let name = target.to_string().to_lowercase();
-        let n_origins = supplied.iter().filter(|other| **other == name).count();
-        if n_origins != 1 {
-            let why = format!("that shard has {n_origins} tables for {target}, and needs one");
+        let origins = Vec::from_iter(supplied.iter().filter(|(other, ..)| *other == name));
+        let [(_, config, table)] = origins[..] else {
+            let why =
+                format!("that shard has {} tables for {target}, and needs one", origins.len());
+            return Err(refusal(rule, why).into());
+        };
+
+        let count =
+            async { Ok(count_lost_keys((&new.target, &target), (&config.from, table)).await?) };
+        let n_lost = tables::in_target(new, Box::pin(count)).await?;
+        if n_lost > 0 {
+            let why = format!(
+                "{target} would lose {} that this shard lacks; insert them there, or delete them \
+                 in the target after `SET foreign_key_checks = 0`",
+                human::plural(n_lost, "row")
+            );
             return Err(refusal(rule, why).into());
         }
+
         replaced.push(target);
     }
 

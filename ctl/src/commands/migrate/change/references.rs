@@ -1,24 +1,18 @@
 //! A reference table that is declared late, or gets another origin, is dropped in the target and
-//! copied again (ADR 136). This module refuses that if the target would lose a key.
+//! copied again (ADR 136). This module refuses that if the target would lose a key. It also
+//! compares the copies on a server that leaves, because the cutover no longer will.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use dm_config::{SourceConfig, TaskConfig};
-use dm_ddl::{SqlMode, table::parse_create};
+use dm_config::{SourceConfig, TaskConfig, db::DbConfig};
 use dm_migration::{
     Migration, Passwords,
-    change::{Checkpoint, Observed},
+    change::{Checkpoint, Known, Observed},
     code::{NO_CONSENT, refusal},
 };
 use dm_model::{TableName, human};
-use dm_mysql::inspector::Inspector;
-use dm_validation::{
-    ComparisonSide,
-    reader::Reader,
-    row::Row,
-    table_plan::{Scope, TablePlan},
-};
+use dm_preflight::{Server, count_lost_keys};
 
 use crate::files::inline_tls;
 
@@ -71,7 +65,11 @@ impl Replacement {
     /// Fails unless the origin has every key of the target table.
     pub(super) async fn check(&self, migration: &Migration) -> Result<()> {
         let Self { source_idx, origin, target } = self;
-        let n_lost = Box::pin(self.count_lost_keys(migration))
+        let file = inline_tls(&migration.files(Passwords::Include).sources[*source_idx])?;
+        let source_db = SourceConfig::parse(&file)?.0.database(None)?;
+        let target_db = target_db(migration)?;
+
+        let n_lost = Box::pin(count_lost_keys((&target_db, target), (&source_db, origin)))
             .await
             .with_context(|| format!("cannot compare {target} with its new origin"))?;
         if n_lost == 0 {
@@ -90,50 +88,35 @@ impl Replacement {
         );
         bail!(refusal(NO_CONSENT, text).with_workaround(fix))
     }
+}
 
-    async fn count_lost_keys(&self, migration: &Migration) -> Result<u64> {
-        let files = migration.files(Passwords::Include);
-        let config = TaskConfig::parse(&inline_tls(&files.task)?)?.0.target_database(None)?;
-        let mut target = Box::pin(Inspector::connect(&config)).await?;
-        let Some(old) = side(&mut target, &self.target).await? else { return Ok(0) };
+/// Fails unless the target has every key of the reference tables on `source`, which `file` defines.
+pub(super) async fn check_copies(migration: &Migration, source: &Known, file: &str) -> Result<()> {
+    let source_db = SourceConfig::parse(file)?.0.database(None)?;
+    let target_db = target_db(migration)?;
+    let mut server = Server::connect(source.to_string(), source_db.clone()).await?;
 
-        let file = inline_tls(&files.sources[self.source_idx])?;
-        let config = SourceConfig::parse(&file)?.0.database(None)?;
-        let mut source = Box::pin(Inspector::connect(&config)).await?;
-        let new = side(&mut source, &self.origin).await?.context("the origin has no such table")?;
-        let plan = TablePlan::new(Scope::Table, &[new], &old).context("no column is in both")?;
+    for copy in server.table_names().await? {
+        let target = source.target_of(&copy).filter(|target| migration.is_reference(target));
+        let Some(target) = target else { continue };
 
-        // The target first, because replication may add the origin's rows meanwhile.
-        let present = keys(&mut target, &plan.target).await?;
-        let kept = keys(&mut source, &plan.sources[0]).await?;
-        Ok(present.difference(&kept).count() as u64)
+        let n_lost = Box::pin(count_lost_keys((&source_db, &copy), (&target_db, &target))).await?;
+        if n_lost > 0 {
+            let rows = human::plural(n_lost, "row");
+            let text = format!(
+                "the reference table {copy} of source {source} has {rows} that the target lacks; \
+                 nothing was changed"
+            );
+            let fix = "Insert these rows on the shards that stay, or delete them on this one. \
+                       Then repeat the command.";
+            bail!(refusal(NO_CONSENT, text).with_workaround(fix));
+        }
     }
+
+    Ok(())
 }
 
-/// `None` if the table does not exist.
-async fn side(server: &mut Inspector, name: &TableName) -> Result<Option<ComparisonSide>> {
-    let Some(sql) = server.create_table(name).await? else { return Ok(None) };
-    let Ok((.., table_def)) = parse_create(&sql, SqlMode::default()) else {
-        bail!("cannot parse the definition of {name}");
-    };
-
-    Ok(Some(ComparisonSide {
-        name: name.clone(),
-        table_def,
-        extracted: Vec::new(),
-        projection: Default::default(),
-        is_tidb: server.facts().is_tidb,
-    }))
-}
-
-async fn keys(server: &mut Inspector, reader: &Reader) -> Result<BTreeSet<Vec<u8>>> {
-    let mut found = BTreeSet::new();
-    let mut row = Row::default();
-    let take = |values: &[Option<&[u8]>]| {
-        reader.read(values, &mut row);
-        found.insert(row.key().to_vec());
-    };
-
-    server.read_rows(&reader.select("TRUE"), take).await?;
-    Ok(found)
+fn target_db(migration: &Migration) -> Result<DbConfig> {
+    let file = inline_tls(&migration.files(Passwords::Include).task)?;
+    Ok(TaskConfig::parse(&file)?.0.target_database(None)?)
 }

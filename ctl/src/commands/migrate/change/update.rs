@@ -19,7 +19,7 @@ use dm_proto::pb::{
 };
 use tokio::time::sleep;
 
-use super::{Contents, Difference, Leaving, missing};
+use super::{Contents, Difference, Leaving, missing, references};
 use crate::{
     client::retry,
     commands::{
@@ -52,6 +52,14 @@ impl MigrationRun {
         let task = self.updated_task(former, difference)?;
         self.catch_up(&difference.leaving).await?;
         difference.check_replacements(migration).await?;
+
+        for Leaving { source, contents, .. } in &difference.leaving {
+            if let Some(file) = stored.sources.get(&source.id)
+                && *contents != Contents::NotChecked
+            {
+                Box::pin(references::check_copies(migration, source, file)).await?;
+            }
+        }
 
         if !difference.change.lines.is_empty() {
             let current = submit::stored_files(globals, master).await?;
