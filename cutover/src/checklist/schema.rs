@@ -192,8 +192,10 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let mut summary =
         format!("Compared the columns, keys and constraints of {}.", plural(n_unlocked, "table"));
     if !inventory.locked.is_empty() {
-        summary +=
-            &format!(" Not checked during a shard-DDL lock: {}.", short_list(&inventory.locked));
+        summary += &format!(
+            " Not checked while shard DDL may be pending: {}.",
+            short_list(&inventory.locked)
+        );
     }
 
     let mut item = Item::new(Topic::Schema, summary, findings);

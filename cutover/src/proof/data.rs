@@ -61,13 +61,20 @@ impl Data {
     }
 
     /// Gives each shard-DDL lock its finding, unless it has one. Tables whose finding is not
-    /// accepted are marked in `inventory`, so that the item Schema advises no repair.
+    /// accepted are marked in `inventory`, so that the item Schema advises no repair. So are all
+    /// merged tables while replication lags, because it may not have reached a lock's DDL yet.
     pub fn add_locks(
         &mut self,
         migration: &Migration,
         inventory: &mut Inventory,
         cluster: &impl TaskStatus,
     ) {
+        let lags = [ProofProblem::BEHIND, ProofProblem::PAUSED];
+        if self.item.findings.iter().any(|finding| lags.contains(&finding.code)) {
+            let merged = inventory.tables.iter().filter(|(_, table)| table.shards.len() > 1);
+            inventory.locked.extend(merged.map(|(key, _)| key.clone()));
+        }
+
         for lock in cluster.locks() {
             let finding = rollout::finding(migration, &lock);
             let key = inventory.key(&lock.target);

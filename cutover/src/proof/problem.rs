@@ -71,6 +71,9 @@ pub(crate) enum ProofProblem {
 }
 
 impl ProofProblem {
+    pub(crate) const BEHIND: u32 = 60542;
+    pub(crate) const PAUSED: u32 = 60543;
+
     pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
         Finding::new(severity, self)
     }
