@@ -22,6 +22,7 @@ mod definitions;
 mod problem;
 mod programs;
 mod readiness;
+mod rows;
 mod schema_plan;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -34,13 +35,14 @@ use dm_cutover_machine::{
 use dm_ddl::table::engine_without_transactions;
 use dm_model::{TableName, error::Report, human::plural};
 use dm_mysql::inspector::Inspector;
-use dm_proto::pb::ComparedTable;
+use dm_proto::pb::{ComparedTable, RepairPlan};
 use dm_store::repair_fence;
 use dm_validation::reconciliation::{Mode, TablePair};
-pub use dm_validation::reconciliation::{Request, Tally};
-use tokio::time::Instant;
+pub use dm_validation::reconciliation::{Reconciliation, Request, Tally};
 
-use self::{definitions::Definitions, problem::RepairProblem, schema_plan::SchemaPlan};
+use self::{
+    definitions::Definitions, problem::RepairProblem, rows::RowPlan, schema_plan::SchemaPlan,
+};
 pub use self::{programs::restore_programs, readiness::ineligibility};
 use crate::{
     Blockers, Failure, Inventory, Migration, Result, Source, checklist, proof,
@@ -54,6 +56,8 @@ const MARK: &str = "/* dm:rollback */";
 /// A pass reads its rows at different times, so they may violate a new unique key that the
 /// target's rows never have. Another pass repairs those.
 const MAX_FIRST_PASSES: usize = 3;
+/// The name of the file with the [id](dm_store::cutover_id) that the cutover writes to its target.
+pub const IDENTITY: &str = "identity";
 
 /// Runs the job that compares and writes rows.
 pub trait Worker: Sync {
@@ -61,7 +65,7 @@ pub trait Worker: Sync {
     fn reconcile(
         &self,
         request: Request,
-    ) -> impl Future<Output = Result<std::result::Result<Tally, Report>>> + Send;
+    ) -> impl Future<Output = Result<std::result::Result<Reconciliation, Report>>> + Send;
 }
 
 /// What the cutover has recorded.
@@ -71,6 +75,8 @@ pub struct Recorded<'a> {
     pub programs: &'a [Program],
     /// The result of [`baseline`].
     pub baseline: &'a str,
+    /// The file [`IDENTITY`]. The cutovers of earlier versions have none.
+    pub identity: Option<&'a str>,
 }
 
 /// A planned repair of the former source. It holds no connection.
@@ -85,6 +91,7 @@ pub struct Repair {
     differences: BTreeSet<String>,
     schema: SchemaPlan,
     strays: StrayWrites,
+    rows: RowPlan,
 }
 
 /// The result of [`Repair::measure`].
@@ -162,6 +169,9 @@ impl Repair {
             Box::pin(readiness::of_server(source, &definitions, &schema, &triggers)).await?,
         );
 
+        let rows = RowPlan::new(recorded.identity, consented);
+        findings.splice(..0, Box::pin(rows.identify(migration)).await?);
+
         migration.say(format!(
             "the binlog of {}, in which DM looks for writes since the cutover",
             source.side()
@@ -172,7 +182,7 @@ impl Repair {
         findings.extend(written.iter().map(|problem| Finding::of_loss(problem, consented)));
         let differences = definitions.differences().clone();
         let ends_in_2038 = definitions.ends_in_2038();
-        Ok(Self { findings, tables, ends_in_2038, triggers, differences, schema, strays })
+        Ok(Self { findings, tables, ends_in_2038, triggers, differences, schema, strays, rows })
     }
 
     /// What the safeguards have found.
@@ -180,19 +190,32 @@ impl Repair {
         &self.findings
     }
 
-    /// Compares all rows, and changes nothing. Rows that the application is changing count as
-    /// different.
+    /// What the repair would change, without `lose_command`. Its misfits contain row values.
+    pub fn to_plan(&self) -> RepairPlan {
+        let losses = self.findings.iter().filter_map(Finding::open_loss);
+        RepairPlan {
+            losses: losses.map(ToString::to_string).collect(),
+            statements: self.schema.statements(),
+            ..self.rows.shown.clone()
+        }
+    }
+
+    /// Compares all rows, and adds large losses and rows that do not fit to the findings. It
+    /// changes no server. Rows that the application is changing count as different.
     ///
     /// # Errors
     /// No worker answers, or it cannot read a table.
     pub async fn measure(
-        &self,
+        &mut self,
         migration: &Migration,
         worker: &impl Worker,
     ) -> Result<Measurement> {
-        let began = Instant::now();
-        let tally = self.run(migration, worker, Mode::Compare).await?;
-        Ok(Measurement { tally, elapsed: began.elapsed() })
+        let measured = self.run(migration, worker, Mode::Compare).await?;
+        let measurement = Measurement { tally: measured.tally(), elapsed: measured.compared_in };
+
+        let findings = self.rows.on_measured(migration, &self.tables, measured.tables).await?;
+        self.findings.extend(findings);
+        Ok(measurement)
     }
 
     /// Lets DM write to the former source, on which `session` is, while `block` keeps the
@@ -290,19 +313,32 @@ impl Repair {
     ) -> Result<Tally> {
         let token: u64 = rand::random();
         self.require_no_stray_write(migration).await?;
+        self.rows.require_identity(migration).await?;
+
         repair_fence::grant(session, &former_source(migration).config, token).await?;
-        let tally = self.run(migration, worker, mode(token)).await?;
+        let written = self.run(migration, worker, mode(token)).await?;
         revoke(migration, session).await?;
-        Ok(tally)
+
+        self.rows.on_written(&self.tables, &written.tables)?;
+        Ok(written.tally())
     }
 
-    async fn run(&self, migration: &Migration, worker: &impl Worker, mode: Mode) -> Result<Tally> {
+    async fn run(
+        &self,
+        migration: &Migration,
+        worker: &impl Worker,
+        mode: Mode,
+    ) -> Result<Reconciliation> {
         migration
             .say(format!("the comparison of {} by a worker", plural(self.tables.len(), "table")));
 
+        let job = |pair: &TablePair| {
+            let relaxations = self.schema.relaxations.get(&pair.source);
+            self.rows.job(pair, relaxations.cloned().unwrap_or_default())
+        };
         let request = Request {
             source_address: former_source(migration).config.from.address(),
-            tables: self.tables.clone(),
+            tables: self.tables.iter().map(job).collect(),
             ends_in_2038: self.ends_in_2038,
             mode,
         };

@@ -99,7 +99,7 @@ impl repair::Worker for Reconciler<'_> {
     async fn reconcile(
         &self,
         request: repair::Request,
-    ) -> dm_cutover::Result<Result<repair::Tally, Report>> {
+    ) -> dm_cutover::Result<Result<repair::Reconciliation, Report>> {
         let SubtaskFiles { source, source_file, task_file, .. } = self.files;
         let request_json =
             serde_json::to_string(&request).expect("invariant: all keys are strings");

@@ -68,6 +68,16 @@ impl pb::CutoverStatus {
         self.findings.iter().chain(&self.reverse_trouble)
     }
 
+    /// Whether a row that does not fit may have stopped this rollback by comparison. Only a dry run
+    /// names the row.
+    pub fn has_misfit(&self) -> bool {
+        const CODES: [u32; 3] = [62656, 62661, 62662];
+
+        let items = self.checklist.iter().flat_map(|checklist| &checklist.items);
+        let mut findings = items.flat_map(|item| &item.findings).chain(&self.findings);
+        findings.any(|finding| CODES.contains(&finding.code))
+    }
+
     /// `None` unless the cutover is being undone, or has been.
     pub fn cause(&self) -> Option<UndoCause> {
         UndoCause::parse(&self.cause)

@@ -24,6 +24,8 @@ const ROLLBACK_EXAMPLES: &str = "Examples:
   dmctl rollback shop --dry-run
   # Move the application back to the former source
   dmctl rollback shop
+  # In a script: accept the plan of a comparison, and never discard
+  dmctl rollback shop --method compare --yes
   # Open the former source without the target's writes
   dmctl rollback shop --method discard --yes
 
@@ -71,8 +73,9 @@ pub(crate) struct RollbackArgs {
     /// now]
     #[arg(long, value_parser = Method::ALL.map(Method::as_str))]
     pub(crate) method: Option<String>,
-    /// Confirm that the method discard may lose writes
-    #[arg(long, conflicts_with = "dry_run")]
+    /// Do not ask: accept the plan of the method compare, except its losses, or that the method
+    /// discard may lose writes
+    #[arg(long)]
     pub(crate) yes: bool,
     /// With the method discard, open a former source that an earlier rollback has repaired only in
     /// part

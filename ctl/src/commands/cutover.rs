@@ -167,13 +167,23 @@ impl<'a> Invocation<'a> {
     /// `rollback`: the method, if it is a rollback that is checked.
     async fn dry_run(
         mut self,
-        mut options: CutoverOptions,
+        options: CutoverOptions,
         rollback: Option<&str>,
     ) -> Result<CommandOutput> {
+        let response = self.check(options, rollback).await?;
+        self.report_check(response)
+    }
+
+    /// Has the leader evaluate the checklist, and prints its long waits.
+    async fn check(
+        &mut self,
+        mut options: CutoverOptions,
+        rollback: Option<&str>,
+    ) -> Result<pb::CheckCutoverResponse> {
         let mut shown = String::new();
         let task = self.link.task.clone();
         let compare = options.recompare;
-        let mut response = loop {
+        loop {
             let request =
                 CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
             let observer = self.link.clone();
@@ -184,7 +194,7 @@ impl<'a> Invocation<'a> {
             };
 
             if response.waiting_for.is_empty() {
-                break response;
+                return Ok(response);
             }
 
             if response.waiting_for != shown {
@@ -193,8 +203,11 @@ impl<'a> Invocation<'a> {
 
             (options.recompare, shown) = (false, response.waiting_for);
             sleep(COMPARE_PAUSE).await;
-        };
+        }
+    }
 
+    fn report_check(&self, mut response: pb::CheckCutoverResponse) -> Result<CommandOutput> {
+        let task = self.link.task.clone();
         let paths = scripts::write(self.script_dir, &task, &mut response.scripts, None)?;
         scripts::locate(self.script_dir, &task, response.checklist.as_mut());
         let checklist = response.checklist.clone().unwrap_or_default();

@@ -4,6 +4,7 @@
 
 mod brief;
 pub(crate) mod preparation;
+pub(crate) mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -62,6 +63,7 @@ impl Page {
         page([
             self.checklist(&checklist.items),
             tables(&response.tables),
+            self.repair_plan(response.repair_plan.as_ref()),
             list("Files", paths),
             verdict,
         ])
@@ -97,6 +99,7 @@ impl Page {
             },
             table(["STEP", "STATE", "TIME", ""], status.steps.iter().map(step)),
             self.pause(status),
+            self.repair_report(status),
             list("Servers", servers(status)),
             super::members::proxies(&status.proxies),
             list("Files", paths),

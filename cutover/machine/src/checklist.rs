@@ -108,7 +108,8 @@ pub struct Finding {
     pub fix: String,
     /// Shell commands or SQL statements that carry `fix` out, one per line; may be empty.
     pub command: String,
-    /// Only a finding that [blocks](Severity::Blocks) has one.
+    /// Only a finding that [blocks](Severity::Blocks) has one, and an [open
+    /// loss](Self::open_loss).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<FindingId>,
 }
@@ -155,9 +156,15 @@ impl Finding {
         } else {
             Self {
                 fix: format!("{} To roll back in spite of it, add `--lose {id}`.", finding.fix),
+                id: Some(id),
                 ..finding
             }
         }
+    }
+
+    /// The id for `--lose`, if this is a [loss](Self::of_loss) without consent.
+    pub fn open_loss(&self) -> Option<&FindingId> {
+        self.id.as_ref().filter(|_| self.severity == Severity::Fatal)
     }
 
     /// Derives the id from `values`, in any order, instead of the text. They are all that an

@@ -60,6 +60,19 @@ pub(super) enum RepairProblem {
          recorded: {triggers}"
     )]
     Triggers { triggers: String },
+    #[error("the repair would delete or overwrite most rows of {table} in the former source")]
+    LargeLoss { table: TableName },
+    #[error("the former source cannot store {rows} of {table}: {reasons}")]
+    Misfits { table: TableName, rows: String, reasons: String },
+    #[error("DM has not checked that the former source can store all rows of {tables}")]
+    Untried { tables: String },
+    #[error(
+        "the target {server} lacks the id {id} that the cutover has written to it, so it is \
+         another server, or was restored to an earlier time"
+    )]
+    Replaced { server: Side, id: String },
+    #[error("the cutover has written no id by which DM could recognize its target {server}")]
+    Unidentified { server: Side },
     #[error("DM's user in the former source {server} lacks privileges for the repair")]
     Unprivileged { server: Side },
     #[error(
@@ -147,6 +160,29 @@ impl Coded for RepairProblem {
                 62648,
                 "Save their definitions and drop them. Create them again after the rollback.",
             ),
+            Self::LargeLoss { .. } => (
+                62655,
+                "If the target is damaged, `dmctl rollback TASK --method discard` keeps the former \
+                 source's rows, without the target's writes.",
+            ),
+            Self::Misfits { .. } => (
+                62656,
+                "Change or delete these rows in the target, or alter the table in the former \
+                 source. The plan of `dmctl rollback TASK --dry-run` lists their keys.",
+            ),
+            Self::Untried { .. } => (
+                62657,
+                "Grant the privilege if one is missing. Otherwise a row that does not fit is found \
+                 by the repair, and undoes the rollback.",
+            ),
+            Self::Replaced { .. } => (
+                62658,
+                "If the target's data is lost, `dmctl rollback TASK --method discard` keeps the \
+                 former source's rows.",
+            ),
+            Self::Unidentified { .. } => {
+                (62659, "Make sure that this is the server to which the application was moved.")
+            }
             Self::Unprivileged { .. } => (62649, "Grant them there as an administrator."),
             Self::Replica { .. } => {
                 (62650, "If the former source was promoted, run RESET REPLICA ALL there.")

@@ -57,7 +57,7 @@ pub(super) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
     wait_for_sale(env.target()).await?;
 
     console.status("`dmctl rollback` compares all rows, and moves the connections back");
-    dmctl(env, &[&["rollback", TASK, ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
+    dmctl(env, &[&["rollback", TASK, "--yes", ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
     console.line(
         "5. `dmctl rollback tickets` has written TiDB's new rows to the source, \
          and moved the connections back.",

@@ -6,12 +6,13 @@ use axum::{
     response::{Html, IntoResponse, Response},
 };
 use dm_web::{
-    action::{Action, Outcome, verbs::prepare},
+    action::{Action, Outcome, Request, verbs::prepare},
     page,
     url::Params,
 };
 
 use super::{
+    cutover::plan_rollback,
     failure::Failure,
     visit::{Visit, redirect},
 };
@@ -45,6 +46,7 @@ async fn explain(visit: &Visit) -> Result<String, Failure> {
     }
 
     let preview = match action.preview().filter(|_| frame.offers(&action)) {
+        Some(Request::Rollback(request)) => Some(Box::pin(plan_rollback(visit, request)).await?),
         Some(request) => Some(visit.send(&action, request).await?),
         None => None,
     };

@@ -7,8 +7,12 @@ use axum::{
     http::header::CONTENT_DISPOSITION,
     response::{Html, Response},
 };
+use dm_cutover_machine::rollback::Method;
 use dm_proto::pb::{self, CutoverResponse, master_server::Master};
-use dm_web::page::task::cutover::{Details, report};
+use dm_web::{
+    action::Outcome,
+    page::task::cutover::{Details, report},
+};
 use tokio::time::timeout;
 
 use super::{failure::Failure, visit::Visit};
@@ -39,6 +43,29 @@ pub(super) async fn details(
     }
 
     details
+}
+
+/// Describes the rollback of a `request` with `dry_run`, and adds the plan of a comparison.
+pub(super) async fn plan_rollback(
+    visit: &Visit,
+    request: pb::RollbackRequest,
+) -> Result<Outcome, Failure> {
+    let described = visit.api().rollback(visit.caller.request(request.clone())).await?.into_inner();
+    let method = described.rollback_method.clone();
+    if method != Method::Compare.as_str() {
+        return Ok(described.into());
+    }
+
+    // A dry run stores acceptances, and a GET must not.
+    let options = request.options.map(|given| pb::CutoverOptions {
+        accept: Vec::new(),
+        revoke: Vec::new(),
+        ..given
+    });
+    let check = pb::CheckRollbackRequest { task: request.task, options, method, compare: false };
+    let checked = visit.api().check_rollback(visit.caller.request(check)).await?.into_inner();
+
+    Ok(Outcome::from(described).with_comparison(checked))
 }
 
 /// Scripts contain password hashes, so each download is audited.

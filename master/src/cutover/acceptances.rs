@@ -56,19 +56,6 @@ pub(super) async fn update(
 /// The command that accepts the ids which are appended to it, and then shows the checklist for the
 /// same options.
 pub(super) fn command(task: &TaskName, options: &Options) -> String {
-    let losses: Vec<String> = options.losses.iter().map(ToString::to_string).collect();
-    let lists =
-        [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
-    let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
-
-    let switches = [
-        ("--stop-others", options.stops_others),
-        ("--reverse", options.reverse == Reverse::Required),
-        ("--no-reverse", options.reverse == Reverse::Never),
-        ("--close-sessions", options.proxies.closes_pinned),
-        ("--move-idle-transactions", options.proxies.moves_idle_transactions),
-    ];
-
     // After a flag, dmctl does not mistake the task's name for a subcommand.
     let mut words = vec![match options.rollback {
         Some(method) => {
@@ -81,11 +68,44 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
         None => format!("dmctl cutover --dry-run {}", shell_word(task.as_str())),
     }];
 
+    words.extend(flags(options, &[]));
+    words.join(" ") + " --accept "
+}
+
+/// The command that repeats a rollback by comparison, and also consents to `losses`.
+pub(super) fn lose_command(rollback: &Migration, losses: &[String]) -> String {
+    let options = &rollback.options;
+    let mut words = vec![format!("{} --method compare", rollback.command())];
+    if options.max_downtime_ms != Options::default().max_downtime_ms {
+        words.push(format!("--max-downtime {}ms", options.max_downtime_ms));
+    }
+
+    words.extend(flags(options, losses));
+    words.join(" ")
+}
+
+/// The options that change the checklist.
+fn flags(options: &Options, further_losses: &[String]) -> Vec<String> {
+    let mut losses: Vec<String> = options.losses.iter().map(ToString::to_string).collect();
+    losses.extend_from_slice(further_losses);
+    let lists =
+        [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
+    let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
+
+    let switches = [
+        ("--stop-others", options.stops_others),
+        ("--reverse", options.reverse == Reverse::Required),
+        ("--no-reverse", options.reverse == Reverse::Never),
+        ("--close-sessions", options.proxies.closes_pinned),
+        ("--move-idle-transactions", options.proxies.moves_idle_transactions),
+    ];
+
+    let mut words = Vec::new();
     words.extend(options.block.map(|kind| format!("--block {}", kind.as_str())));
     words.extend(lists.map(|(flag, values)| format!("{flag} {}", shell_word(&values.join(",")))));
     words.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| flag.to_owned()));
 
-    words.join(" ") + " --accept "
+    words
 }
 
 fn merge(

@@ -20,6 +20,7 @@ use dm_cutover_machine::{
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_state::record::{CutoverRecord, SubtaskFiles};
+use dm_store::cutover_id;
 use futures::future::try_join_all;
 use tracing::info;
 
@@ -84,6 +85,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     let (evaluation, comparison) = if migration.options.rollback == Some(Method::Compare) {
         let progress = run.context.cutovers.waiting_for(&migration.task, run.id);
         let (comparison, data) = Box::pin(Comparison::check(&status, migration, progress)).await?;
+        comparison.store_plan(run).await?;
         (Box::pin(evaluate(&status, migration, data)).await?, Some(comparison))
     } else {
         (Box::pin(evaluate_task(&status, migration)).await?, None)
@@ -166,6 +168,11 @@ pub(super) async fn prepare(
 
     let mut target = session::target(run).await?;
     Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
+    if !record.cutover.is_rollback() {
+        cutover_id::create(&mut target, &migration.sources[0].config).await?;
+        run.store(repair::IDENTITY, &format!("{:016x}", rand::random::<u64>())).await?;
+    }
+
     migration.say("the proxies to connect to the target");
     Box::pin(proxies::prepare(run)).await?;
 
@@ -276,6 +283,9 @@ impl Prepared {
         .await;
         run::succeeded("pause the task", paused.map_err(Into::into))?;
         create_all(run, &mut self.target, cutover, Role::Trigger).await?;
+        if let Some(id) = cutover.files.get(repair::IDENTITY) {
+            cutover_id::write(&mut self.target, &run.migration.sources[0].config, id).await?;
+        }
         run.migration.say("the last check for writes");
 
         let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));

@@ -38,6 +38,8 @@ pub(super) enum DriverProblem {
     IsReverse { task: String, forward: String },
     #[error("the rollback would discard writes, and the request does not confirm that")]
     Unconfirmed,
+    #[error("the rollback would overwrite rows of the former source, and is not confirmed")]
+    PlanUnconfirmed,
     #[error(
         "a rollback has repaired only a part of the former source, which is therefore inconsistent"
     )]
@@ -105,6 +107,11 @@ impl Coded for DriverProblem {
                 62424,
                 "`dmctl rollback TASK --dry-run` says what would be lost, \
                  and `--yes` accepts that.",
+            ),
+            Self::PlanUnconfirmed => (
+                62427,
+                "`dmctl rollback TASK --dry-run` shows the plan, and `--method compare --yes` \
+                 accepts it.",
             ),
             Self::TooSlow { .. } => (62426, "Allow a longer pause with `--max-downtime`."),
             Self::PartlyRepaired => (

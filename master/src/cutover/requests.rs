@@ -122,12 +122,12 @@ pub(super) async fn dry_run(
         proof::request_pass(&migration).await.map_err(failed)?;
     }
 
+    let mut repair_plan = None;
     let data = if rollback == Some(Method::Compare) {
-        Some(
-            Box::pin(Comparison::check(&status, &migration, progress.clone()))
-                .await
-                .map(|(_, data)| data),
-        )
+        let checked = Box::pin(Comparison::check(&status, &migration, progress.clone())).await;
+        let (comparison, data) = checked.map_err(failed)?;
+        repair_plan = Some(comparison.to_plan(&migration));
+        Some(Ok(data))
     } else if request.compare || migration.options.recompares {
         tokio::select! {
             biased;
@@ -157,6 +157,7 @@ pub(super) async fn dry_run(
             &acceptances::command(&task, &migration.options),
         )),
         tables: evaluation.tables,
+        repair_plan,
         scripts: evaluation
             .scripts
             .into_iter()

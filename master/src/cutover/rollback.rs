@@ -93,6 +93,8 @@ pub(crate) async fn start(
     let cutover = &plan.record.cutover;
     let response = if dry_run {
         requests::answer(context, leading, &request.task)?
+    } else if plan.method == Method::Compare && !confirmed {
+        return Err(failed(DriverProblem::PlanUnconfirmed.into()));
     } else if plan.method != Method::Discard {
         let subject = Box::pin(plan.to_move(context, &state)).await?;
         Box::pin(requests::begin(context, leading, &state, subject, request)).await?
@@ -260,8 +262,8 @@ impl Plan {
                     ),
                     format!(
                         "Writes pause for one comparison of all rows, which DM measures first, \
-                         and {limit}. Nothing is lost, unless the checklist names a loss and \
-                         `--lose` consents to it."
+                         and {limit}. Whatever was deleted or damaged in the target is then lost \
+                         on both sides."
                     ),
                 ]
             }

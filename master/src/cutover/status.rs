@@ -22,7 +22,7 @@ use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 use tokio::sync::watch;
 
-use super::acceptances;
+use super::{acceptances, evaluation::comparison};
 use crate::{
     context::{Context, cutovers::Sides},
     leader_state::{proxies, reverse_tasks},
@@ -113,6 +113,8 @@ pub(super) fn of(
             .rollback
             .map(|method| method.as_str().to_owned())
             .unwrap_or_default(),
+        repair_plan: comparison::stored_plan(record),
+        position_before_repair: comparison::stored_position(state, record).unwrap_or_default(),
         can_roll_back: in_force.is_some(),
         target_unreachable: in_force.is_some_and(|it| {
             context.cutovers.is_target_unreachable(&it.cutover.task, it.cutover.id)

@@ -121,7 +121,7 @@ impl Action {
         // Each checkbox of the checklist submits its own ids, and that of a whole item repeats
         // those of its findings.
         let value = |name: &str| match name {
-            "accept" | "revoke" => {
+            "accept" | "revoke" | "lose" => {
                 let given = params
                     .iter()
                     .filter(|(key, _)| *key == name)
@@ -137,6 +137,7 @@ impl Action {
 
     /// Parses a command that the API suggests. Returns `None` unless every word is understood.
     pub fn parse(command_line: &str) -> Option<Self> {
+        let command_line = command_line.replace(" --method discard", " --method=discard");
         let words = shlex::split(command_line.strip_prefix("dmctl ")?)?;
         let (verb, rest) =
             verbs::ALL.iter().find_map(|it| Some((*it, it.strip_name(words.clone())?)))?;

@@ -6,6 +6,7 @@ pub mod history;
 pub mod login;
 pub mod overview;
 mod proxies;
+mod repair_plan;
 pub mod task;
 
 use maud::html;

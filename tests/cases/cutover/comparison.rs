@@ -38,7 +38,7 @@ async fn the_application_returns_from_tidb_with_its_rows_and_triggers() -> Resul
     ensure!(report.contains("3 inserts, 1 update and 2 deletes"), "{report}");
     ensure!(env.maria.number("SELECT COUNT(*) FROM lib.visit").await? == 3);
 
-    let report = env.json(&format!("rollback lib {ACCEPTED} --watch 1ms")).await?;
+    let report = env.json(&format!("rollback lib --yes {ACCEPTED} --watch 1ms")).await?;
     ensure!(report["result"] == true, "{report}");
     contents::same((&env.maria, "lib"), (&env.target, "moved")).await?;
     ensure!(!matches!(application_writes(&env.target, "moved").await, Ok(true)));
@@ -90,7 +90,7 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
         env.target.execute(&[&format!("DELETE FROM app.{name} WHERE id = 5")]).await?;
     }
 
-    let report = env.json(&format!("rollback app {ACCEPTED} --watch 1ms")).await?;
+    let report = env.json(&format!("rollback app --yes {ACCEPTED} --watch 1ms")).await?;
     ensure!(report["result"] == true, "{report}");
     contents::same((&env.maria, "app"), (&env.target, "app")).await?;
 

@@ -255,7 +255,7 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     // The rows are repaired and the target is blocked when the former source's trigger waits for
     // this reader.
     let mut held = reader(&env.maria, "lib.book").await?;
-    let dmctl = stall(&env, "rollback", &env.maria).await?;
+    let dmctl = stall(&env, "rollback --yes", &env.maria).await?;
     ensure!(!application_writes(&env.target, "moved").await?);
 
     env.cluster.process("master1")?.kill()?;
@@ -270,7 +270,7 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     let refusal = env.json("rollback lib --method discard --yes").await?;
     ensure!(refusal["msg"].to_string().contains("62425"), "{refusal}");
 
-    let report = env.move_application("rollback lib", &[]).await?;
+    let report = env.move_application("rollback lib --yes", &[]).await?;
     ensure!(report["cutover"]["rollback"] == "compare", "{report}");
     ensure!(report["cutover"]["nextSteps"].to_string().contains("--start-over"), "{report}");
 

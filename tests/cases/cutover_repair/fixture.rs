@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover::{
     Inventory, Migration,
-    repair::{self, Recorded, Repair, Request, Tally},
+    repair::{self, Reconciliation, Recorded, Repair, Request, Tally},
 };
 use dm_cutover_machine::{
     CommitPoint, Options,
@@ -18,6 +18,7 @@ use dm_cutover_machine::{
 use dm_model::error::Report;
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::{ComparedTable, TableResult};
+use dm_store::cutover_id;
 use dm_tests::{Server, ServerOptions, Version, config_text, contents};
 use tokio::sync::watch;
 
@@ -26,6 +27,7 @@ const RULES: &str = "block-allow-list: {b: {do-dbs: [shop], except-tables: [{db-
                      tbl-name: history}]}}\n\
                      routes: {d: {schema-pattern: shop, target-schema: moved}, t: {schema-pattern: \
                      shop, table-pattern: old_name, target-schema: moved, target-table: new_name}}";
+const ID: &str = "7";
 
 pub(crate) struct Sides {
     pub(crate) source: Server,
@@ -49,7 +51,10 @@ pub(crate) struct LocalWorker {
 }
 
 impl repair::Worker for LocalWorker {
-    async fn reconcile(&self, request: Request) -> dm_cutover::Result<Result<Tally, Report>> {
+    async fn reconcile(
+        &self,
+        request: Request,
+    ) -> dm_cutover::Result<Result<Reconciliation, Report>> {
         *self.last_request.lock().unwrap() = Some(request.clone());
         Ok(Box::pin(dm_validator::reconcile(self.config.clone(), request)).await)
     }
@@ -115,6 +120,11 @@ impl Sides {
         let inventory = ok(Box::pin(Inventory::read(&migration)).await)?;
         let baseline = ok(Box::pin(repair::baseline(&migration, &inventory, &[])).await)?;
 
+        let mut target = migration.connect_target().await?;
+        target.execute("CREATE DATABASE IF NOT EXISTS dm_meta").await?;
+        cutover_id::create(&mut target, &config).await?;
+        cutover_id::write(&mut target, &config, ID).await?;
+
         let mut server = migration.sources[0].connect().await?;
         let end =
             (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
@@ -137,8 +147,12 @@ impl Sides {
 
 impl Cutover {
     pub(crate) async fn try_plan(&self) -> dm_cutover::Result<Repair> {
-        let recorded =
-            Recorded { point: &self.point, programs: &self.programs, baseline: &self.baseline };
+        let recorded = Recorded {
+            point: &self.point,
+            programs: &self.programs,
+            baseline: &self.baseline,
+            identity: Some(ID),
+        };
         Box::pin(Repair::plan(&self.migration, recorded, &self.losses)).await
     }
 
@@ -166,7 +180,7 @@ impl Cutover {
         self.losses.clear();
 
         for finding in refused.findings() {
-            ensure!(finding.severity == Severity::Fatal && finding.id.is_none(), "{finding:?}");
+            ensure!(finding.open_loss().is_some(), "{finding:?}");
             let printed =
                 finding.fix.split_once("--lose ").and_then(|(_, rest)| rest.split('`').next());
             self.losses.insert(printed.and_then(FindingId::parse).context("the id of the loss")?);

@@ -171,7 +171,7 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
 
     shop.dmctl().ok(&cutover).await?;
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
-    shop.dmctl().ok(&["rollback", "shop", "--method=compare", "--block=accounts"]).await?;
+    shop.dmctl().ok(&["rollback", "shop", "--method=compare", "--yes", "--block=accounts"]).await?;
     ensure!(shop.target.number(locked).await? == 1);
 
     let triggers = "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'shop'";

@@ -53,6 +53,7 @@ rows! {
     CreateForeignKeys, "target", "create foreign keys";
     StoreCheckpoints, "target", "store checkpoints";
     AlterMetaTables, "target", "upgrade and remove DM's tables";
+    TryRows, "source", "find the rows that a rollback by comparison cannot write";
     TryTables, "target",
         "[try new tables](../reference/translation.md#before-the-start) before the start";
     DisableGeneratedKeys, "target", "turn `sql_generate_invisible_primary_key` off, if it is on";

@@ -54,9 +54,12 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
     target.execute(&changes).await?;
 
     let began = Instant::now();
-    let report =
-        cut_over(&cluster, "rollback", &["--method", "compare", "--max-downtime", "5m", ACCEPTED])
-            .await?;
+    let report = cut_over(
+        &cluster,
+        "rollback",
+        &["--method=compare", "--yes", "--max-downtime", "5m", ACCEPTED],
+    )
+    .await?;
     writeln!(out, "  command {:.1?}; {}", began.elapsed(), outage_text(&report))?;
     ensure!(
         source.text(CHECKSUM).await? == target.text(CHECKSUM).await?,

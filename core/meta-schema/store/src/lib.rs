@@ -7,6 +7,7 @@
 //! [`original_checkpoint`] reads and writes the tables of the original DM. [`repair_fence`] is the
 //! only table in a former source, where a rollback by comparison writes.
 
+pub mod cutover_id;
 pub mod ddl_jobs;
 mod error;
 pub mod fail_point;

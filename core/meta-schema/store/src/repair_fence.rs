@@ -6,7 +6,9 @@
 //! was frozen or cut off cannot write to a former source that the application uses again. The row's
 //! change also marks the transaction in the binlog as DM's.
 
-use std::{collections::BTreeSet, time::Duration};
+mod scratch;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{
@@ -20,12 +22,14 @@ use dm_mysql::{
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::Instant;
 
+pub use self::scratch::Scratch;
+
 /// `dm_cutover_rules::writes` recognizes this name in the binlog.
 const TABLE: &str = "dm_repair_fence";
 /// Identifies DM's statements in a binlog that is not in row format.
 const MARK: &str = "/* dm:rollback */ ";
 /// The errors for a database or table that does not exist.
-const ABSENT: [u16; 2] = [1049, 1146];
+pub(crate) const ABSENT: [u16; 2] = [1049, 1146];
 /// The server ends a frozen worker's session, and releases its lock on the token, before the
 /// leader's wait for that lock ends after the default `innodb_lock_wait_timeout` of 50 seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -152,8 +156,18 @@ impl Writer {
     ///
     /// # Errors
     /// The server refuses a statement for another reason, or does not answer.
-    pub async fn execute(&mut self, writes: &[Write]) -> Result<BTreeSet<usize>> {
-        let mut duplicates = BTreeSet::new();
+    pub async fn execute(&mut self, writes: &[Write]) -> Result<Vec<usize>> {
+        let refusals = self.attempt(writes, error_number::is_duplicate_key).await?;
+        Ok(refusals.into_keys().collect())
+    }
+
+    /// As [`execute`](Self::execute), for any errors whose number `is_expected`.
+    async fn attempt(
+        &mut self,
+        writes: &[Write],
+        is_expected: fn(u16) -> bool,
+    ) -> Result<BTreeMap<usize, Error>> {
+        let mut refusals = BTreeMap::new();
         let mut queue = Vec::new();
         let mut n_bytes = 0;
 
@@ -161,7 +175,7 @@ impl Writer {
             let size = MARK.len() + write.sql.len() + 1;
             for _ in 0..write.n_times {
                 if n_bytes + size > PACKET_BYTES {
-                    self.send(writes, &queue, &mut duplicates).await?;
+                    self.send(writes, &queue, is_expected, &mut refusals).await?;
                     queue.clear();
                     n_bytes = 0;
                 }
@@ -170,9 +184,9 @@ impl Writer {
             }
         }
 
-        self.send(writes, &queue, &mut duplicates).await?;
+        self.send(writes, &queue, is_expected, &mut refusals).await?;
 
-        Ok(duplicates)
+        Ok(refusals)
     }
 
     /// # Errors
@@ -205,13 +219,14 @@ impl Writer {
     }
 
     /// Sends the statements whose indexes are in `queue` in one packet. A server stops at the first
-    /// error, and the rest is sent again. Duplicate keys come in runs, so the packets after one
+    /// error, and the rest is sent again. Refusals come in runs, so the packets after one
     /// begin with a single statement, and double.
     async fn send(
         &mut self,
         writes: &[Write],
         mut queue: &[usize],
-        duplicates: &mut BTreeSet<usize>,
+        is_expected: fn(u16) -> bool,
+        refusals: &mut BTreeMap<usize, Error>,
     ) -> Result<()> {
         let mut n_at_once = queue.len();
         while !queue.is_empty() {
@@ -237,11 +252,12 @@ impl Writer {
             let Some([failed, rest @ ..]) = queue.get(results.affected.len()..) else {
                 return Err(Error::transaction("write rows")(error));
             };
-            if !error_number::number(&error).is_some_and(error_number::is_duplicate_key) {
-                return Err(Error::write(&writes[*failed].sql)(error));
+            let error = Error::write(&writes[*failed].sql)(error);
+            if !error.number().is_some_and(is_expected) {
+                return Err(error);
             }
 
-            duplicates.insert(*failed);
+            refusals.insert(*failed, error);
             (queue, n_at_once) = (rest, 1);
         }
 

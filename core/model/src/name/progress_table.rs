@@ -8,7 +8,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 19] = [
+const OURS: [&str; 20] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -28,6 +28,7 @@ const OURS: [&str; 19] = [
     "dm_validation",
     "dm_validation_table",
     "dm_validation_difference",
+    "dm_cutover",
 ];
 
 /// DM's tables begin with the task's name.

@@ -35,6 +35,8 @@ pub enum Duty {
     AlterMetaTables,
     /// Creating and dropping tables in the precheck's scratch database.
     TryTables,
+    /// Trying the rows of a rollback by comparison in a temporary table of the former source.
+    TryRows,
     /// Turning `sql_generate_invisible_primary_key` off in DM's sessions, if it is on.
     DisableGeneratedKeys,
     FollowDdlJobs,
@@ -236,6 +238,7 @@ impl Duty {
             Self::TryTables => {
                 on(Scope::Pattern(r"dm\_precheck\_%"), &["CREATE", "DROP", "REFERENCES"])
             }
+            Self::TryRows => migrated(&["CREATE TEMPORARY TABLES"]),
             Self::DisableGeneratedKeys if mysql((8, 0, 0)) => session_variables(),
             Self::FollowDdlJobs if is_tidb => {
                 [select("mysql", "tidb_ddl_job"), select("mysql", "tidb_ddl_history")].concat()

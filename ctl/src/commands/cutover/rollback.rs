@@ -14,7 +14,13 @@ use super::{
     link::Refused,
     progress::{printable, say},
 };
-use crate::{args::cutover::RollbackArgs, commands::CommandOutput, out, signals::Interrupts};
+use crate::{
+    args::cutover::RollbackArgs,
+    commands::CommandOutput,
+    out,
+    signals::Interrupts,
+    view::cutover::{Page, repair},
+};
 
 impl Invocation<'_> {
     pub(super) async fn roll_back(mut self, args: &RollbackArgs) -> Result<CommandOutput> {
@@ -29,6 +35,7 @@ impl Invocation<'_> {
         };
         let plan = self.link.plan_rollback(request.clone()).await?;
         let is_discard = plan.rollback_method == Method::Discard.as_str();
+        let compares = plan.rollback_method == Method::Compare.as_str();
 
         // A discard has no checklist.
         if args.dry_run && is_discard {
@@ -43,13 +50,24 @@ impl Invocation<'_> {
             return self.dry_run(args.to_options(), Some(&plan.rollback_method)).await;
         }
 
-        if is_discard && !args.yes {
+        // With `--yes`, the rollback's own checklist makes the plan, and the report shows it.
+        if compares && !args.yes {
+            let checked = self.check(args.to_options(), Some(&plan.rollback_method)).await?;
+            if !checked.checklist.as_ref().is_some_and(|checklist| checklist.may_start) {
+                return self.report_check(checked);
+            }
+
+            let page = Page::new(self.globals.dmctl(), &self.link.task);
+            out::complain(&format!("\n{}\n\n", page.proposal(&checked)));
+        }
+
+        let confirmed = is_discard || compares;
+        if confirmed && !args.yes {
             ask_consent()?;
         }
 
         let id = plan.cutover.map_or(0, |last| last.id);
-        let request =
-            RollbackRequest { method: plan.rollback_method, confirmed: is_discard, id, ..request };
+        let request = RollbackRequest { method: plan.rollback_method, confirmed, id, ..request };
 
         // A Ctrl-C while the request is on its way must abort the rollback that it starts.
         let interrupts = Interrupts::listen()?;
@@ -59,6 +77,16 @@ impl Invocation<'_> {
         let (role, is_success): (Role, fn(&CutoverStatus) -> bool) =
             if is_discard { (Role::Observer, is_undone) } else { (Role::Attendant, has_succeeded) };
         let ended = follow::run(&self.link, started, role, &self.commands, interrupts).await?;
+
+        // The record has no row values, so the keys take another comparison.
+        if ended.has_misfit() && is_undone(&ended) {
+            say("Looking for the rows that do not fit.");
+            let checked = self.check(args.to_options(), Some(Method::Compare.as_str())).await;
+            if let Some(plan) = checked.ok().and_then(|checked| checked.repair_plan) {
+                out::complain(&format!("{}\n", repair::misfits(&plan)));
+            }
+        }
+
         self.report(ended, is_success).await
     }
 }

@@ -1,7 +1,7 @@
 //! The report of a cutover or rollback that has succeeded: what the operator must know and do now.
 //!
 //! Nothing is wrapped, and the number of lines does not depend on the number of sources, proxies or
-//! findings.
+//! findings. Only the plan of a rollback by comparison has a line for each changed table.
 
 use dm_model::{human, shell_word};
 use dm_proto::{
@@ -76,7 +76,7 @@ impl Page {
             shell_word(&self.task)
         ));
 
-        Some(page([lines.join("\n"), good(self.line(&status.summary))]))
+        Some(page([self.repair_report(status), lines.join("\n"), good(self.line(&status.summary))]))
     }
 }
 

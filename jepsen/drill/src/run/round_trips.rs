@@ -180,7 +180,7 @@ impl Journey<'_> {
         let command: &[&str] = match (from, is_comparing) {
             (0, _) => &["cutover", shop::TASKS[0], "--reverse"],
             (_, false) => &["rollback", shop::TASKS[0], "--method=reverse", "--reverse"],
-            (_, true) => &["rollback", shop::TASKS[0], "--method=compare"],
+            (_, true) => &["rollback", shop::TASKS[0], "--method=compare", "--yes"],
         };
 
         let (was_hit, end) =

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use dm_cutover::{
     Failure, Inventory, Migration, Result,
     proof::Data,
@@ -14,22 +15,25 @@ use dm_cutover::{
     reverse,
 };
 use dm_cutover_machine::{
-    Step,
+    Event, Secret, Step,
     checklist::{Finding, Item, Severity, Topic},
 };
 use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
 use dm_model::{TaskName, human};
 use dm_mysql::{addresses::locate, inspector::Inspector};
+use dm_proto::pb;
 use dm_state::{
     State,
     record::{ConfigText, CutoverRecord, SubtaskFiles},
 };
+use prost::Message;
 use tokio::sync::watch;
 
 use super::{LocalStatus, naming_blockers};
 use crate::{
     context::Context,
     cutover::{
+        acceptances,
         problem::DriverProblem,
         revocable,
         run::{self, Run},
@@ -38,6 +42,12 @@ use crate::{
     jobs::Reconciler,
     leader::fence::{Foreign, remove_meta},
 };
+
+/// The file of a rollback's record with its plan.
+const PLAN: &str = "repair-plan";
+/// The file with the end of the former source's binlog before the first repair. It is in the record
+/// of the cutover, because each attempt replaces that of the rollback.
+const POSITION: &str = "before-repair";
 
 /// The repair of one rollback, from its checklist to its commit point.
 pub(in crate::cutover) struct Comparison {
@@ -72,6 +82,18 @@ pub(in crate::cutover) async fn swapped_files(
     })
 }
 
+/// The plan of the rollback `record`, without misfits.
+pub(in crate::cutover) fn stored_plan(record: &CutoverRecord) -> Option<pb::RepairPlan> {
+    let bytes = BASE64_STANDARD.decode(record.cutover.files.get(PLAN)?).ok()?;
+    pb::RepairPlan::decode(bytes.as_slice()).ok()
+}
+
+/// Where the binlog ended before the first repair, for a cutover or one of its rollbacks.
+pub(in crate::cutover) fn stored_position(state: &State, record: &CutoverRecord) -> Option<String> {
+    let forward = &state.cutover(record.subject())?.cutover;
+    forward.files.get(POSITION).filter(|_| forward.id <= record.cutover.id).cloned()
+}
+
 /// The cutover that the rollback with this `migration` takes back.
 pub(super) fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRecord>> {
     let name = reverse_name(migration.task.as_str());
@@ -100,13 +122,19 @@ impl Comparison {
             progress,
         )?;
         let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
-        let recorded = Recorded { point: &point, programs: &cutover.programs, baseline };
-        let repair = Box::pin(Repair::plan(&forward, recorded, &migration.options.losses)).await?;
+        let identity = cutover.files.get(repair::IDENTITY).map(String::as_str);
+        let recorded = Recorded { point: &point, programs: &cutover.programs, baseline, identity };
+        let mut repair =
+            Box::pin(Repair::plan(&forward, recorded, &migration.options.losses)).await?;
 
-        let mut findings = repair.findings().to_vec();
+        let mut findings = Vec::new();
         let mut summary = "The rows were not compared.".to_owned();
 
-        if findings.iter().all(|finding| finding.severity != Severity::Fatal) {
+        // The operator needs the plan to decide about a loss.
+        let allows_plan = |finding: &Finding| {
+            finding.severity != Severity::Fatal || finding.open_loss().is_some()
+        };
+        if repair.findings().iter().all(allows_plan) {
             let worker = worker(status.context, &record)?;
             let Measurement { tally, elapsed } =
                 Box::pin(repair.measure(&forward, &worker)).await?;
@@ -118,8 +146,27 @@ impl Comparison {
             findings.extend(too_slow(migration, elapsed));
         }
 
-        let data = Data { item: Item::new(Topic::Data, summary, findings), tables: Vec::new() };
+        findings.extend_from_slice(repair.findings());
+        let item = Item::new(Topic::Data, summary, findings)
+            .with_evidence("the differences, but not every safeguard");
+
+        let data = Data { item, tables: Vec::new() };
         Ok((Self { record, forward, repair }, data))
+    }
+
+    /// The plan of the rollback `back`. Its misfits contain row values.
+    pub(in crate::cutover) fn to_plan(&self, back: &Migration) -> pb::RepairPlan {
+        let mut plan = self.repair.to_plan();
+        if !plan.losses.is_empty() {
+            plan.lose_command = acceptances::lose_command(back, &plan.losses);
+        }
+        plan
+    }
+
+    /// Row values stay out of the Raft log.
+    pub(in crate::cutover) async fn store_plan(&self, run: &Run<'_>) -> Result<()> {
+        let plan = pb::RepairPlan { misfits: Vec::new(), ..self.to_plan(&run.migration) };
+        run.store(PLAN, &BASE64_STANDARD.encode(plan.encode_to_vec())).await
     }
 
     /// [`Step::Repair`]. Whatever else writes to the former source is stopped first.
@@ -137,6 +184,15 @@ impl Comparison {
 
         let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;
         let mut session = session::target(run).await?;
+        if !cutover.files.contains_key(POSITION)
+            && let Some(end) = session.binlog_end().await?
+        {
+            let gtids = end.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
+            let text = Secret(format!("{} {gtids}", end.position).trim_end().to_owned());
+            let file = Event::File { name: POSITION.to_owned(), offset: 0, text };
+            run::propose(run.leading, cutover, file).await?;
+        }
+
         naming_blockers(
             &self.forward,
             Box::pin(self.repair.begin(&self.forward, &mut session, block, &BTreeSet::new())),

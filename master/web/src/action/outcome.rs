@@ -13,6 +13,8 @@ pub struct Outcome {
     /// The plan of `prepare` without its script, from which the confirmation takes its further
     /// fields.
     pub plan: Option<Box<pb::PrepareResponse>>,
+    /// The dry run of a rollback by comparison, without its scripts.
+    pub comparison: Option<Box<pb::CheckCutoverResponse>>,
 }
 
 impl Outcome {
@@ -46,7 +48,23 @@ impl Outcome {
         let remainder = (was_applied && !plan.complete)
             .then(|| format!("The following remains on {}.", plan.server));
 
-        Self { errors: Vec::from_iter(remainder), details, plan: Some(Box::new(plan)) }
+        Self {
+            errors: Vec::from_iter(remainder),
+            details,
+            plan: Some(Box::new(plan)),
+            comparison: None,
+        }
+    }
+
+    /// Adds the dry run of a rollback by comparison to its description.
+    #[must_use]
+    pub fn with_comparison(self, checked: pb::CheckCutoverResponse) -> Self {
+        if !checked.result {
+            return Self::new(false, checked.msg);
+        }
+
+        let checked = pb::CheckCutoverResponse { scripts: Vec::new(), ..checked };
+        Self { comparison: Some(Box::new(checked)), ..self }
     }
 
     fn with_sources(mut self, sources: Vec<pb::CommonWorkerResponse>) -> Self {

@@ -4,6 +4,7 @@ use dm_model::human::count;
 use dm_proto::{error_text::Parts, pb};
 use maud::{Markup, html};
 
+use super::repair_plan;
 use crate::{
     action::{Action, Outcome, verbs},
     format,
@@ -96,6 +97,9 @@ pub fn confirm(
             @if let Some(preview) = preview { (details(action, preview)) }
             @if let Some(plan) = preview.and_then(|it| it.plan.as_deref()) {
                 (prepare_fields(plan))
+            }
+            @if let Some(checked) = preview.and_then(|it| it.comparison.as_deref()) {
+                (repair_plan::consent(checked))
             }
             @if !verb.risk.is_empty() {
                 (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } }))

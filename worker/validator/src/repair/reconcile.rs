@@ -4,12 +4,18 @@
 //! runs, so it needs neither a window nor a hold: a suspect is simply read again from both sides,
 //! written, and read back. It stores nothing, and every run derives its writes from the rows, so it
 //! can be repeated after any failure.
+//!
+//! Every pass begins with a [`survey`] of all tables. The pass for the plan then makes a [`trial`]
+//! of the differences. The others [`walk`] through them, unless that would be a large loss.
 
+mod differences;
 mod error;
 mod statements;
+mod survey;
+mod trial;
 mod walk;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_config::{SubtaskConfig, subtask::Rules};
 use dm_model::{
@@ -17,18 +23,41 @@ use dm_model::{
     error::{Chain, Coded, Report, Retry},
 };
 use dm_store::repair_fence::Writer;
-use dm_validation::reconciliation::{Mode, Request, TablePair, Tally};
+use dm_validation::reconciliation::{
+    LARGE_LOSS_ROWS, Mode, Reconciliation, Request, TableJob, TableOutcome, TablePair, Tally,
+};
+use tokio::time::Instant;
 use tracing::info;
 
 use self::{
+    differences::{Lane, Suspects},
     error::{Error, Result},
     statements::Table,
-    walk::{Servers, Walk},
+    survey::Surveyed,
+    walk::{End, Walk},
 };
-use crate::servers::{Connection, Isolation};
+use crate::servers::Connection;
 
 const TRIGGERS: &str =
     "SELECT event_object_schema, event_object_table FROM information_schema.triggers";
+
+/// An error, with the index of its table in the request.
+type Failed = (Option<usize>, Error);
+
+/// What all lanes of a job share.
+struct Pass {
+    config: SubtaskConfig,
+    rules: Rules,
+    request: Request,
+}
+
+/// A table with its two definitions.
+struct Subject {
+    job: TableJob,
+    table: Table,
+    source_sql: String,
+    target_sql: String,
+}
 
 /// Compares the tables of `request`, and gives the source of `config` the target's rows unless it
 /// only compares.
@@ -38,51 +67,146 @@ const TRIGGERS: &str =
 pub async fn reconcile(
     mut config: SubtaskConfig,
     request: Request,
-) -> std::result::Result<Tally, Report> {
+) -> std::result::Result<Reconciliation, Report> {
     config.from = config.from.server_at(&request.source_address).unwrap_or(config.from);
     let rules = config.rules().map_err(|error| Report::of(&error, Retry::Never))?;
 
     let verb = if request.mode == Mode::Compare { "compare" } else { "repair" };
-    let failed = |object: &str, error: Error| {
-        let message = format!("cannot {verb} {object}: {}", Chain(&error));
+    let pass = Arc::new(Pass { config, rules, request });
+
+    let result = Box::pin(pass.run()).await.map_err(|(table_idx, error)| {
+        let table = table_idx.map(|idx| format!("{} in ", pass.request.tables[idx].pair.source));
+        let table = table.unwrap_or_default();
+        let message = format!("cannot {verb} {table}the former source: {}", Chain(&error));
         Report::new(error.code(), Retry::Never, message)
-    };
+    })?;
 
-    let mut servers = Box::pin(connect(&config, &request))
-        .await
-        .map_err(|error| failed("the former source", error))?;
+    let task = &pass.config.id.task;
+    let is_stopped = result.tables.iter().any(|table| table.has_stopped_job);
+    let tally = result.tally();
+    info!(%task, action = verb, %tally, is_stopped, "former source compared with the target");
 
-    let mut tally = Tally::default();
-    for pair in &request.tables {
-        Box::pin(reconcile_table(&rules, &request, pair, &mut servers, &mut tally))
-            .await
-            .map_err(|error| failed(&format!("{} in the former source", pair.source), error))?;
-    }
-
-    info!(task = %config.id.task, action = verb, %tally, "former source compared with the target");
-    Ok(tally)
+    Ok(result)
 }
 
-async fn connect(config: &SubtaskConfig, request: &Request) -> Result<Servers> {
-    let mut source = Connection::open(config, &config.from, "former source".to_owned()).await?;
-    source.set_isolation(Isolation::Committed).await?;
-    let target = Connection::open(config, &config.target, "target".to_owned()).await?;
+impl Pass {
+    async fn run(self: &Arc<Self>) -> std::result::Result<Reconciliation, Failed> {
+        let Request { tables: jobs, mode, .. } = &self.request;
+        let began = Instant::now();
+        let mut lanes = Vec::new();
+        let mut table_idxs: Vec<usize> = (0..jobs.len()).collect();
+        let mut surveyed = survey::run(self, &table_idxs, &mut lanes).await?;
+        let compared_in = began.elapsed();
 
-    let writer = match request.mode {
-        Mode::Compare => None,
-        Mode::FirstPass(token) | Mode::FinalPass(token) => {
-            require_no_trigger(&mut source, &request.tables).await?;
-            let max_packet_bytes = source.facts().max_allowed_packet;
-            Some(Writer::connect(config, token, max_packet_bytes).await?)
+        // A TRUNCATE during the survey shows only in the chunks that were read after it.
+        if matches!(mode, Mode::FirstPass(_)) {
+            table_idxs.retain(|idx| {
+                !jobs[*idx].may_lose && surveyed[idx].tally.n_deleted >= LARGE_LOSS_ROWS
+            });
+            surveyed.extend(survey::run(self, &table_idxs, &mut lanes).await?);
         }
-    };
 
-    let is_final = matches!(request.mode, Mode::FinalPass(_));
-    Ok(Servers { source, target, writer, is_final })
+        let mut tables = Vec::new();
+        let mut differing = Vec::new();
+        for (idx, Surveyed { tally, new_columns, suspects, subject }) in surveyed {
+            let has_stopped_job = *mode != Mode::Compare && jobs[idx].forbids(tally);
+            tables.push(TableOutcome { tally, new_columns, has_stopped_job, ..Default::default() });
+            differing.extend(subject.map(|subject| (idx, subject, suspects)));
+        }
+
+        if tables.iter().any(|table| table.has_stopped_job) {
+            return Ok(Reconciliation { tables, compared_in });
+        }
+
+        let mut lane = self.lane(lanes.pop()).await.map_err(|error| (None, error))?;
+        let mut writer = Box::pin(self.writer(&mut lane)).await.map_err(|error| (None, error))?;
+
+        for (idx, subject, suspects) in differing {
+            let outcome = &mut tables[idx];
+            let done = if let Some(writer) = &mut writer {
+                Box::pin(self.repair(idx, &subject, suspects, &mut lane, writer, outcome)).await
+            } else {
+                Box::pin(trial::run(self, &subject, suspects, &mut lane, outcome)).await
+            };
+
+            done.map_err(|error| (Some(idx), error))?;
+            if outcome.has_stopped_job {
+                break;
+            }
+        }
+
+        Ok(Reconciliation { tables, compared_in })
+    }
+
+    /// Replaces the survey's changes in `outcome` with those that were made.
+    async fn repair(
+        self: &Arc<Self>,
+        table_idx: usize,
+        subject: &Subject,
+        suspects: Suspects,
+        lane: &mut Lane,
+        writer: &mut Writer,
+        outcome: &mut TableOutcome,
+    ) -> Result<()> {
+        let Subject { job, table, .. } = subject;
+        let Tally { n_compared, n_present, .. } = outcome.tally;
+        outcome.tally = Tally { n_compared, n_present, ..Tally::default() };
+        let mut end = Walk::new(table, suspects, lane, writer).run(job, &mut outcome.tally).await?;
+
+        if end == End::Evicted {
+            let again = survey::run(self, &[table_idx], &mut Vec::new()).await;
+            let again = again.map_err(|(_, error)| error)?.remove(&table_idx).unwrap_or_default();
+
+            // The first walk has counted these rows.
+            let mut tally = outcome.tally;
+            end = Walk::new(table, again.suspects, lane, writer).run(job, &mut tally).await?;
+            outcome.tally.n_lost = tally.n_lost;
+        }
+
+        outcome.has_stopped_job = end == End::Stopped;
+
+        // The first walk has left no wrong row that could be in the way of the second.
+        if end == End::Evicted { Err(Error::Duplicate) } else { Ok(()) }
+    }
+
+    /// The `idle` lane, or else a new one.
+    async fn lane(&self, idle: Option<Lane>) -> Result<Lane> {
+        match idle {
+            Some(lane) => Ok(lane),
+            None => Box::pin(Lane::connect(&self.config, self.request.mode)).await,
+        }
+    }
+
+    /// `None` if the job only compares.
+    async fn writer(&self, lane: &mut Lane) -> Result<Option<Writer>> {
+        let (Mode::FirstPass(token) | Mode::FinalPass(token)) = self.request.mode else {
+            return Ok(None);
+        };
+        require_no_trigger(&mut lane.source, &self.request.tables).await?;
+
+        let max_packet_bytes = lane.source.facts().max_allowed_packet;
+        Ok(Some(Writer::connect(&self.config, token, max_packet_bytes).await?))
+    }
+
+    /// How the rows of `job` are written to the former source's table `name`.
+    fn table(
+        &self,
+        lane: &Lane,
+        job: &TableJob,
+        name: &TableName,
+        [source_sql, target_sql]: [&str; 2],
+    ) -> Result<Table> {
+        Table::new(
+            &TablePair { source: name.clone(), ..job.pair.clone() },
+            [(source_sql, lane.source.facts()), (target_sql, lane.target.facts())],
+            self.rules.ignored_columns.of(&job.pair.source),
+            self.request.ends_in_2038,
+        )
+    }
 }
 
 /// The target's rows already include what its triggers have written.
-async fn require_no_trigger(source: &mut Connection, tables: &[TablePair]) -> Result<()> {
+async fn require_no_trigger(source: &mut Connection, tables: &[TableJob]) -> Result<()> {
     let mut with_triggers = BTreeSet::new();
     let add = |row: &[Option<&[u8]>]| {
         if let [Some(schema), Some(table)] = row {
@@ -93,36 +217,8 @@ async fn require_no_trigger(source: &mut Connection, tables: &[TablePair]) -> Re
     };
     source.query(TRIGGERS, add).await?;
 
-    match tables.iter().find(|pair| with_triggers.contains(&pair.source)) {
-        Some(pair) => Err(Error::Trigger { table: pair.source.clone() }),
+    match tables.iter().find(|job| with_triggers.contains(&job.pair.source)) {
+        Some(job) => Err(Error::Trigger { table: job.pair.source.clone() }),
         None => Ok(()),
     }
-}
-
-async fn reconcile_table(
-    rules: &Rules,
-    request: &Request,
-    pair: &TablePair,
-    servers: &mut Servers,
-    tally: &mut Tally,
-) -> Result<()> {
-    let (in_source, in_target) = tokio::try_join!(
-        servers.source.create_table(&pair.source),
-        servers.target.create_table(&pair.target)
-    )?;
-    let (Some(in_source), Some(in_target)) = (in_source, in_target) else {
-        return Err(Error::Definition);
-    };
-
-    let table = Table::new(
-        pair,
-        [
-            (in_source.as_str(), servers.source.facts()),
-            (in_target.as_str(), servers.target.facts()),
-        ],
-        rules.ignored_columns.of(&pair.source),
-        request.ends_in_2038,
-    )?;
-
-    Walk::new(&table, servers, tally).run().await
 }

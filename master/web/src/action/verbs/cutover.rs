@@ -118,7 +118,17 @@ pub static ROLLBACK: Verb = Verb {
     name: "rollback",
     label: "Roll back",
     arguments: &["task"],
-    options: OPTIONS,
+    options: &[
+        "method",
+        "lose",
+        "block",
+        "accounts",
+        "accept",
+        "revoke",
+        "skip",
+        "max-downtime",
+        "max-hold",
+    ],
     switches: SWITCHES,
     effect: "Blocks writes to the target, brings its last changes to the former source, \
              and opens that server. If that exceeds the downtime limit, it undoes itself. \
@@ -127,7 +137,13 @@ pub static ROLLBACK: Verb = Verb {
            configuration, you must connect the application to the former source yourself.",
     done: "Rollback started.",
     tab: "cutover",
-    request: |it| Request::Rollback(rollback(it)),
+    request: |it| {
+        // The confirmation sets the method `compare` after it has shown the plan.
+        let method = Method::parse(it.get("method")).filter(|method| *method != Method::Discard);
+        let confirmed = method == Some(Method::Compare);
+        let method = method.map_or("", Method::as_str).to_owned();
+        Request::Rollback(pb::RollbackRequest { method, confirmed, ..rollback(it) })
+    },
 };
 
 pub static DISCARD: Verb = Verb {
@@ -216,6 +232,7 @@ fn options(action: &Action) -> pb::CutoverOptions {
         stop_others: action.has("stop-others"),
         accept: list("accept"),
         revoke: list("revoke"),
+        lose: list("lose"),
         skip: list("skip"),
         recompare: action.has("recompare"),
         reverse: action.has("no-reverse").then_some(false),

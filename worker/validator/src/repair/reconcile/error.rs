@@ -54,8 +54,8 @@ impl Coded for Error {
             }
             Self::Write(_) | Self::Value(_) | Self::ValueNotKept => (
                 62661,
-                "If a value does not fit, change it in the target, or alter its column in the \
-                 former source. Then repeat the rollback.",
+                "If a value does not fit, `dmctl rollback TASK --dry-run` names its row and \
+                 column. Change it in the target, and repeat the rollback.",
             ),
             Self::Duplicate => (
                 62662,

@@ -13,6 +13,7 @@ use crate::{
     format,
     frame::Frame,
     layout::{self, Kind},
+    page::repair_plan,
     status::cutover::Cutover,
     ui::{self, Tone, listing::Listing},
     url::Url,
@@ -106,7 +107,12 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
                         small.mono { (status.target_position) }
                     }
                 }
+                @if !status.position_before_repair.is_empty() {
+                    dt { "Before the repair" }
+                    dd.mono { (status.position_before_repair) }
+                }
             }
+            @if let Some(plan) = &status.repair_plan { (repair_plan::changes(plan)) }
             div.buttons {
                 @if is_committed && may_download(frame) {
                     a.button href=(Url::new("cutover/validation").with("task", task)) data-report {

@@ -1,0 +1,194 @@
+//! The rows' part of a repair's plan: what each table gains and loses, what does not fit, and
+//! whether the target is the cutover's own (ADR 145). It holds every later pass to that plan.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use dm_cutover_machine::checklist::{Finding, FindingId, Severity};
+use dm_model::{
+    TableName,
+    human::{count, plural, short_list_of_clauses},
+    privilege::{Databases, Duty},
+};
+use dm_proto::pb::{RepairMisfit, RepairPlan, RepairedTable};
+use dm_store::cutover_id;
+use dm_validation::reconciliation::{Misfit, Stock, TableJob, TableOutcome, TablePair};
+
+use super::{former_source, problem::RepairProblem};
+use crate::{Failure, Migration, Result};
+
+/// These keep a plan within one gRPC message. Without a unique key, the whole row is the key.
+const MAX_MISFITS: usize = 1_000;
+const MAX_KEY_CHARS: usize = 300;
+
+pub(super) struct RowPlan {
+    /// The values of `--lose`.
+    consented: BTreeSet<FindingId>,
+    cutover_id: Option<String>,
+    /// By the former source's names.
+    stocks: BTreeMap<TableName, Stock>,
+    /// The tables and misfits of the measuring pass.
+    pub(super) shown: RepairPlan,
+}
+
+impl RowPlan {
+    pub(super) fn new(cutover_id: Option<&str>, consented: &BTreeSet<FindingId>) -> Self {
+        Self {
+            consented: consented.clone(),
+            cutover_id: cutover_id.map(str::to_owned),
+            stocks: BTreeMap::new(),
+            shown: RepairPlan::default(),
+        }
+    }
+
+    /// A finding unless the target has the cutover's id.
+    pub(super) async fn identify(&self, migration: &Migration) -> Result<Option<Finding>> {
+        let server = migration.target_side();
+        let Some(id) = self.cutover_id.clone() else {
+            let problem = RepairProblem::Unidentified { server };
+            return Ok(Some(Finding::new(Severity::NotChecked, &problem)));
+        };
+
+        let mut target = migration.connect_target().await?;
+        let found = cutover_id::read(&mut target, &former_source(migration).config).await?;
+
+        Ok((found.as_ref() != Some(&id))
+            .then(|| Finding::of_loss(&RepairProblem::Replaced { server, id }, &self.consented)))
+    }
+
+    /// Fails if the target lacks the cutover's id, and the operator has not consented to that.
+    pub(super) async fn require_identity(&self, migration: &Migration) -> Result<()> {
+        let finding = Box::pin(self.identify(migration)).await?;
+        Failure::unless_empty(Vec::from_iter(finding.filter(|found| found.open_loss().is_some())))
+    }
+
+    pub(super) fn job(&self, pair: &TablePair, relaxations: Vec<String>) -> TableJob {
+        TableJob {
+            pair: pair.clone(),
+            relaxations,
+            stock: self.stocks.get(&pair.source).cloned().unwrap_or_default(),
+            may_lose: self.large_loss(&pair.source).open_loss().is_none(),
+        }
+    }
+
+    /// Takes the outcome of the measuring pass for each of `tables`, and returns the findings.
+    pub(super) async fn on_measured(
+        &mut self,
+        migration: &Migration,
+        tables: &[TablePair],
+        outcomes: Vec<TableOutcome>,
+    ) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        let mut untried = Vec::new();
+
+        for (TablePair { source: table, .. }, outcome) in tables.iter().zip(outcomes) {
+            let TableOutcome { tally, new_columns, n_misfits, misfits, .. } = outcome;
+            let stock = Stock { n_rows: Some(tally.n_present), n_lost: 0, new_columns };
+            let large_loss = stock.is_large_loss(tally);
+            self.stocks.insert(table.clone(), stock);
+
+            if tally.n_inserted + tally.n_updated + tally.n_deleted > 0 {
+                self.shown.tables.push(RepairedTable {
+                    table: table.to_string(),
+                    rows: tally.n_present,
+                    inserts: tally.n_inserted,
+                    updates: tally.n_updated,
+                    deletes: tally.n_deleted,
+                    large_loss,
+                });
+            }
+
+            if large_loss {
+                findings.push(self.counted_loss(table, tally.n_lost, tally.n_present));
+            }
+            if n_misfits > 0 {
+                findings.push(self.add_misfits(table, n_misfits, misfits));
+            }
+            untried.extend(outcome.untried.map(|reason| (table, reason)));
+        }
+
+        self.shown.misfits.truncate(MAX_MISFITS);
+        self.shown.tables.sort_by_key(|table| {
+            Reverse((table.large_loss, table.deletes + table.updates, table.inserts))
+        });
+        findings.extend(Box::pin(of_untried(migration, &untried)).await?);
+
+        Ok(findings)
+    }
+
+    /// Takes the outcome of a writing pass for each of `tables`. Fails if that has stopped before a
+    /// large loss.
+    pub(super) fn on_written(
+        &mut self,
+        tables: &[TablePair],
+        outcomes: &[TableOutcome],
+    ) -> Result<()> {
+        let mut findings = Vec::new();
+        for (pair, outcome) in tables.iter().zip(outcomes) {
+            let stock = self.stocks.entry(pair.source.clone()).or_default();
+            let n_rows = *stock.n_rows.get_or_insert(outcome.tally.n_present);
+            stock.n_lost += outcome.tally.n_lost;
+
+            if outcome.has_stopped_job {
+                let n_lost = stock.n_lost.min(n_rows);
+                findings.push(self.counted_loss(&pair.source, n_lost, n_rows));
+            }
+        }
+
+        Failure::unless_empty(findings)
+    }
+
+    fn large_loss(&self, table: &TableName) -> Finding {
+        Finding::of_loss(&RepairProblem::LargeLoss { table: table.clone() }, &self.consented)
+    }
+
+    /// The counts change under a live application, so they are no part of the id.
+    fn counted_loss(&self, table: &TableName, n_lost: u64, n_rows: u64) -> Finding {
+        let loss = self.large_loss(table);
+        Finding { text: format!("{}: {} of {}", loss.text, count(n_lost), count(n_rows)), ..loss }
+    }
+
+    /// Returns their finding, which has no keys, because it goes into the Raft log.
+    fn add_misfits(&mut self, table: &TableName, n_misfits: u64, misfits: Vec<Misfit>) -> Finding {
+        let mut reasons = BTreeSet::new();
+        for Misfit { key, columns, reason } in misfits {
+            let key = key.to_string().chars().take(MAX_KEY_CHARS).collect();
+            reasons.insert(reason.clone());
+            self.shown.misfits.push(RepairMisfit {
+                table: table.to_string(),
+                key,
+                columns,
+                reason,
+            });
+        }
+
+        let problem = RepairProblem::Misfits {
+            table: table.clone(),
+            rows: plural(n_misfits, "row"),
+            reasons: short_list_of_clauses(reasons),
+        };
+        Finding::new(Severity::Fatal, &problem)
+    }
+}
+
+/// The finding about the tables that were not tried completely, each with the reason.
+async fn of_untried(
+    migration: &Migration,
+    untried: &[(&TableName, String)],
+) -> Result<Option<Finding>> {
+    if untried.is_empty() {
+        return Ok(None);
+    }
+
+    let source = former_source(migration);
+    let mut databases = Databases::default();
+    databases.names.extend(untried.iter().map(|(table, _)| table.schema.clone()));
+    let grants = source.connect().await?.grants().await?;
+    let command = source.address().script(grants.statements_for(&[Duty::TryRows], &databases));
+
+    let tables = untried.iter().map(|(table, reason)| format!("{table} ({reason})"));
+    let problem = RepairProblem::Untried { tables: short_list_of_clauses(tables) };
+    Ok(Some(Finding::new(Severity::NotChecked, &problem).with_command(command)))
+}

@@ -1,0 +1,246 @@
+//! Compares chunks and tables side by side, counts their differences, and notes where they are. It
+//! never writes, so a pass knows what it would change before it changes anything.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_validation::{
+    reader::Chunk,
+    reconciliation::{Mode, Tally},
+    record::RowKey,
+    row::Key,
+    table_plan::{Server, Traversal},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::{
+    Failed, Pass, Subject,
+    differences::{Detail, Differences, Lane, Suspects, count},
+    error::{Error, Result},
+};
+use crate::{job::spawn, scan::CHUNK_ROWS};
+
+/// Each lane has two connections to each server, and runs one query there at a time.
+const N_LANES: usize = 4;
+/// The memory for the differing keys of one chunk, and of all. Beyond it, a chunk is read again.
+const CHUNK_KEY_BYTES: usize = 4 << 20;
+const KEY_BYTES: usize = 32 << 20;
+/// How long a server may take to notice that the other lanes have disconnected.
+const DISCONNECT_TIME: Duration = Duration::from_millis(500);
+
+/// The result for one table.
+#[derive(Default)]
+pub(super) struct Surveyed {
+    pub(super) tally: Tally,
+    /// The columns that only the target has.
+    pub(super) new_columns: Vec<String>,
+    pub(super) suspects: Suspects,
+    /// `None` if there are no suspects.
+    pub(super) subject: Option<Arc<Subject>>,
+}
+
+/// What a lane does for a table.
+enum Work {
+    Open,
+    /// Finds the end of the chunk after `lower`, in the rows of `driver`.
+    Cut {
+        subject: Arc<Subject>,
+        traversal: Traversal,
+        driver: Server,
+        lower: Option<RowKey>,
+    },
+    Compare {
+        subject: Arc<Subject>,
+        traversal: Traversal,
+        chunk: Chunk,
+    },
+}
+
+/// Surveys these tables of the request. `lanes` are the idle ones, before and afterwards.
+pub(super) async fn run(
+    pass: &Arc<Pass>,
+    table_idxs: &[usize],
+    lanes: &mut Vec<Lane>,
+) -> std::result::Result<BTreeMap<usize, Surveyed>, Failed> {
+    match Box::pin(with_lanes(pass, table_idxs, lanes, N_LANES)).await {
+        Err((_, Error::Read(error))) if error.is_connection_limit() => {
+            lanes.clear();
+            tokio::time::sleep(DISCONNECT_TIME).await;
+            Box::pin(with_lanes(pass, table_idxs, lanes, 1)).await
+        }
+        outcome => outcome,
+    }
+}
+
+async fn with_lanes(
+    pass: &Arc<Pass>,
+    table_idxs: &[usize],
+    lanes: &mut Vec<Lane>,
+    n_lanes: usize,
+) -> std::result::Result<BTreeMap<usize, Surveyed>, Failed> {
+    // A stack, so that few tables are open at a time.
+    let mut waiting: Vec<_> = table_idxs.iter().rev().map(|idx| (*idx, Work::Open)).collect();
+    let mut running = FuturesUnordered::new();
+    let mut tables: BTreeMap<usize, Surveyed> = BTreeMap::new();
+    let mut n_free_bytes = KEY_BYTES;
+
+    loop {
+        while running.len() < n_lanes
+            && let Some((idx, work)) = waiting.pop()
+        {
+            let room = n_free_bytes.min(CHUNK_KEY_BYTES);
+            let step = Box::pin(step(Arc::clone(pass), lanes.pop(), idx, work, room));
+            running.push(spawn(async move { (idx, step.await) }));
+        }
+
+        let Some(joined) = running.next().await else {
+            // The writer needs a connection, too.
+            lanes.truncate(1);
+            return Ok(tables);
+        };
+        let (idx, outcome) = joined.map_err(|_| (None, Error::Read(crate::error::Error::Panic)))?;
+        let (lane, part, next) = outcome.map_err(|error| (Some(idx), error))?;
+
+        lanes.push(lane);
+        waiting.extend(next.into_iter().map(|work| (idx, work)));
+        n_free_bytes = n_free_bytes.saturating_sub(size_bytes(part.suspects.keys.keys()));
+
+        let table = tables.entry(idx).or_default();
+        table.tally += part.tally;
+        table.new_columns.extend(part.new_columns);
+        table.suspects.keys.extend(part.suspects.keys);
+        table.suspects.chunks.extend(part.suspects.chunks);
+        table.subject = table.subject.take().or(part.subject);
+    }
+}
+
+/// Returns the lane, a part of the table's result with at most `room` bytes of keys, and the work
+/// that follows.
+async fn step(
+    pass: Arc<Pass>,
+    lane: Option<Lane>,
+    table_idx: usize,
+    work: Work,
+    room: usize,
+) -> Result<(Lane, Surveyed, Vec<Work>)> {
+    let mut lane = pass.lane(lane).await?;
+    let (part, next) = match work {
+        Work::Open => Box::pin(open(&pass, &mut lane, table_idx)).await?,
+        Work::Cut { subject, traversal, driver, lower } => {
+            let next = Box::pin(cut(&mut lane, subject, traversal, driver, lower)).await?;
+            (Surveyed::default(), next)
+        }
+        Work::Compare { subject, traversal, chunk } => {
+            (Box::pin(compare(&mut lane, subject, traversal, chunk, room)).await?, Vec::new())
+        }
+    };
+
+    Ok((lane, part, next))
+}
+
+async fn open(pass: &Pass, lane: &mut Lane, table_idx: usize) -> Result<(Surveyed, Vec<Work>)> {
+    let job = &pass.request.tables[table_idx];
+    let definitions = tokio::try_join!(
+        lane.source.create_table(&job.pair.source),
+        lane.target.create_table(&job.pair.target)
+    )?;
+
+    let (source_sql, target_sql) = match definitions {
+        (Some(source_sql), Some(target_sql)) => (source_sql, target_sql),
+        // The rollback will create the table.
+        (None, Some(_)) if pass.request.mode == Mode::Compare => {
+            let mut n_rows = 0;
+            let take = |row: &[Option<&[u8]>]| {
+                if let [Some(digits)] = row {
+                    n_rows = String::from_utf8_lossy(digits).parse().unwrap_or(0);
+                }
+            };
+            lane.target.query(&format!("SELECT COUNT(*) FROM {}", job.pair.target), take).await?;
+
+            let tally = Tally { n_compared: n_rows, n_inserted: n_rows, ..Tally::default() };
+            return Ok((Surveyed { tally, ..Surveyed::default() }, Vec::new()));
+        }
+        (None, _) | (_, None) => return Err(Error::Definition),
+    };
+
+    let table = pass.table(lane, job, &job.pair.source, [&source_sql, &target_sql])?;
+    let mut new_columns = table.plan.ignored_columns.clone();
+    new_columns.retain(|name| table.in_source().side.table_def.column(name).is_none());
+
+    let subject = Arc::new(Subject { job: job.clone(), table, source_sql, target_sql });
+    let cuts = subject.table.plan.traversals().into_iter().map(|traversal| Work::Cut {
+        subject: Arc::clone(&subject),
+        driver: traversal.driver,
+        traversal,
+        lower: None,
+    });
+
+    Ok((Surveyed { new_columns, ..Surveyed::default() }, cuts.collect()))
+}
+
+async fn cut(
+    lane: &mut Lane,
+    subject: Arc<Subject>,
+    traversal: Traversal,
+    driver: Server,
+    lower: Option<RowKey>,
+) -> Result<Vec<Work>> {
+    let server = match driver {
+        Server::Source => &mut lane.source,
+        Server::Target => &mut lane.target,
+    };
+    let reader = &subject.table.plan.readers(driver)[0];
+    let upper = server.bound(reader, &traversal.order, lower.as_ref(), CHUNK_ROWS).await?;
+
+    // The target may have many new rows after the former source's last one.
+    if upper.is_none() && !traversal.looks_up && driver == Server::Source {
+        return Ok(vec![Work::Cut { subject, traversal, driver: Server::Target, lower }]);
+    }
+
+    let rest = upper.is_some().then(|| Work::Cut {
+        subject: Arc::clone(&subject),
+        traversal: traversal.clone(),
+        driver,
+        lower: upper.clone(),
+    });
+    let chunk = Chunk { lower, upper };
+
+    Ok(rest.into_iter().chain([Work::Compare { subject, traversal, chunk }]).collect())
+}
+
+async fn compare(
+    lane: &mut Lane,
+    subject: Arc<Subject>,
+    traversal: Traversal,
+    chunk: Chunk,
+    room: usize,
+) -> Result<Surveyed> {
+    let whole = || Suspects {
+        keys: BTreeMap::new(),
+        chunks: vec![(traversal.clone(), chunk.clone(), None)],
+    };
+    let mut rows = Differences::new(&subject.table, lane, whole());
+    let mut part = Surveyed::default();
+    let mut n_bytes = 0;
+
+    while let Some(batch) = rows.next(Detail::None).await? {
+        part.tally += count(&subject.table, &subject.job.stock, &batch);
+        n_bytes += size_bytes(batch.keys());
+        if n_bytes > room {
+            part.suspects = whole();
+            continue;
+        }
+
+        for (key, versions) in batch {
+            let sides = [!versions.in_source.is_absent(), !versions.in_target.is_absent()];
+            part.suspects.keys.insert(key, sides);
+        }
+    }
+
+    part.tally += rows.scanned;
+    part.subject = (!part.suspects.is_empty()).then(|| Arc::clone(&subject));
+    Ok(part)
+}
+
+fn size_bytes<'a>(keys: impl Iterator<Item = &'a Key>) -> usize {
+    keys.map(|key| key.len() + size_of::<Key>()).sum()
+}
