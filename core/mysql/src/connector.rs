@@ -198,7 +198,7 @@ impl Connector {
             // Most servers have these values already. The precheck asks for the privilege where it
             // matters.
             (
-                session_setup::invisible_key_statements(*purpose, product, &config.session),
+                session_setup::key_statements(*purpose, product, &config.session),
                 &[UNKNOWN_VARIABLE, PRIVILEGE_NEEDED],
             ),
         ];

@@ -10,9 +10,10 @@ mod changes;
 mod objects;
 mod scanner;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::db::DbConfig;
+use dm_ddl::table::standard_name;
 use dm_model::{TableName, privilege::Grants};
 pub use mysql_async::Row;
 use mysql_async::{
@@ -183,6 +184,16 @@ impl Inspector {
         Ok(rows.iter().any(|(_, value)| value == "ON"))
     }
 
+    /// The default collation of each database that the user may see.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn database_collations(&mut self) -> Result<BTreeMap<String, String>> {
+        let sql = "SELECT schema_name, default_collation_name FROM information_schema.schemata";
+        let rows: Vec<(String, String)> = self.query(sql).await?;
+        Ok(rows.into_iter().map(|(name, collation)| (name, standard_name(&collation))).collect())
+    }
+
     /// The privileges of the connection's user.
     ///
     /// # Errors
@@ -224,7 +235,7 @@ impl Inspector {
 
     /// Executes `sql` as a prepared statement, so that the server refuses a second statement in it.
     pub async fn execute_prepared(&mut self, sql: &str) -> Result<()> {
-        let statement = SingleStatement::new(sql);
+        let statement = SingleStatement::verbatim(sql);
         limited(async {
             statement.execute(&mut self.conn).await.map(drop).map_err(Error::execute(sql))
         })

@@ -5,6 +5,8 @@
 //! replicates the binlog.
 
 mod addresses;
+mod database_defaults;
+mod foreign_keys;
 mod read_replica;
 mod target_rows;
 
@@ -81,6 +83,19 @@ pub async fn of_task(
         let desc = "check whether the target tables are empty";
         let check = target_rows::find(&first.target, subtasks, seen, checkpoints).boxed();
         probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
+
+        for (subtask, both) in subtasks.iter().zip(seen) {
+            let desc = "check whether the target accepts the foreign keys";
+            let check = foreign_keys::find(subtask, both).boxed();
+            let source = format!("source {}", subtask.id.source);
+            probes.push((("table_schema", "foreign key check", desc, check), source));
+        }
+
+        if first.mode.has_source() {
+            let desc = "check whether the target's databases have the sources' default collations";
+            let check = database_defaults::find(&first.target, subtasks, seen).boxed();
+            probes.push((("table_schema", database_defaults::NAME, desc, check), String::new()));
+        }
     }
 
     if subtasks.iter().any(|subtask| subtask.mode.has_target() && !subtask.mode.reads_dump()) {
@@ -109,6 +124,7 @@ pub async fn of_task(
             read_views::NAME,
             target_rows::NAME,
             collisions::NAME,
+            database_defaults::NAME,
         ]
         .contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });

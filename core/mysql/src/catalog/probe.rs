@@ -38,6 +38,18 @@ pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
     Ok((limit.unwrap_or_default(), used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
 }
 
+/// Whether a variable exists and is ON in this session.
+///
+/// # Errors
+/// The server does not answer.
+pub async fn is_on_in_session(conn: &mut Conn, variable: &'static str) -> Result<bool> {
+    let row: Option<(String, String)> = conn
+        .query_first(format!("SHOW SESSION VARIABLES LIKE '{variable}'"))
+        .await
+        .map_err(Error::query("read a session variable"))?;
+    Ok(row.is_some_and(|(_, value)| value == "ON"))
+}
+
 /// Whether an event begins at this offset of a binlog file.
 pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
     // The error comes after the header of the result, so the rows must be read.

@@ -32,6 +32,10 @@ pub const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,ST
 /// are equal in its collation.
 const MAKING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
+/// While this variable is on, MySQL 8.4 and later refuse a foreign key that references a non-unique
+/// or partial key.
+pub const RESTRICT_FOREIGN_KEYS: &str = "restrict_fk_on_non_standard_key";
+
 /// What a connection is for. It determines the session settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -184,9 +188,10 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
     settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
 
-/// The settings for generated invisible primary keys (MySQL 8.0.30 and later) that the user has not
-/// set. A server may not know them, or deny them to a user without SESSION_VARIABLES_ADMIN.
-pub(crate) fn invisible_key_statements(
+/// The settings for generated invisible primary keys (MySQL 8.0.30 and later) and for foreign keys
+/// that the user has not set. A server may not know them, or deny them to a user without
+/// SESSION_VARIABLES_ADMIN.
+pub(crate) fn key_statements(
     purpose: Purpose,
     product: Product,
     user: &BTreeMap<String, String>,
@@ -196,7 +201,9 @@ pub(crate) fn invisible_key_statements(
     const GENERATE: (&str, &str) = ("sql_generate_invisible_primary_key", "OFF");
 
     let settings: &[_] = match purpose {
-        Purpose::Applier | Purpose::TargetWrite => &[SHOW, GENERATE],
+        Purpose::Applier | Purpose::TargetWrite => {
+            &[SHOW, GENERATE, (RESTRICT_FOREIGN_KEYS, "OFF")]
+        }
         Purpose::Check | Purpose::SourceRead => &[SHOW],
         Purpose::Replication => &[],
     };

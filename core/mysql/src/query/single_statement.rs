@@ -32,11 +32,21 @@ impl SingleStatement {
     /// `mark`: a comment of our own, by which the statement is found in process lists, binlogs and
     /// TiDB's DDL jobs.
     pub fn marked(mark: &str, sql: &str) -> Self {
+        Self::in_charset("utf8mb4", mark, sql)
+    }
+
+    /// For a session with any `collation_connection`. PREPARE converts text to its charset, but
+    /// leaves a binary string as it is.
+    pub fn verbatim(sql: &str) -> Self {
+        Self::in_charset("binary", "", sql)
+    }
+
+    fn in_charset(charset: &str, mark: &str, sql: &str) -> Self {
         if let Some(rebuilt) = alter_database(sql) {
             return Self { preparation: Vec::new(), execution: format!("{mark}{rebuilt}") };
         }
 
-        let set = format!("SET @dm_sql = _utf8mb4 {}", binary(format!("{mark}{sql}").as_bytes()));
+        let set = format!("SET @dm_sql = _{charset} {}", binary(format!("{mark}{sql}").as_bytes()));
 
         // TiDB's process list shows the EXECUTE, not the prepared text.
         let execution = format!("{mark}EXECUTE dm_sql");

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use dm_ddl::Capabilities;
 use dm_ddl::fold::Fold;
 use dm_ddl::table::{Table, is_no_pad, of_collation, standard_name};
-use dm_model::{Flavor, Product};
+use dm_model::{Flavor, Product, quoting::quote_identifier};
 
 use crate::servers::Servers;
 
@@ -194,9 +194,14 @@ fn similar(rules: &str) -> Vec<String> {
 }
 
 /// `CHARACTER SET … COLLATE …` for a collation. Older servers know utf8mb3 only as utf8.
-pub(crate) fn charset_clause(collation: &str) -> String {
+pub fn charset_clause(collation: &str) -> String {
     format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation))
         .replace("utf8mb3", "utf8")
+}
+
+/// The statement that gives a database this default collation.
+pub fn alter_default_collation(database: &str, collation: &str) -> String {
+    format!("ALTER DATABASE {} {}", quote_identifier(database), charset_clause(collation))
 }
 
 /// Whether ENUM or SET members are duplicates in this collation, which TiDB rejects.

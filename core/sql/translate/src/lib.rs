@@ -49,7 +49,7 @@ mod translator;
 
 pub use binary_columns::BinaryColumns;
 pub use check::computed::ComputedValues;
-pub use collation::{Collations, has_same_rules};
+pub use collation::{Collations, alter_default_collation, charset_clause, has_same_rules};
 pub use dm_ddl::{Capabilities, CollationPolicy, Feature};
 pub use dm_model::Product;
 pub use refusal::{TranslationRefusal, Unsupported, VALUE_FOUND};
