@@ -4,6 +4,7 @@
 use dm_ddl::{
     ParseContext, SqlMode,
     lexer::{TokenKind, character_len, lex},
+    table::standard_name,
 };
 use dm_model::quoting::quote_identifier;
 
@@ -18,51 +19,100 @@ pub struct Definition {
     pub is_inconvertible: bool,
     pub sql_mode: String,
     pub time_zone: Option<String>,
-    /// `collation_connection`; `None` for the default of utf8mb4.
-    pub collation: Option<String>,
+    pub encoding: Encoding,
+    /// The default of a program's database at its creation, which its variables have.
+    pub database_collation: Option<String>,
     /// The product and version of the server, which decide what a comment is.
     pub server: ParseContext,
 }
 
-impl Definition {
-    /// The statements that create the object in `database`.
-    pub fn statements(&self, database: &str) -> Vec<String> {
-        let plain = |text: &str| {
-            text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "")
-        };
+/// The settings of the session that has created an object. `None`: as after SET NAMES utf8mb4.
+#[derive(Debug, Clone, Default)]
+pub struct Encoding {
+    /// `character_set_client`, in which a program also reads its dynamic SQL.
+    pub charset: Option<String>,
+    /// `collation_connection`, which its literals have.
+    pub collation: Option<String>,
+}
 
+impl Encoding {
+    /// From the names that a server prints.
+    pub fn new(charset: Option<&str>, collation: Option<&str>) -> Self {
+        let [charset, collation] = [charset, collation]
+            .map(|name| name.filter(|name| !name.is_empty()).map(standard_name));
+        Self { charset, collation }
+    }
+
+    /// The SET statement for a session that sends `sql` next.
+    pub(crate) fn to_sql(&self, sql: &str) -> String {
+        let settings = [
+            ("character_set_client", self.charset_of(sql).filter(|name| *name != "utf8mb4")),
+            ("collation_connection", self.collation.as_deref()),
+        ];
+
+        // Older servers know utf8mb3 only as utf8.
+        let assignments = settings.into_iter().filter_map(|(variable, name)| {
+            Some(format!(", {variable} = '{}'", plain(name?).replace("utf8mb3", "utf8")))
+        });
+        format!("SET NAMES utf8mb4{}", String::from_iter(assignments))
+    }
+
+    /// The charset, if `sql` has the same bytes in it as in UTF-8.
+    fn charset_of(&self, sql: &str) -> Option<&str> {
+        self.charset.as_deref().filter(|name| match *name {
+            "utf8mb4" | "binary" => true,
+            "utf8mb3" => sql.chars().all(|c| c.len_utf8() < 4),
+            _ => sql.is_ascii(),
+        })
+    }
+}
+
+impl Definition {
+    /// The statements that create the object in `database`. They change the session's charset.
+    pub fn statements(&self, database: &str) -> Vec<String> {
         // MySQL 8.0 refuses this mode, and it only affects GRANT.
         let modes: Vec<&str> =
             self.sql_mode.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect();
+        let modes = plain(&modes.join(","));
         let zone = plain(self.time_zone.as_deref().unwrap_or("+00:00"));
+        let set = self.encoding.to_sql(&self.sql);
 
-        // PREPARE converts the text to the connection's charset, which must not change a byte.
-        let keeps_text = |name: &&str| {
-            let extends_ascii = ["utf8", "latin", "ascii", "binary"]
-                .iter()
-                .any(|charset| name.starts_with(charset));
-            name.starts_with("utf8mb4") || (extends_ascii && self.sql.is_ascii())
-        };
-
-        let literals = match self.collation.as_deref().filter(keeps_text) {
-            Some(name) => format!("collation_connection = '{}'", plain(name)),
-            None => "NAMES utf8mb4".to_owned(),
-        };
-
-        vec![
+        // In a script, the session still has the charset of the previous object.
+        let reset = (!database.is_ascii()).then(|| "SET NAMES utf8mb4".to_owned());
+        let statements = [
             format!("USE {}", quote_identifier(database)),
-            format!(
-                "SET {literals}, sql_mode = '{}', time_zone = '{zone}'",
-                plain(&modes.join(","))
-            ),
+            format!("{set}, sql_mode = '{modes}', time_zone = '{zone}'"),
             self.sql.clone(),
-        ]
+        ];
+
+        reset.into_iter().chain(statements).collect()
     }
 
-    /// Whether this routine has SQL SECURITY INVOKER. A body that contains the same line counts,
-    /// too.
+    /// Whether the program has dynamic SQL, which it would misread because its own text must be
+    /// sent in another charset.
+    pub(crate) fn misreads_dynamic_sql(&self) -> bool {
+        self.encoding.charset.as_deref() != self.encoding.charset_of(&self.sql)
+            && self.has_words(&["EXECUTE"])
+    }
+
+    /// Whether it has string literals, which get the collation of its [`Encoding`].
+    pub fn has_strings(&self) -> bool {
+        let tokens = Tokens::in_context(&self.sql, &self.context());
+        (0..tokens.len()).any(|idx| tokens.kind(idx) == Some(TokenKind::Text))
+    }
+
+    /// Whether the program creates tables, which inherit the current default of their database.
+    pub fn creates_tables(&self) -> bool {
+        self.has_words(&["CREATE", "TABLE"])
+            || self.has_words(&["REPLACE", "TABLE"])
+            || self.has_words(&["TEMPORARY", "TABLE"])
+    }
+
+    /// Whether this view or routine has SQL SECURITY INVOKER. A body that contains the same line
+    /// counts, too.
     pub fn runs_as_invoker(&self) -> bool {
         self.sql.contains("\n    SQL SECURITY INVOKER\n")
+            || self.has_words(&["SQL", "SECURITY", "INVOKER", "VIEW"])
     }
 
     /// A function for MariaDB with the definer, name, parameters and type of this one, which only
@@ -155,6 +205,15 @@ impl Definition {
             ..self.server
         }
     }
+
+    fn has_words(&self, words: &[&str]) -> bool {
+        Tokens::in_context(&self.sql, &self.context()).find(0, words).is_some()
+    }
+}
+
+/// The value of a setting, without anything that could end its string.
+fn plain(text: &str) -> String {
+    text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "")
 }
 
 /// `None` if a backslash precedes a multi-byte character: the server's lexer then skips only the

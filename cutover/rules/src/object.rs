@@ -7,16 +7,17 @@
 //! script for those that they cannot.
 
 pub mod baseline;
+pub mod context;
 pub mod names;
 pub mod shards;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::{TableName, quoting::account_identifier};
 
-use self::names::Name;
+use self::{context::Translation, names::Name};
 use crate::{
-    definition::Definition,
+    definition::{Definition, Encoding},
     routes::{Routed, Routes},
     script::Section,
     tokens::{Dialects, Tokens},
@@ -60,6 +61,7 @@ pub struct Object {
     pub table: Option<TableName>,
     /// `user@host`.
     pub definer: String,
+    pub encoding: Encoding,
     /// Whether it runs without being called: a trigger, or an enabled event.
     pub is_active: bool,
 }
@@ -71,10 +73,11 @@ impl Object {
         account_identifier(user, host)
     }
 
-    /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise
-    /// become the definer.
-    pub fn alter_event(&self, clause: &str) -> String {
-        format!("ALTER DEFINER = {} EVENT {} {clause}", self.quoted_definer(), self.name)
+    /// A SET, and ALTER EVENT with `clause`. The event would otherwise get the session's charset
+    /// and collation, and the current user as its definer.
+    pub fn alter_event(&self, clause: &str) -> [String; 2] {
+        let sql = format!("ALTER DEFINER = {} EVENT {} {clause}", self.quoted_definer(), self.name);
+        [self.encoding.to_sql(&sql), sql]
     }
 }
 
@@ -92,6 +95,9 @@ pub struct Creation {
     pub unrouted: Vec<Name>,
     /// The migrated objects that it uses, by their names in the target.
     references: BTreeSet<TableName>,
+    /// The source has no account for its definer, so the target needs none either.
+    pub is_orphan: bool,
+    translation: Option<Arc<Translation>>,
 }
 
 impl Creation {
@@ -110,7 +116,7 @@ impl Creation {
         let routed =
             routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
         let refusal = match &routed {
-            _ if original.is_inconvertible => Some(
+            _ if original.is_inconvertible || original.misreads_dynamic_sql() => Some(
                 "its text would change its meaning in UTF-8; recreate it in the source after \
                  SET NAMES utf8mb4, with binary strings in hexadecimal"
                     .to_owned(),
@@ -134,8 +140,7 @@ impl Creation {
         let routed =
             routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
 
-        // The target may lack the collation.
-        let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
+        let definition = Definition { sql: routed.sql, ..original.clone() };
         let mut references = routed.references;
         let mut unrouted = Vec::new();
         for used in Name::all_in(&original) {
@@ -148,7 +153,24 @@ impl Creation {
         references
             .extend(object.table.as_ref().and_then(|table| routes.objects.get(table)).cloned());
 
-        Self { object, original, name, definition, refusal, unrouted, references }
+        Self {
+            object,
+            original,
+            name,
+            definition,
+            refusal,
+            unrouted,
+            references,
+            is_orphan: false,
+            translation: None,
+        }
+    }
+
+    /// With the context in the terms of the server in which it is created.
+    #[must_use]
+    pub fn translated(self, translation: &Arc<Translation>) -> Self {
+        let definition = translation.apply(self.object.kind, &self.definition, &self.name.schema);
+        Self { definition, translation: Some(Arc::clone(translation)), ..self }
     }
 
     /// Kind and name in the target, as in DROP.
@@ -156,12 +178,21 @@ impl Creation {
         format!("{} {}", self.object.kind.keyword(), self.name)
     }
 
-    /// Whether the target's definition means something else. An event's status does not count, nor
-    /// does what servers print differently. False if either is unreadable.
+    /// Whether the target's definition means something else, by its text or its context. An event's
+    /// status does not count, nor does what servers print differently. False if either is
+    /// unreadable.
     pub fn differs_from(&self, existing: Definition, dialects: Dialects) -> bool {
-        let existing = Self::new(self.object.clone(), existing, &Routes::default());
-        let tokens = [self, &existing]
-            .map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
+        let kind = self.object.kind;
+        let existing = Self::new(self.object.clone(), existing, &Routes::default()).definition;
+        let mut both = [self.definition.clone(), existing];
+        let mut has_settings = true;
+
+        if let Some(translation) = &self.translation {
+            has_settings = translation.has_settings(kind, &self.original, &both[1]);
+            both = both.map(|definition| translation.spell_out(kind, &definition));
+        }
+
+        let tokens = both.each_ref().map(|side| Tokens::in_context(&side.sql, &side.context()));
 
         // MariaDB prints a view's column list as aliases, in place of the original ones. TiDB
         // always prints one.
@@ -195,7 +226,7 @@ impl Creation {
             words
         });
 
-        !own.is_empty() && !other.is_empty() && own != other
+        !own.is_empty() && !other.is_empty() && (own != other || !has_settings)
     }
 
     /// Whether it is a function that a server with a binlog refuses without
@@ -232,12 +263,11 @@ impl Creation {
     pub fn in_source(&self) -> Self {
         let mut original = self.original.clone();
         if self.object.kind == Kind::Event {
-            (original.sql, original.is_inconvertible) = (self.object.alter_event("ENABLE"), false);
+            [_, original.sql] = self.object.alter_event("ENABLE");
+            original.is_inconvertible = false;
         }
 
-        let mut creation = Self::new(self.object.clone(), original, &Routes::default());
-        creation.definition.collation.clone_from(&self.original.collation);
-        creation
+        Self::new(self.object.clone(), original, &Routes::default())
     }
 
     /// Its part of the script.
@@ -301,6 +331,7 @@ fn without_spellings(mut words: &[String]) -> Vec<String> {
         let n_skipped = match word.as_str() {
             "." => 1,
             "enable" | "disable" if previous == "preserve" => 1,
+            "character" if ends_with_return_type(&kept) => 3,
             "charset" | "collate" if ends_with_return_type(&kept) => 2,
             "(" if follows_type && (previous.ends_with("int") || previous == "year") => 3,
             _ => 0,
@@ -334,6 +365,7 @@ mod tests {
             name,
             table: None,
             definer: String::new(),
+            encoding: Encoding::default(),
             is_active: true,
         };
 
@@ -353,6 +385,7 @@ mod tests {
                 name: TableName::new("s", "o"),
                 table: None,
                 definer: String::new(),
+                encoding: Encoding::default(),
                 is_active: false,
             };
 

@@ -39,6 +39,11 @@ impl<'a> Tokens<'a> {
         self.tokens.get(idx).map(|token| token.kind)
     }
 
+    /// The offset in the text after a token.
+    pub(crate) fn end(&self, idx: usize) -> Option<usize> {
+        self.tokens.get(idx).map(|token| token.span.end)
+    }
+
     /// As written, with its quotes.
     pub(crate) fn text(&self, idx: usize) -> &'a str {
         self.slice(idx..idx + 1)

@@ -2,10 +2,10 @@
 //! (ADR 46).
 
 use dm_cutover_rules::{
-    definition::Definition,
+    definition::{Definition, Encoding},
     object::{Kind, Object},
 };
-use dm_ddl::ParseContext;
+use dm_ddl::{ParseContext, table::standard_name};
 use dm_model::TableName;
 use dm_mysql::{
     Result, SingleStatement,
@@ -14,11 +14,13 @@ use dm_mysql::{
 
 const SYNTAX_ERROR: u16 = 1064;
 const NOT_PREPARABLE: u16 = 1295;
+pub(super) const INVALID_VIEW: u16 = 1356;
+const NO_DEFINER: u16 = 1449;
 /// Errors for a missing privilege on a database, table, column or the server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 /// Further errors that say nothing about a definition: `read_only`, privileges for routines, a
 /// missing definer.
-const CIRCUMSTANTIAL: [u16; 5] = [NOT_PREPARABLE, 1290, 1370, 1419, 1449];
+const CIRCUMSTANTIAL: [u16; 5] = [NOT_PREPARABLE, 1290, 1370, 1419, NO_DEFINER];
 
 /// Each query returns database, name, definer, a trigger's table, and whether the object is active.
 const LISTS: [(Kind, &str); 5] = [
@@ -45,7 +47,9 @@ const LISTS: [(Kind, &str); 5] = [
     ),
 ];
 
-type Listed = (String, String, Option<String>, Option<String>, bool);
+/// Charset and collation, and then the columns of [`LISTS`].
+type Listed =
+    (Option<String>, Option<String>, String, String, Option<String>, Option<String>, bool);
 
 /// User and host of every account. `None`: DM's user may not read them.
 pub(crate) async fn account_names(server: &mut Inspector) -> Result<Option<Vec<(String, String)>>> {
@@ -59,8 +63,9 @@ pub(crate) async fn account_names(server: &mut Inspector) -> Result<Option<Vec<(
 pub(crate) async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for (kind, list) in LISTS {
-        for (schema, name, definer, table, is_active) in
-            server.query::<Listed>(&format!("SELECT {list}")).await?
+        let sql = format!("SELECT character_set_client, collation_connection, {list}");
+        for (charset, collation, schema, name, definer, table, is_active) in
+            server.query::<Listed>(&sql).await?
         {
             let table = table.map(|table| TableName::new(schema.as_str(), table));
             let definer = definer.unwrap_or_default();
@@ -69,6 +74,7 @@ pub(crate) async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>
                 name: TableName::new(schema, name),
                 table,
                 definer,
+                encoding: Encoding::new(charset.as_deref(), collation.as_deref()),
                 is_active,
             });
         }
@@ -100,6 +106,7 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     };
 
     let setting = |name: &str| row.get_opt::<String, _>(name)?.ok();
+    let charset = setting("character_set_client").unwrap_or_default();
     let converted = String::from_utf8(text(&row));
     let version = Some(server.facts().version_in_comments());
     let mut definition = Definition {
@@ -107,11 +114,11 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
         sql: converted.unwrap_or_default(),
         sql_mode: setting("sql_mode").unwrap_or_default(),
         time_zone: setting("time_zone"),
-        collation: setting("collation_connection"),
+        encoding: Encoding::new(Some(&charset), setting("collation_connection").as_deref()),
+        database_collation: setting("Database Collation").as_deref().map(standard_name),
         server: ParseContext { flavor: server.facts().flavor, version, ..ParseContext::default() },
     };
 
-    let charset = setting("character_set_client").unwrap_or_default();
     if definition.sql.is_empty() || (charset.starts_with("utf8") && !definition.sql.contains('?')) {
         return Ok(definition);
     }
@@ -134,6 +141,26 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     }
 
     Ok(definition)
+}
+
+/// Whether a view fails for every user, because its definer or something that it uses is gone.
+/// SHOW CREATE VIEW warns of that, but not of privileges that DM's user lacks.
+///
+/// # Errors
+/// The server does not answer.
+pub(crate) async fn is_broken(server: &mut Inspector, view: &TableName) -> Result<bool> {
+    const DOING: &str = "check a view";
+
+    if server.try_execute(&format!("SHOW CREATE VIEW {view}"), DOING).await?.is_some() {
+        return Ok(false);
+    }
+
+    let warnings: Vec<(String, u16, String)> = server.query("SHOW WARNINGS").await?;
+    let warns = |number| warnings.iter().any(|warning| warning.1 == number);
+    let columns = format!("SHOW COLUMNS FROM {view}");
+
+    Ok(warns(NO_DEFINER)
+        || (warns(INVALID_VIEW) && server.try_execute(&columns, DOING).await?.is_some()))
 }
 
 /// Executes the statements of [`Definition::statements`]. The last one is untrusted, and runs only
@@ -164,7 +191,7 @@ pub(crate) async fn execute_definition(
 
 /// Prepares a definition without executing it, and returns the number and message of the server's
 /// objection, such as unknown syntax or a second statement. Changes the session's database,
-/// `sql_mode`, collation and time zone.
+/// `sql_mode` and time zone.
 ///
 /// # Errors
 /// The server does not answer.
@@ -174,20 +201,24 @@ pub async fn check_object(
     definition: &Definition,
 ) -> Result<Option<(u16, String)>> {
     let mut statements = definition.statements(database);
-    let create = SingleStatement::new(&statements.pop().unwrap_or_default());
+    let create = SingleStatement::verbatim(&statements.pop().unwrap_or_default());
     statements.extend(create.preparation().map(str::to_owned));
 
+    let mut objection = None;
     for sql in &statements {
         if let Some((number, message)) = server.try_execute(sql, "check a definition").await? {
             // Before the last statement, the server has not parsed the text.
             let is_parsed = Some(sql) == statements.last();
             let is_harmless =
                 is_parsed && (DENIED.contains(&number) || CIRCUMSTANTIAL.contains(&number));
-            return Ok((!is_harmless).then_some((number, message)));
+            objection = (!is_harmless).then_some((number, message));
+            break;
         }
     }
 
-    Ok(None)
+    server.execute("SET NAMES utf8mb4").await?;
+
+    Ok(objection)
 }
 
 /// `None`: the user lacks a privilege.

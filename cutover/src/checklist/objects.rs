@@ -6,6 +6,7 @@
 //! (ADR 109).
 
 mod active;
+mod calls;
 mod dependencies;
 mod functions;
 mod passive;
@@ -100,6 +101,8 @@ pub(crate) struct Objects {
     /// What the target lacks or has in an outdated version, in the order of creation.
     missing: Vec<Creation>,
     creatable: Vec<Creation>,
+    /// The views that are left out because they fail in their source.
+    broken: BTreeSet<TableName>,
     /// The target's events that are disabled there and enabled in a source, as after a cutover in
     /// the other direction.
     disabled_events: Vec<Object>,
@@ -139,11 +142,17 @@ impl Objects {
         let mut objects = Self { round_trip: round_trip(&mut target).await?, ..Self::default() };
         let mut sources = Vec::new();
         for (source_idx, source) in migration.sources.iter().enumerate() {
-            sources.push(Box::pin(SourceObjects::read(source_idx, source, inventory)).await?);
+            sources.push(
+                Box::pin(SourceObjects::read(migration, source_idx, source, inventory)).await?,
+            );
         }
 
-        let lacking =
+        let mut lacking =
             objects.check_dependencies(&mut target, &address, &stored, &sources, inventory).await?;
+        objects
+            .findings
+            .extend(Box::pin(calls::check(migration, &sources, &stored, &mut lacking)).await?);
+
         let baseline = Box::pin(record::read(migration, &mut target)).await?;
         let Comparison { wanted, current, unmanaged: mut existing, obsolete, mut observed } =
             Box::pin(Comparison::read(
@@ -182,7 +191,8 @@ impl Objects {
             objects.in_sources.extend(read.creations);
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
-            objects.findings.extend(read.hidden);
+            objects.findings.extend(read.hidden.into_iter().chain(read.findings));
+            objects.broken.extend(read.broken);
             objects.irreversible.extend(read.irreversible);
 
             if migration.sources.len() == 1 {
@@ -191,6 +201,9 @@ impl Objects {
         }
 
         objects.report_lacking(&lacking, &existing, &current);
+        if target.facts().is_tidb {
+            objects.findings.extend(target::case_sensitive_views(&objects.in_sources));
+        }
 
         let functions = Box::pin(Functions::read(
             migration,
@@ -271,7 +284,8 @@ impl Objects {
             .collect();
 
         if !events.is_empty() && !target.facts().is_tidb {
-            let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
+            let disable =
+                events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE").join("; ")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
             let finding = match runs_events {
                 true => ChecklistProblem::SchedulerOn { events: titles(&events) }
@@ -350,8 +364,8 @@ impl Objects {
         let enabled = self.disabled_events.iter().map(|it| Program {
             role: Role::Event,
             title: format!("EVENT {}", it.name),
-            create: vec![it.alter_event("ENABLE")],
-            drop: it.alter_event("DISABLE"),
+            create: it.alter_event("ENABLE").into(),
+            drop: it.alter_event("DISABLE").join("; "),
         });
         let restored = self.restorations.iter().filter_map(Restoration::trigger);
         let restored = restored.map(|it| program(Role::SourceTrigger, it));
@@ -371,7 +385,7 @@ impl Objects {
 
     /// The views and routines that the target lacks.
     pub(crate) fn missing_names(&self) -> BTreeSet<TableName> {
-        target::names(&self.missing)
+        &target::names(&self.missing) | &self.broken
     }
 
     /// Those of them that it cannot take.
@@ -380,6 +394,7 @@ impl Objects {
             .iter()
             .filter(|it| is_passive(it) && it.refusal.is_some())
             .map(|it| it.name.clone())
+            .chain(self.broken.iter().cloned())
             .collect()
     }
 
@@ -533,7 +548,7 @@ impl Objects {
 
     fn report_running(&mut self, address: &Address, running: Vec<Existing>) {
         let stop = |it: &Existing| match it.found.kind {
-            Kind::Event => Some(it.found.alter_event("DISABLE")),
+            Kind::Event => Some(it.found.alter_event("DISABLE").join("; ")),
             // The operator's own version of a trigger would be lost.
             _ => (!it.differs && it.creation.refusal.is_none()).then(|| it.creation.drop_sql()),
         };

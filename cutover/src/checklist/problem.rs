@@ -77,6 +77,14 @@ pub(crate) enum ChecklistProblem {
     GrantedRoutines { objects: String },
     #[error("the target lacks {uses}")]
     LackingDependencies { uses: String },
+    #[error("the target would call its built-in function instead of the stored one: {calls}")]
+    Shadowed { calls: String },
+    #[error("these views already fail in {side}, so DM leaves them out: {views}")]
+    BrokenViews { side: Side, views: String },
+    #[error("the tables that are created by {objects} would get another collation in the target")]
+    DatabaseDefault { objects: String },
+    #[error("TiDB does not keep the case-sensitive collation of the string literals in {objects}")]
+    ViewCollation { objects: String },
     #[error(
         "DM's user cannot determine whether the target has {names}, which views or stored \
          programs use"
@@ -236,6 +244,18 @@ impl Coded for ChecklistProblem {
                 62101,
                 "Create what is missing in the target, or let the task migrate it. \
                  If you accept this finding, DM does not create the objects that use it.",
+            ),
+            Self::Shadowed { .. } => (
+                62750,
+                "In the source, qualify these calls with the name of the database. \
+                 If both functions do the same, accept this finding.",
+            ),
+            Self::BrokenViews { .. } => (62751, "Fix or drop them in that server."),
+            Self::DatabaseDefault { .. } => (62752, "Change the default of the target's database."),
+            Self::ViewCollation { .. } => (
+                62753,
+                "A comparison with a table's column is not affected. In the source, add COLLATE to \
+                 the other literals whose case matters. Then accept this finding.",
             ),
             Self::UnseenDependencies { .. } => {
                 (62102, "Grant the privileges in the target, or check the names yourself.")

@@ -1,6 +1,6 @@
 //! Creates and removes a view or stored program of the cutover's plan. Both can be repeated.
 
-use dm_cutover_machine::plan::Program;
+use dm_cutover_machine::plan::{Program, Role};
 use dm_mysql::inspector::Inspector;
 
 use crate::{
@@ -54,7 +54,15 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
 /// # Errors
 /// The server refuses that, or does not answer.
 pub async fn remove(session: &mut Inspector, program: &Program) -> Result<()> {
-    match session.change(&program.drop).await {
+    let outcome = session.change(&program.drop).await;
+
+    // An event is disabled in its own charset.
+    if program.role == Role::Event && !outcome.as_ref().is_err_and(|error| error.number().is_none())
+    {
+        session.execute(RESET).await?;
+    }
+
+    match outcome {
         Err(error) if error.number().is_some_and(|number| ABSENT.contains(&number)) => Ok(()),
         outcome => Ok(outcome?),
     }

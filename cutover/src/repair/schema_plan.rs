@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_rules::schema::alteration::Phase;
 use dm_model::{TableName, error::Chain};
-use dm_mysql::{inspector::Inspector, session_setup::WRITING_SQL_MODE};
+use dm_mysql::{
+    inspector::Inspector,
+    session_setup::{RESTRICT_FOREIGN_KEYS, WRITING_SQL_MODE},
+};
 
 use super::{MARK, problem::RepairProblem};
 use crate::{Blockers, Migration, Result};
@@ -104,6 +107,10 @@ impl Statement {
     ) -> dm_mysql::Result<()> {
         migration.say_held_up(format!("the schema change of {}", self.table), Blockers::Sources);
         let mode = if self.phase == Phase::Extend { CONVERTING_SQL_MODE } else { WRITING_SQL_MODE };
+
+        // Only MySQL 8.4 and later know the variable.
+        let permit = format!("SET {RESTRICT_FOREIGN_KEYS} = OFF");
+        session.try_execute(&permit, "permit all foreign keys").await?;
 
         session.execute(&format!("SET foreign_key_checks = 0, sql_mode = '{mode}'")).await?;
         session.change_schema(&format!("{MARK} {}", self.sql)).await?;

@@ -43,7 +43,11 @@ pub const LAWS: &[Law] = &[
     law("dm-validation", Pure, &["dm-model", "dm-projection", "dm-ddl"]),
     law("dm-proxy-gate", Pure, &[]),
     law("dm-cutover-machine", Pure, &["dm-model", "dm-proxy-gate"]),
-    law("dm-cutover-rules", Pure, &["dm-cutover-machine", "dm-ddl", "dm-model", "dm-rules"]),
+    law(
+        "dm-cutover-rules",
+        Pure,
+        &["dm-cutover-machine", "dm-ddl", "dm-model", "dm-rules", "dm-translate"],
+    ),
     law(
         "dm-cutover",
         Io,

@@ -8,7 +8,7 @@
 use dm_model::TableName;
 use sha2::{Digest, Sha256};
 
-use super::{Kind, without_spellings};
+use super::{Kind, context::modes, without_spellings};
 use crate::{definition::Definition, tokens::Tokens};
 
 /// An object of one server at one time.
@@ -52,20 +52,23 @@ impl Version {
     /// The object `name` with this result of SHOW CREATE. It must come from a session without a
     /// default database.
     pub fn of(name: TableName, definition: &Definition) -> Self {
-        Self {
-            name,
-            hash: hex::encode(Sha256::digest(format!(
-                "{}\n{}",
-                definition.sql_mode, definition.sql
-            ))),
-        }
+        let Definition { sql, sql_mode, time_zone, encoding, database_collation, .. } = definition;
+        let context = [time_zone, &encoding.collation, database_collation]
+            .map(|setting| setting.as_deref().unwrap_or_default())
+            .join(" ");
+
+        Self { name, hash: hex::encode(Sha256::digest(format!("{sql_mode} {context}\n{sql}"))) }
     }
 
     /// As [`of`](Self::of), for a trigger or event. An event's status does not count, because a
     /// write block changes it.
     pub fn of_active(name: TableName, definition: &Definition) -> Self {
         let words = Tokens::in_context(&definition.sql, &definition.context()).words();
-        Self { name, hash: hex::encode(Sha256::digest(without_spellings(&words).join("\n"))) }
+        let mut parts = without_spellings(&words);
+        parts.extend(modes(definition).into_iter().map(str::to_owned));
+        parts.extend(definition.encoding.collation.iter().chain(&definition.time_zone).cloned());
+
+        Self { name, hash: hex::encode(Sha256::digest(parts.join("\n"))) }
     }
 
     /// The object `name` while DM changes it.

@@ -27,6 +27,14 @@ pub struct Name {
     pub name: String,
 }
 
+/// A name without a database that is followed by arguments. It may also be a keyword or a type.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Call {
+    /// Only ASCII capitals, digits and underscores, so it needs no quotes.
+    pub name: String,
+    pub n_arguments: usize,
+}
+
 /// The state within one pair of parentheses.
 #[derive(Clone, Copy)]
 struct Level {
@@ -104,6 +112,45 @@ impl Name {
     }
 }
 
+impl Call {
+    /// The calls that may be of built-in functions.
+    pub fn all_in(definition: &Definition) -> BTreeSet<Self> {
+        /// After these, a name is qualified, or is that of a table, an index or a routine.
+        const BEFORE_OBJECTS: [&str; 11] = [
+            ".",
+            "CALL",
+            "EXISTS",
+            "FUNCTION",
+            "INDEX",
+            "INTO",
+            "KEY",
+            "PROCEDURE",
+            "TABLE",
+            "VIEW",
+            "WITH",
+        ];
+
+        let tokens = Tokens::in_context(&definition.sql, &definition.context());
+        let is_call = |idx: &usize| {
+            matches!(tokens.kind(*idx), Some(TokenKind::Word | TokenKind::QuotedName))
+                && tokens.is(idx + 1, &["("])
+                && !BEFORE_OBJECTS.iter().any(|word| tokens.is(idx - 1, &[*word]))
+        };
+
+        let calls = (1..tokens.len()).filter(is_call).map(|idx| {
+            let arguments = tokens.list(idx + 2..tokens.len());
+            Self {
+                name: tokens.unquoted(idx).to_ascii_uppercase(),
+                n_arguments: arguments.into_iter().filter(|run| !run.is_empty()).count(),
+            }
+        });
+
+        calls
+            .filter(|call| call.name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'))
+            .collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +187,15 @@ mod tests {
         ] {
             assert_eq!(names(Namespace::Table, sql), tables, "{sql}");
         }
+    }
+
+    #[test]
+    fn only_plain_names_of_functions_are_calls() {
+        let sql = "CREATE PROCEDURE p() CALL q(nvl(`pi`(), d.f(1, 2, 3)), `a'b`(1))".to_owned();
+        let calls = Call::all_in(&Definition { sql, ..Definition::default() });
+        let calls = Vec::from_iter(calls.iter().map(|call| (call.name.as_str(), call.n_arguments)));
+
+        assert_eq!(calls, [("NVL", 2), ("PI", 0)]);
     }
 
     #[test]

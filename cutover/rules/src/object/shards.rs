@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        definition::Definition,
+        definition::{Definition, Encoding},
         object::{Kind, Object},
         routes::Routes,
     };
@@ -83,6 +83,7 @@ mod tests {
                 name,
                 table,
                 definer: String::new(),
+                encoding: Encoding::default(),
                 is_active: true,
             };
 

@@ -78,8 +78,8 @@ impl Catalog {
 }
 
 impl Dependencies {
-    /// Adds those of one object. A name that the source lacks, too, is a built-in function, a
-    /// temporary table or an old mistake, and does not count.
+    /// Adds those of one object. A name that the source lacks, too, is a temporary table, an old
+    /// mistake, or a built-in function, which `calls` checks.
     pub(super) fn add(
         &mut self,
         creation: &Creation,

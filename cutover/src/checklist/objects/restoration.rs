@@ -13,9 +13,8 @@ pub(super) struct Restoration(Creation);
 
 impl Restoration {
     /// Has `source` parse the text of the script as one statement. Executes nothing, but changes
-    /// the session as [`check_object`] does.
-    pub(super) async fn check(source: &mut Inspector, active: &Creation) -> Result<Self> {
-        let mut creation = active.in_source();
+    /// the session as [`check_object`] does. `creation` is from [`Creation::in_source`].
+    pub(super) async fn check(source: &mut Inspector, mut creation: Creation) -> Result<Self> {
         if creation.refusal.is_none() {
             let objection =
                 check_object(source, &creation.name.schema, &creation.definition).await?;

@@ -1,19 +1,23 @@
 //! Reads the migrated views and stored programs of one source, with their names in the target.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use dm_cutover_machine::checklist::Finding;
+use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_cutover_rules::{
-    object::{Creation, Kind, Object},
+    object::{Creation, Kind, Object, context::Translation},
     routes::Routes,
 };
-use dm_model::{TableName, privilege::Missing};
+use dm_model::{TableName, human::short_list, privilege::Missing};
 use dm_mysql::ServerFacts;
+use dm_translate::{Servers, alter_default_collation};
 
-use super::{Restoration, dependencies::Catalog, user::User};
+use super::{Restoration, dependencies::Catalog, titles, user::User};
 use crate::{
-    Inventory, Result, Source,
-    checklist::{definitions, problem::ChecklistProblem},
+    Inventory, Migration, Result, Source,
+    checklist::{definitions, probe, problem::ChecklistProblem},
 };
 
 pub(super) struct SourceObjects {
@@ -32,10 +36,14 @@ pub(super) struct SourceObjects {
     /// Why the triggers and events could not be suspended and restored.
     pub(super) irreversible: Vec<String>,
     pub(super) runs_events: bool,
+    /// The views that fail in the source already, and are left out; by their names in the target.
+    pub(super) broken: Vec<TableName>,
+    pub(super) findings: Vec<Finding>,
 }
 
 impl SourceObjects {
     pub(super) async fn read(
+        migration: &Migration,
         source_idx: usize,
         source: &Source,
         inventory: &Inventory,
@@ -78,10 +86,25 @@ impl SourceObjects {
 
         let runs_events = server.is_on("event_scheduler").await?;
         let mut creations = Vec::new();
+        let mut broken = Vec::new();
         for object in listed {
+            if object.kind == Kind::View
+                && definitions::is_broken(&mut server, &object.name).await?
+            {
+                broken.push(object.name);
+                continue;
+            }
+
             let definition = definitions::definition(&mut server, &object).await?;
-            creations.push(Creation::new(object, definition, &routes));
+            let mut creation = Creation::new(object, definition, &routes);
+            creation.is_orphan = user.is_orphan(&creation.object.definer);
+            creations.push(creation);
         }
+
+        let mut findings = Vec::from_iter((!broken.is_empty()).then(|| {
+            ChecklistProblem::BrokenViews { side: source.side(), views: short_list(&broken) }
+                .finding(Severity::Warning)
+        }));
 
         // A trigger is dropped only by a user who can create it again.
         let mut needs = Missing::default();
@@ -98,10 +121,20 @@ impl SourceObjects {
             ));
         }
 
-        // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();
-        for creation in creations.iter().filter(|it| it.object.is_active) {
-            restorations.push(Restoration::check(&mut server, creation).await?);
+        if !creations.is_empty() {
+            let defaults = server.database_collations().await?;
+            let [to_target, to_source] =
+                Box::pin(translations(migration, source, inventory, &defaults)).await?;
+            creations =
+                creations.into_iter().map(|creation| creation.translated(&to_target)).collect();
+            findings.extend(other_defaults(migration, &creations, &defaults, &to_target));
+
+            // Last, because it changes the session's `sql_mode`.
+            for creation in creations.iter().filter(|it| it.object.is_active) {
+                let restored = creation.in_source().translated(&to_source);
+                restorations.push(Restoration::check(&mut server, restored).await?);
+            }
         }
 
         irreversible.extend(restorations.iter().filter_map(Restoration::obstacle));
@@ -109,6 +142,8 @@ impl SourceObjects {
 
         Ok(Self {
             facts: server.facts().clone(),
+            broken: broken.iter().filter_map(|name| routes.objects.get(name).cloned()).collect(),
+            findings,
             creations,
             routes,
             listed,
@@ -119,6 +154,53 @@ impl SourceObjects {
             runs_events,
         })
     }
+}
+
+/// Into the target, and into the source itself, whose databases may have other `defaults` than when
+/// an object was created.
+async fn translations(
+    migration: &Migration,
+    source: &Source,
+    inventory: &Inventory,
+    defaults: &BTreeMap<String, String>,
+) -> Result<[Arc<Translation>; 2]> {
+    let (_, own) = probe(&source.config.from).await?;
+    let (_, target) = probe(&migration.target).await?;
+    let databases = migration.connect_target().await?.database_collations().await?;
+    let tables =
+        Vec::from_iter(inventory.tables.values().filter_map(|table| table.create_sql.as_deref()));
+    let to = |target| Servers { source: own.clone(), target };
+
+    Ok([
+        Arc::new(Translation::new(to(target), databases, &tables)),
+        Arc::new(Translation::new(to(own.clone()), defaults.clone(), &[])),
+    ])
+}
+
+/// Reports the programs whose tables would inherit another collation than the source's `defaults`.
+fn other_defaults(
+    migration: &Migration,
+    creations: &[Creation],
+    defaults: &BTreeMap<String, String>,
+    translation: &Translation,
+) -> Option<Finding> {
+    let mut programs = Vec::new();
+    let mut fixes = BTreeSet::new();
+
+    for creation in creations.iter().filter(|creation| creation.original.creates_tables()) {
+        let Some(own) = defaults.get(&creation.object.name.schema) else { continue };
+        let wanted = translation.collation(own);
+        if creation.definition.database_collation.as_ref().is_some_and(|found| *found != wanted) {
+            programs.push(creation);
+            fixes.insert(alter_default_collation(&creation.name.schema, &wanted) + ";");
+        }
+    }
+
+    (!programs.is_empty()).then(|| {
+        ChecklistProblem::DatabaseDefault { objects: titles(programs.iter().copied()) }
+            .blocks_until(&migration.target_address(), fixes)
+            .about(programs.iter().map(|creation| creation.title()))
+    })
 }
 
 fn is_migrated(source: &Source, object: &Object) -> bool {

@@ -16,14 +16,17 @@ use dm_mysql::inspector::Inspector;
 use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
 use crate::{
     Inventory, Migration, Result, TargetTable,
-    checklist::{definitions, prepare_command, problem::ChecklistProblem, settings::set_globally},
+    checklist::{
+        definitions::{self, INVALID_VIEW},
+        prepare_command,
+        problem::ChecklistProblem,
+        settings::set_globally,
+    },
 };
 
 /// The errors for a table, column or function that does not exist, for other parameters, and for an
 /// invalid view.
 const UNKNOWN_OBJECT: [u16; 6] = [1054, 1146, 1305, 1318, INVALID_VIEW, 1630];
-/// MariaDB also answers with it if DM's user may not call a function of another view.
-const INVALID_VIEW: u16 = 1356;
 
 /// Has the target parse each definition, and sorts them for creation. Changes the session's
 /// `sql_mode`.
@@ -56,6 +59,7 @@ pub(super) async fn with_refusals(
             // An "unknown object" error is expected if the object depends on another that is yet to
             // be created or replaced.
             let is_early = creation.needs_any(&names);
+            // MariaDB also answers so if DM's user may not call a function of another view.
             let lacks_execute = |number: u16| {
                 number == INVALID_VIEW && target.facts().product() == Product::MariaDb
             };
@@ -79,6 +83,22 @@ fn lacks_columns(table: &TargetTable) -> bool {
     let own = table.create_sql.as_deref().and_then(parse).unwrap_or_default();
     let shards = table.shards.iter().filter_map(|shard| parse(&shard.create_sql));
     shards.flat_map(|def| def.columns).any(|column| own.column(&column.name).is_none())
+}
+
+/// For TiDB, in which all views have one collation. The item Settings asks for one that ignores
+/// case, as the sources' default does.
+pub(super) fn case_sensitive_views(objects: &[Creation]) -> Option<Finding> {
+    let views = Vec::from_iter(objects.iter().filter(|Creation { object, original, .. }| {
+        object.kind == Kind::View
+            && original.encoding.collation.as_ref().is_some_and(|name| !name.ends_with("_ci"))
+            && original.has_strings()
+    }));
+
+    (!views.is_empty()).then(|| {
+        ChecklistProblem::ViewCollation { objects: titles(views.iter().copied()) }
+            .blocks([])
+            .about(views.iter().map(|view| view.title()))
+    })
 }
 
 /// The names of the views and routines.
@@ -108,13 +128,19 @@ pub(super) async fn creatable(
         }
 
         let definer = &creation.object.definer;
-        let mut lacking = user.to_create(creation);
+        let needs_definer = !creation.is_orphan && !creation.original.runs_as_invoker();
+        let gets_definer = needs_definer || (occasion == Occasion::Preview && !creation.is_orphan);
+        let mut lacking =
+            if gets_definer { user.to_create(creation) } else { user.to_restore(creation) };
         if creation.object.kind == Kind::View {
             lacking.merge(functions.privileges(&user, creation));
         }
 
         let obstacles = [
-            (&mut orphaned, occasion != Occasion::Preview && user.is_orphan(definer)),
+            (
+                &mut orphaned,
+                needs_definer && occasion != Occasion::Preview && user.is_orphan(definer),
+            ),
             (&mut denied, !lacking.is_empty()),
             (&mut untrusted, user.distrusts_programs && creation.needs_trust()),
         ];
