@@ -95,22 +95,14 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
     let began = Instant::now();
 
     loop {
-        // TiDB does not reveal a lock's holder. There, only the confirmation of the leadership
-        // remains.
-        let is_held = session.facts().is_tidb
-            || match session.user_lock(&lock, Duration::ZERO).await {
-                Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
-                is_held => is_held?,
-            };
-
-        let holder: Option<u64> = if is_held {
-            None
+        let is_tidb = session.facts().is_tidb;
+        let (is_held, holder) = if is_tidb {
+            // Without `enable-global-kill`, KILL does nothing, and an undo must still be possible.
+            let rival = rival_in_tidb(&mut session, &lock).await?;
+            let rival = rival.filter(|_| began.elapsed() <= KILL_LIMIT);
+            (rival.is_none(), rival)
         } else {
-            session
-                .query(&format!("SELECT IS_USED_LOCK({})", literal(&lock)))
-                .await?
-                .pop()
-                .flatten()
+            try_lock(&mut session, &lock).await?
         };
 
         // Before the kill, too: a deposed leader must not end the session of its successor.
@@ -121,7 +113,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 return Ok(session);
             }
             None => {}
-            Some(holder) if began.elapsed() > KILL_LIMIT => {
+            Some(holder) if !is_tidb && began.elapsed() > KILL_LIMIT => {
                 return Err(DriverProblem::Unfenced { server: address, holder }.into());
             }
             Some(holder) => {
@@ -138,4 +130,35 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
 
         sleep(KILL_POLL).await;
     }
+}
+
+/// Returns whether `session` has the lock, and otherwise its holder.
+async fn try_lock(session: &mut Inspector, lock: &str) -> Result<(bool, Option<u64>)> {
+    let is_held = match session.user_lock(lock, Duration::ZERO).await {
+        Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
+        is_held => is_held?,
+    };
+    if is_held {
+        return Ok((true, None));
+    }
+
+    let sql = format!("SELECT IS_USED_LOCK({})", literal(lock));
+    Ok((false, session.query::<Option<u64>>(&sql).await?.pop().flatten()))
+}
+
+/// TiDB does not reveal a lock's holder, so `session` takes the lock's name as its alias. Returns
+/// another session of DM's user with that alias. Before TiDB 7.4 there is no alias, and only the
+/// confirmation of the leadership remains.
+async fn rival_in_tidb(session: &mut Inspector, lock: &str) -> Result<Option<u64>> {
+    let alias = literal(lock);
+    let naming = format!("SET tidb_session_alias = {alias}");
+    if session.try_execute(&naming, "name the session").await?.is_some() {
+        return Ok(None);
+    }
+
+    let sql = format!(
+        "SELECT id FROM information_schema.cluster_processlist WHERE session_alias = {alias} \
+         AND user = SUBSTRING_INDEX(USER(), '@', 1) AND id <> CONNECTION_ID()"
+    );
+    Ok(session.query::<u64>(&sql).await?.pop())
 }
