@@ -24,7 +24,7 @@ mod view_writes;
 use std::collections::BTreeSet;
 
 use dm_cutover_machine::{
-    checklist::Item,
+    checklist::{Finding, Item},
     plan::{Account, Program},
 };
 use dm_cutover_rules::{
@@ -35,6 +35,7 @@ use dm_cutover_rules::{
 };
 use dm_model::shell_word;
 use dm_mysql::ServerFacts;
+use dm_proto::proxy::Census;
 
 pub use self::{
     accounts::application_hashes,
@@ -81,6 +82,26 @@ pub struct Review {
     /// DM's.
     pub strangers: Vec<String>,
     pub fingerprint: Fingerprint,
+    /// The findings about passwords that a login removes, each with the user name.
+    awaiting_login: Vec<(String, Finding)>,
+}
+
+impl Review {
+    /// Removes the doubts about the passwords with which a proxy has logged in to both servers.
+    pub fn credit_logins(&mut self, census: &Census) {
+        // The proxy may not have tried a session that is pinned.
+        let movable = census
+            .sessions
+            .iter()
+            .filter(|session| session.login_error.is_empty() && session.pin.is_empty());
+        let users = BTreeSet::from_iter(movable.map(|session| &session.user));
+
+        for (_, proven) in self.awaiting_login.iter().filter(|(user, _)| users.contains(user)) {
+            for item in &mut self.items {
+                item.findings.retain(|finding| finding != proven);
+            }
+        }
+    }
 }
 
 /// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the
@@ -142,6 +163,7 @@ pub async fn review(
             .collect(),
         update: objects.update,
         irreversible: objects.irreversible,
+        awaiting_login: accounts.awaiting_login(),
         strangers: accounts.plan.strangers,
         fingerprint,
     })

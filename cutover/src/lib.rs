@@ -12,6 +12,7 @@
 //! tables ([`Inventory`]), and the [`Failure`] that ends a step.
 
 mod address;
+mod catalog;
 pub mod checklist;
 mod failure;
 mod inventory;

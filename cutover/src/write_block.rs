@@ -98,7 +98,6 @@ mod assessment;
 mod binlog;
 mod census;
 mod foreign_proxies;
-mod grant_tables;
 mod impose;
 mod kill;
 mod problem;

@@ -171,6 +171,9 @@ async fn move_repeatedly(
     n_cutovers: usize,
     out: &mut dyn Write,
 ) -> Result<Series> {
+    // The hashes of the application's password have different salts.
+    cluster.dmctl().run(&["cutover", "app", "--dry-run", "--accept-items=accounts"]).await?;
+
     let mut rates = Series::default();
     for verb in ["cutover", "rollback"].into_iter().cycle().take(n_cutovers) {
         sleep(WARM_UP).await;

@@ -6,6 +6,7 @@
 
 mod class;
 mod hashes;
+mod host;
 mod login;
 mod mark;
 mod password;
@@ -14,7 +15,7 @@ mod rights;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{
     Product,
@@ -29,6 +30,8 @@ use self::login::Login;
 pub use self::{
     class::Class,
     hashes::application_hashes,
+    host::{is_in_network, is_loopback},
+    password::password_digest,
     plan::{Change, Condition, Destination, Fault, Origin, Plan, Request},
 };
 
@@ -39,14 +42,15 @@ const PUBLIC: &str = "`PUBLIC`";
 #[derive(Clone)]
 pub struct Account {
     pub user: String,
-    /// Empty for a role of MariaDB.
+    /// Empty for a role of MariaDB. Elsewhere an empty host means any.
     pub host: String,
     pub create_sql: String,
     /// Its own lines of SHOW GRANTS, without those of its roles.
     pub grants: Vec<String>,
 }
 
-/// The accounts of one server, and the settings that decide what they can do.
+/// The accounts of one server, and the settings that decide what they can do. The plan and the
+/// write block both read it.
 #[derive(Clone)]
 pub struct Catalog {
     pub platform: Platform,
@@ -61,12 +65,20 @@ pub struct Catalog {
     pub activates_all_roles: bool,
     /// MySQL's `mandatory_roles`, as the variable has them.
     pub mandatory_roles: String,
+    /// `skip_name_resolve` is off.
+    pub resolves_names: bool,
+    /// The hashes that MySQL's RETAIN CURRENT PASSWORD has kept, by the quoted account.
+    pub second_passwords: BTreeMap<String, String>,
 }
 
 impl Account {
     /// Quoted, as in SQL.
     pub fn name(&self) -> String {
-        quoted(&self.user, &self.host)
+        if self.is_mariadb_role() {
+            quote_identifier(&self.user)
+        } else {
+            account_identifier(&self.user, &self.host)
+        }
     }
 
     /// Whether `password` is the account's. `None` if DM cannot compute the hashes of its
@@ -76,10 +88,18 @@ impl Account {
         password::matches(&login.plugin, &login.hash, password.as_bytes())
     }
 
+    pub(crate) fn is_mariadb_role(&self) -> bool {
+        self.create_sql.starts_with("CREATE ROLE")
+    }
+
+    pub(crate) fn is_locked(&self) -> bool {
+        self.login().is_locked
+    }
+
     /// False for a role, and for a locked or expired account.
     fn can_log_in(&self) -> bool {
         let login = self.login();
-        !self.host.is_empty() && !login.is_locked && !login.is_expired
+        !self.is_mariadb_role() && !login.is_locked && !login.is_expired
     }
 
     /// Whether `--accounts` has its `user` or `user@host`.
@@ -105,6 +125,12 @@ impl Account {
         self.grants.iter().flat_map(|sql| Line::parse(sql).into_roles()).collect()
     }
 
+    /// The accounts on which it has the PROXY privilege.
+    fn proxied(&self) -> impl Iterator<Item = String> {
+        let grants = self.grants.iter().filter_map(|sql| sql.strip_prefix("GRANT PROXY ON "));
+        grants.flat_map(|rest| Line::parse(&format!("GRANT {rest}")).into_roles())
+    }
+
     fn default_roles(&self) -> BTreeSet<String> {
         let of_lines = self
             .grants
@@ -119,6 +145,25 @@ impl Account {
 }
 
 impl Catalog {
+    /// Every grant that some session of the account may use: its own, those of its roles and of the
+    /// accounts that it can proxy, and those that it may inherit from a namesake.
+    pub(crate) fn possible_grants(&self, account: &Account) -> Vec<Grant> {
+        let names = account.granted_roles().into_iter().chain(account.proxied());
+        let holders = self.holders(account, names.chain(self.mandatory()).collect());
+        let inherited = self.possible_donors(account).into_iter().flat_map(Account::privileges);
+        let inherited = inherited.filter(|grant| grant.level != Level::Global);
+
+        holders.into_iter().flat_map(Account::privileges).chain(inherited).collect()
+    }
+
+    fn possible_donors(&self, account: &Account) -> Vec<&Account> {
+        let mut donors = self.namesakes(&account.user);
+        donors.retain(|donor| {
+            donor.name() != account.name() && self.may_inherit(&account.host, &donor.host)
+        });
+        donors
+    }
+
     /// `name` is quoted. The case of its host is ignored.
     fn find(&self, name: &str) -> Option<&Account> {
         let is_meant = |account: &&Account| {
@@ -135,17 +180,19 @@ impl Catalog {
             let name = account.name();
             self.accounts.iter().any(|member| self.roles(member).contains(&name))
         };
-        account.host.is_empty() || (account.login().is_locked && is_granted())
+        account.is_mariadb_role() || (account.is_locked() && is_granted())
     }
 
     /// The roles that the account can name in SET ROLE.
     fn roles(&self, account: &Account) -> BTreeSet<String> {
-        let mandatory = role_names(&self.mandatory_roles).into_iter();
-        let mandatory =
-            mandatory.map(|name| if name.contains("`@`") { name } else { format!("{name}@`%`") });
         // MySQL creates a role with an expired password. Roles do not inherit the mandatory ones.
-        let mandatory = mandatory.filter(|_| !account.login().is_expired);
+        let mandatory = self.mandatory().filter(|_| !account.login().is_expired);
         account.granted_roles().into_iter().chain(mandatory).collect()
+    }
+
+    fn mandatory(&self) -> impl Iterator<Item = String> {
+        let names = role_names(&self.mandatory_roles).into_iter();
+        names.map(|name| if name.contains("`@`") { name } else { format!("{name}@`%`") })
     }
 
     /// The roles that are active just after the account's login.
@@ -175,11 +222,11 @@ impl Catalog {
 
     /// Those whose privileges the account has while `roles` are active, beginning with itself.
     fn holders<'a>(&'a self, account: &'a Account, roles: BTreeSet<String>) -> Vec<&'a Account> {
-        let public = (!account.host.is_empty()).then(|| PUBLIC.to_owned());
+        let public = (!account.is_mariadb_role()).then(|| PUBLIC.to_owned());
         [vec![account], self.with_contained(roles.into_iter().chain(public))].concat()
     }
 
-    fn class(&self, account: &Account) -> Class {
+    pub(crate) fn class(&self, account: &Account) -> Class {
         let holders = self.holders(account, self.roles(account));
         let is_administrative = |grant: Grant| {
             grant.level == Level::Global
@@ -188,17 +235,16 @@ impl Catalog {
         };
         let administers = holders.into_iter().flat_map(Account::privileges).any(is_administrative);
 
-        Class::of(&account.user, administers, &[&self.own_user])
+        Class::of(&account.user, administers, &self.own_user)
     }
 
-    fn is_mariadb(&self) -> bool {
+    fn is_tidb(&self) -> bool {
+        self.platform.product == Product::TiDb
+    }
+
+    pub(crate) fn is_mariadb(&self) -> bool {
         self.platform.product == Product::MariaDb
     }
-}
-
-/// Whether `host`, of an account or of a server, means the same machine.
-pub fn is_loopback(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.starts_with("127.") || host == "::1"
 }
 
 fn quoted(user: &str, host: &str) -> String {

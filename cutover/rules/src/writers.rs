@@ -14,7 +14,7 @@ mod session;
 pub(crate) mod statement;
 
 pub use self::{
-    access::{GrantTables, Level, Login, Privilege},
+    access::Login,
     footprint::{Code, CodeKind, Effect, Footprint},
     proposal::{Proposal, Situation},
     session::{ServerSession, Transaction},

@@ -1,13 +1,14 @@
 //! The item Accounts: reads the accounts of both sides, computes their plan, and words its faults.
 
-mod catalog;
+pub(super) mod doubt;
 pub(super) mod problem;
 
 use std::collections::BTreeSet;
 
 use dm_config::db::DbConfig;
 use dm_cutover_machine::{
-    checklist::{Finding, Item, Severity, Topic},
+    checklist::{Finding, FindingId, Item, Severity, Topic},
+    options::BlockKind,
     plan,
 };
 use dm_cutover_rules::{
@@ -22,9 +23,9 @@ use dm_model::{
 use dm_mysql::inspector::Inspector;
 use dm_rules::block_allow::is_system_schema;
 
-use self::problem::AccountProblem;
+use self::{doubt::Doubt, problem::AccountProblem};
 use crate::{
-    Address, Inventory, Migration, Result, Side, Source,
+    Address, Inventory, Migration, Result, Side, Source, catalog,
     checklist::{is_return, objects::Objects, prepare_command, problem::reason},
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Terms<'a> {
 pub(super) struct Accounts {
     /// Empty if a server hides its accounts, because DM would take them for dropped.
     pub(super) plan: Plan,
+    /// They replace the faults for the passwords that must be proven.
+    pub(super) doubts: Vec<Doubt>,
     hidden: Vec<Finding>,
     /// The `dmctl prepare` for the same accounts.
     command: String,
@@ -58,12 +61,14 @@ impl Accounts {
         let mut origins = Vec::new();
         let mut target = migration.connect_target().await?;
         let in_target =
-            read(&mut target, &migration.target, migration.target_side(), &mut hidden).await?;
+            read(migration, &mut target, &migration.target, migration.target_side(), &mut hidden)
+                .await?;
 
         for (source, routes) in migration.sources.iter().zip(&objects.routes) {
             let mut server = source.connect().await?;
             let catalog =
-                read(&mut server, &source.config.from, source.side(), &mut hidden).await?;
+                read(migration, &mut server, &source.config.from, source.side(), &mut hidden)
+                    .await?;
             origins.extend(catalog.map(|catalog| Origin {
                 catalog,
                 routes,
@@ -74,7 +79,7 @@ impl Accounts {
 
         let command = prepare_command(migration);
         let Some(catalog) = in_target.filter(|_| hidden.is_empty()) else {
-            return Ok(Self { plan: Plan::default(), hidden, command });
+            return Ok(Self { plan: Plan::default(), doubts: Vec::new(), hidden, command });
         };
 
         let plugins = catalog::plugins(&mut target).await?;
@@ -98,7 +103,24 @@ impl Accounts {
             verified: terms.verified,
         };
 
-        Ok(Self { plan: Plan::new(&origins, &destination, request), hidden, command })
+        let plan = Plan::new(&origins, &destination, request);
+        let mut this = Self { plan, doubts: Vec::new(), hidden, command };
+        if locks_accounts(migration) {
+            this.raise_doubts(&migration.options.accepted);
+        }
+
+        Ok(this)
+    }
+
+    /// The findings that a login to both servers removes, each with the user name. A session does
+    /// not show which of several accounts of that name it has.
+    pub(super) fn awaiting_login(&self) -> Vec<(String, Finding)> {
+        let awaited = |doubt: &Doubt| {
+            let account = doubt.accounts.first()?;
+            let is_known = self.plan.unambiguous.contains(&account.name());
+            is_known.then(|| (account.user.clone(), doubt.finding.clone()))
+        };
+        self.doubts.iter().filter_map(awaited).collect()
     }
 
     pub(super) fn item(&self) -> Item {
@@ -178,10 +200,32 @@ impl Accounts {
         notes
     }
 
+    fn raise_doubts(&mut self, accepted: &BTreeSet<FindingId>) {
+        let Plan { faults, unproven, .. } = &mut self.plan;
+        for (name, accounts) in std::mem::take(unproven) {
+            let account = name.clone();
+            let problem = if faults.contains(&(name.clone(), Fault::Uncompared)) {
+                AccountProblem::Uncompared { account }
+            } else {
+                AccountProblem::SourcesDisagree { account }
+            };
+
+            let replaced = [Fault::Uncompared, Fault::SourcesDisagree { is_certain: false }];
+            faults.retain(|(other, fault)| *other != name || !replaced.contains(fault));
+
+            let finding = Finding::new(Severity::Blocks, &problem).with_command(&self.command);
+            let doubt = Doubt::new(accounts, finding);
+            if doubt.proof().is_none_or(|proof| !accepted.contains(&proof)) {
+                self.doubts.push(doubt);
+            }
+        }
+    }
+
     fn findings(&self, is_wanted: impl Fn(&Fault) -> bool) -> Vec<Finding> {
         let faults = self.plan.faults.iter().filter(|(_, fault)| is_wanted(fault));
         let findings = faults.map(|(account, fault)| self.finding(account.clone(), fault.clone()));
-        self.hidden.iter().cloned().chain(findings).collect()
+        let doubts = self.doubts.iter().map(|doubt| doubt.finding.clone());
+        self.hidden.iter().cloned().chain(findings).chain(doubts).collect()
     }
 
     fn finding(&self, account: String, fault: Fault) -> Finding {
@@ -209,6 +253,15 @@ impl Accounts {
                 AccountProblem::GainsByMerge { account, privileges },
                 String::new(),
             ),
+            Fault::Collides(others) => {
+                (Severity::Blocks, AccountProblem::Collides { account, others }, String::new())
+            }
+            Fault::Diverted(how) => {
+                (Severity::Blocks, AccountProblem::Diverted { account, how }, String::new())
+            }
+            Fault::SecondPassword => {
+                (Severity::Blocks, AccountProblem::SecondPassword { account }, String::new())
+            }
             Fault::NeedsTls => {
                 (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new())
             }
@@ -238,7 +291,7 @@ pub async fn application_hashes(
     source: &Source,
 ) -> Result<Vec<(String, String)>> {
     let mut server = source.connect().await?;
-    let catalog = match catalog::read(&mut server, &source.config.from.user).await {
+    let catalog = match catalog::read(&mut server).await {
         Err(error) if error.number().is_some() => return Ok(Vec::new()),
         catalog => catalog?,
     };
@@ -254,6 +307,12 @@ pub async fn application_hashes(
     Ok(account::application_hashes(&catalog, &databases, &migration.target.user))
 }
 
+/// Whether the write block takes the application's logins away, so that those in the target must be
+/// proven.
+fn locks_accounts(migration: &Migration) -> bool {
+    migration.options.block != Some(BlockKind::External)
+}
+
 /// Whether the target's host is another one than each source's, judged by their addresses.
 fn is_remote(migration: &Migration) -> bool {
     let host = |db: &DbConfig| db.servers()[0].host.clone();
@@ -266,18 +325,22 @@ fn is_remote(migration: &Migration) -> bool {
 
 /// `None`, with a finding, if the server refuses.
 async fn read(
+    migration: &Migration,
     server: &mut Inspector,
     config: &DbConfig,
     side: Side,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Catalog>> {
-    match catalog::read(server, &config.user).await {
+    match catalog::read(server).await {
         Err(error) if error.number().is_some() => {
             let grants =
                 server.grants().await?.statements_for(&[Duty::ReadAccounts], &Databases::default());
-            let problem = AccountProblem::Hidden { side, reason: reason(&error) };
+            let severity =
+                if locks_accounts(migration) { Severity::Blocks } else { Severity::NotChecked };
+            let problem = AccountProblem::Hidden { side: side.clone(), reason: reason(&error) };
             findings.push(
-                Finding::new(Severity::NotChecked, &problem)
+                Finding::new(severity, &problem)
+                    .about([side])
                     .with_command(Address::of(config).script(grants)),
             );
 

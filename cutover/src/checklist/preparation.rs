@@ -13,7 +13,7 @@ use std::{
 
 use dm_config::db::{DbConfig, Password};
 use dm_cutover_machine::{
-    checklist::{Finding, Severity},
+    checklist::{Finding, FindingId, Severity},
     plan,
 };
 use dm_cutover_rules::{
@@ -28,7 +28,7 @@ use crate::{
     Address, Inventory, Migration, Result,
     checklist::{
         Adoption, ObjectPlan, Recorded,
-        accounts::{Accounts, Terms, problem::AccountProblem},
+        accounts::{Accounts, Terms, doubt::Doubt, problem::AccountProblem},
         objects::{Objects, Occasion},
         schema, settings,
     },
@@ -64,7 +64,11 @@ pub struct Preview {
     pub notes: Vec<String>,
     /// `accounts` for the `mysql` client, with password hashes.
     pub script: String,
+    /// The records of the passwords that were just proven equal. The caller adds them to the task's
+    /// acceptances.
+    pub proofs: BTreeSet<FindingId>,
     plan: Plan,
+    doubts: Vec<Doubt>,
 }
 
 /// What the operator has agreed to and given.
@@ -118,6 +122,12 @@ impl Preparation<'_> {
             !finding.is_among(accepted) && assignments(finding, &server).is_empty()
         });
 
+        let mut doubts = accounts.doubts.clone();
+        doubts.retain(|doubt| !doubt.finding.is_among(accepted));
+        let to_set = accounts.plan.passwords.values().map(|(_, account)| account);
+        let to_prove = doubts.iter().filter_map(|doubt| doubt.accounts.first());
+        let passwords = BTreeSet::from_iter(to_set.chain(to_prove).map(plain_name));
+
         let own_grants = migration.connect_target().await?.grants().await?;
 
         Ok(Preview {
@@ -125,17 +135,14 @@ impl Preparation<'_> {
             accounts: accounts.plan.changes.iter().map(|change| change.shown.clone()).collect(),
             objects: objects.changes,
             settings: Vec::from_iter(settings),
-            passwords: accounts
-                .plan
-                .passwords
-                .values()
-                .map(|(_, account)| plain_name(account))
-                .collect(),
+            passwords: Vec::from_iter(passwords),
             lacks_privileges: !own_grants.can_administer_accounts(),
             findings,
             notes: [accounts.consequences(), accounts.notes()].concat(),
             script: script::render(&accounts.plan.script()),
+            proofs: BTreeSet::new(),
             plan: accounts.plan,
+            doubts,
         })
     }
 
@@ -144,7 +151,7 @@ impl Preparation<'_> {
     /// # Errors
     /// Before any change: the plan is not the one that was shown, a password is wrong, or the
     /// administrator cannot log in or lacks privileges. Later: a server refuses a statement or does
-    /// not answer.
+    /// not answer, or a password that only had to be compared does not match.
     pub async fn apply(self, consent: &Consent) -> Result<Preview> {
         let before = Box::pin(self.preview()).await?;
         if !consent.plan.is_empty() && consent.plan != before.digest() {
@@ -154,10 +161,7 @@ impl Preparation<'_> {
         let migration = self.migration;
         let mut passwords = BTreeMap::new();
         for (name, (source_idx, account)) in &before.plan.passwords {
-            let given = consent
-                .passwords
-                .get(&plain_name(account))
-                .or(consent.passwords.get(&account.user));
+            let given = consent.password_of(account);
             if let Some((password, source)) = given.zip(migration.sources.get(*source_idx)) {
                 Box::pin(verify(account, password, &source.config.from)).await?;
                 passwords.insert(name.clone(), literal(&password.0));
@@ -184,7 +188,9 @@ impl Preparation<'_> {
             change_accounts(&mut administrator, &accounts.plan, &BTreeMap::new()).await?;
         }
 
-        Box::pin(self.preview()).await
+        let mut remaining = Box::pin(self.preview()).await?;
+        remaining.prove(consent)?;
+        Ok(remaining)
     }
 
     async fn accounts(
@@ -201,6 +207,12 @@ impl Preparation<'_> {
     }
 }
 
+impl Consent {
+    fn password_of(&self, account: &Account) -> Option<&Password> {
+        self.passwords.get(&plain_name(account)).or(self.passwords.get(&account.user))
+    }
+}
+
 impl Preview {
     /// Changes with any of the changes that are shown.
     pub fn digest(&self) -> String {
@@ -211,11 +223,28 @@ impl Preview {
 
     /// Whether accounts, views and routines need nothing more. Settings may still differ.
     pub fn is_complete(&self) -> bool {
-        // Whoever runs the script sets the password, so DM can never compare it.
+        // Whoever runs the script sets the password, and the operator may not know it.
         let uncompared = AccountProblem::Uncompared { account: String::new() }.code().number;
         let is_harmless =
             |finding: &Finding| finding.severity == Severity::Warning || finding.code == uncompared;
         self.accounts.is_empty() && self.objects.is_empty() && self.findings.iter().all(is_harmless)
+    }
+
+    /// Verifies the given passwords of the accounts whose hashes cannot be compared.
+    fn prove(&mut self, consent: &Consent) -> Result<()> {
+        for doubt in &self.doubts {
+            let Some(account) = doubt.accounts.first() else { continue };
+            let Some(password) = consent.password_of(account) else { continue };
+            if !doubt.is_resolved_by(&password.0) {
+                return Err(AccountProblem::Unproven { account: account.name() }.into());
+            }
+
+            self.proofs.extend(doubt.proof());
+            self.findings.retain(|finding| *finding != doubt.finding);
+            self.passwords.retain(|name| *name != plain_name(account));
+        }
+
+        Ok(())
     }
 }
 

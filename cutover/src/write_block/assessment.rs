@@ -22,10 +22,9 @@ use crate::{
     Inventory, Migration, Result, Source,
     write_block::{
         activity,
-        census::{Census, connect_all},
-        grant_tables,
+        census::{self, Census, connect_all},
         problem::BlockProblem,
-        restriction::{Change, State, locked_accounts},
+        restriction::{Change, State, has_account_locks, locked_accounts},
         trail::summary,
         user::User,
     },
@@ -116,7 +115,7 @@ pub async fn assess(
             others: &census.others,
             named: &migration.options.accounts,
             keeps_super_read_only: state.super_read_only.is_some() && !starts_reverse,
-            has_account_locks: grant_tables::has_account_locks(server.facts()),
+            has_account_locks: has_account_locks(server.facts()),
         };
 
         let events = Events::plan(migration, source, server, census, &user).await?;
@@ -187,11 +186,7 @@ pub async fn assess_target(
 
     let mut logins = Vec::new();
     if locked_accounts(&inherited).next().is_some() {
-        logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(
-            &Footprint::default(),
-            &[],
-            &[],
-        );
+        logins = census::logins(&mut target, &Footprint::default(), &[]).await?.unwrap_or_default();
     }
 
     let grants = target.grants().await?;

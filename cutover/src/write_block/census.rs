@@ -3,7 +3,7 @@
 //!
 //! Several sources, and the target, may be the same server. Such sources have the same census.
 
-use dm_cutover_rules::writers::{Code, CodeKind, Footprint, Login};
+use dm_cutover_rules::writers::{Class, Code, CodeKind, Footprint, Login};
 use dm_model::{
     Flavor, TableName,
     privilege::{Duty, Grants},
@@ -12,11 +12,8 @@ use dm_mysql::{Result, inspector::Inspector};
 use dm_rules::block_allow::{is_meta_schema, is_system_schema};
 
 use crate::{
-    Migration, Source,
-    write_block::{
-        grant_tables,
-        query::{rows, rows_if_allowed},
-    },
+    Migration, Source, catalog,
+    write_block::query::{if_allowed, rows, rows_if_allowed},
 };
 
 const CODE: [(CodeKind, &str); 3] = [
@@ -91,9 +88,13 @@ impl Census {
                 sources.iter().map(|it| it.config.from.user.as_str()).collect();
             own_users.extend(is_target.then_some(migration.target.user.as_str()));
 
-            let logins = grant_tables::read(server)
-                .await?
-                .map(|it| it.logins(&footprint, &others, &own_users));
+            let mut logins = logins(server, &footprint, &others).await?;
+            for login in logins.iter_mut().flatten() {
+                if own_users.contains(&login.account.user.as_str()) {
+                    login.class = Class::Own;
+                }
+            }
+
             all.push(Self { source_idxs, is_target, footprint, others, logins, grants });
         }
 
@@ -133,6 +134,16 @@ impl Census {
 /// One connection to each source, in their order.
 pub(crate) async fn connect_all(migration: &Migration) -> Result<Vec<Inspector>> {
     futures::future::try_join_all(migration.sources.iter().map(Source::connect)).await
+}
+
+/// As [`Login::all_in`]. `None`: DM's user may not read the accounts.
+pub(crate) async fn logins(
+    server: &mut Inspector,
+    footprint: &Footprint,
+    others: &[String],
+) -> Result<Option<Vec<Login>>> {
+    let catalog = if_allowed(Box::pin(catalog::read(server)).await)?;
+    Ok(catalog.map(|catalog| Login::all_in(&catalog, footprint, others)))
 }
 
 /// Without the objects whose text is hidden from DM's user.

@@ -26,7 +26,11 @@ pub(crate) async fn rows_if_allowed<const N: usize>(
     server: &mut Inspector,
     sql: &str,
 ) -> Result<Option<Vec<[String; N]>>> {
-    match rows(server, sql).await {
+    if_allowed(rows(server, sql).await)
+}
+
+pub(crate) fn if_allowed<T>(answer: Result<T>) -> Result<Option<T>> {
+    match answer {
         Err(error) if error.number().is_some_and(|number| UNAVAILABLE.contains(&number)) => {
             Ok(None)
         }

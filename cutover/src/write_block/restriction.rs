@@ -8,15 +8,15 @@ use dm_cutover_machine::{
     plan::{Account, Restriction, WriteBlock},
 };
 use dm_cutover_rules::writers::Footprint;
-use dm_model::{TableName, human::short_list, quoting::literal};
-use dm_mysql::inspector::Inspector;
+use dm_model::{Flavor, TableName, human::short_list, quoting::literal};
+use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     Result,
     write_block::{
-        activity, grant_tables, kill,
+        activity, census, kill,
         problem::BlockProblem,
-        query::{parse_account, quote_account, rows},
+        query::{parse_account, quote_account, rows, rows_if_allowed},
     },
 };
 
@@ -105,20 +105,14 @@ pub async fn admit_reverse(
     held: &BTreeSet<u64>,
 ) -> Result<()> {
     let mut state = State::read(session, &block.restrictions, &block.writers).await?;
-    if state.is_super_read_only() && block.kind == BlockKind::Server {
-        let logins = grant_tables::read(session).await?.unwrap_or_default().logins(
-            &Footprint::default(),
-            &[],
-            &[],
-        );
+    let mut unlocked = block.writers.clone();
+    unlocked.retain(|writer| locked_accounts(&block.restrictions).all(|locked| locked != writer));
+
+    if state.is_super_read_only() && block.kind == BlockKind::Server && !unlocked.is_empty() {
+        let logins = census::logins(session, &Footprint::default(), &[]).await?.unwrap_or_default();
         let passing =
             logins.iter().filter(|it| it.passes_read_only && !it.is_locked).map(|it| &it.account);
-
-        let is_planned = |account: &Account| {
-            block.restrictions.contains(&Restriction::LockedAccount(account.clone()))
-        };
-        let accounts =
-            short_list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
+        let accounts = short_list(passing.filter(|account| unlocked.contains(account)));
         if !accounts.is_empty() {
             return Err(BlockProblem::Readmitted { accounts }.into());
         }
@@ -174,12 +168,10 @@ impl State {
         };
 
         if locked_accounts(restrictions).chain(writers).next().is_some() {
-            state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| {
-                BlockProblem::Unprivileged {
-                    server: format!("{}:{}", server.facts().hostname, server.facts().port),
-                    privileges: "SELECT ON `mysql`.*".to_owned(),
-                    purpose: "find locked accounts".to_owned(),
-                }
+            state.accounts = locks(server).await?.ok_or_else(|| BlockProblem::Unprivileged {
+                server: format!("{}:{}", server.facts().hostname, server.facts().port),
+                privileges: "SELECT ON `mysql`.*".to_owned(),
+                purpose: "find locked accounts".to_owned(),
             })?;
         }
 
@@ -342,6 +334,36 @@ pub(crate) fn locked_accounts<'a>(
     restrictions.into_iter().filter_map(|it| {
         if let Restriction::LockedAccount(account) = it { Some(account) } else { None }
     })
+}
+
+/// Every account, with whether it is locked. It takes one query, because it runs during the outage.
+/// `None`: the user may not read them.
+async fn locks(server: &mut Inspector) -> dm_mysql::Result<Option<Vec<(Account, bool)>>> {
+    let sql = match server.facts().flavor {
+        Flavor::MySql | Flavor::MariaDb if !has_account_locks(server.facts()) => {
+            "SELECT user, host, 'N' FROM mysql.user"
+        }
+        Flavor::MySql => "SELECT user, host, account_locked FROM mysql.user",
+        // A role has no host.
+        Flavor::MariaDb => {
+            "SELECT user, host, JSON_EXTRACT(priv, '$.account_locked') FROM mysql.global_priv \
+             WHERE host <> '' OR JSON_EXTRACT(priv, '$.is_role') IS NULL"
+        }
+    };
+
+    let account = |[user, host, locked]: [String; 3]| {
+        (Account { user, host }, locked == "Y" || locked == "true")
+    };
+
+    Ok(rows_if_allowed(server, sql).await?.map(|found| found.into_iter().map(account).collect()))
+}
+
+/// Whether the server has `ALTER USER IF EXISTS … ACCOUNT LOCK`.
+pub(crate) fn has_account_locks(facts: &ServerFacts) -> bool {
+    match facts.flavor {
+        Flavor::MySql => facts.version_number >= (5, 7, 8),
+        Flavor::MariaDb => facts.version_number >= (10, 4, 2),
+    }
 }
 
 /// Keeps the statements from replicas if DM's user may. Otherwise the assessment has announced that

@@ -11,7 +11,7 @@ use dm_mysql::inspector::Inspector;
 
 use crate::{
     Migration, Result, Source,
-    write_block::{census, grant_tables, problem::BlockProblem},
+    write_block::{census, problem::BlockProblem},
 };
 
 /// The fatal findings of a rollback that lifts the blocks of `own`, while those of `other` must
@@ -77,11 +77,11 @@ async fn locked_writers<'a>(
     server: &mut Inspector,
     mut accounts: Vec<&'a Account>,
 ) -> Result<Vec<&'a Account>> {
-    let Some(grants) = grant_tables::read(server).await? else { return Ok(accounts) };
     let tables = server.table_names().await?;
     let code = census::code(server).await?;
     let migrated = tables.iter().filter(|table| table.is_table() && source.has_table(&table.name));
-    let logins = grants.logins(&Footprint::new(migrated.map(|table| &table.name), &code), &[], &[]);
+    let footprint = Footprint::new(migrated.map(|table| &table.name), &code);
+    let Some(logins) = census::logins(server, &footprint, &[]).await? else { return Ok(accounts) };
 
     accounts.retain(|account| {
         logins.iter().any(|login| login.account == **account && login.is_locked && login.writes)

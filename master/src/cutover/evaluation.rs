@@ -210,6 +210,9 @@ pub(super) async fn evaluate(
 
     let assessment = Box::pin(write_block::assess(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
+    for census in proxies.iter().flat_map(|(_, census)| census) {
+        review.credit_logins(census);
+    }
 
     // The sessions of a silent proxy cannot be told from those that bypass it.
     if !proxies.is_empty() && proxies.iter().all(|(_, census)| census.is_ok()) {

@@ -135,7 +135,7 @@ impl Migration {
             "cutover",
             self.name,
             "--block=accounts",
-            "--accept-items=schema,settings,statements",
+            "--accept-items=schema,accounts,settings,statements",
         ];
         command.extend((self.target.version() == Version::TIDB).then_some("--no-reverse"));
 

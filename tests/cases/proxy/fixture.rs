@@ -78,6 +78,14 @@ impl Shop {
         let shop = Self { cluster, source, target, folder };
         shop.start_task().await?;
 
+        // MySQL's hashes have salts, and not every test has a session that proves the password.
+        if [shop.source.kind(), shop.target.kind()].contains(&ServerKind::MySql) {
+            let path = shop.folder.path().join("given");
+            std::fs::write(&path, format!("app={PASSWORD}"))?;
+            shop.json("prepare shop --yes --passwords given").await?;
+            std::fs::remove_file(path)?;
+        }
+
         Ok(shop)
     }
 

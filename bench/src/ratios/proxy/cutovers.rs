@@ -39,9 +39,9 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let (n_cutovers, flags, current): (_, &[&str], _) = match pair {
             Pair::Mysql | Pair::Mariadb => (n_repetitions, &["--reverse"], &servers[..]),
             Pair::MariadbMysql => {
-                (n_repetitions, &["--reverse", "--accept-items=settings"], &servers[..])
+                (n_repetitions, &["--reverse", "--accept-items=accounts,settings"], &servers[..])
             }
-            Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=settings"], &servers[1..]),
+            Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=accounts,settings"], &servers[1..]),
         };
 
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());

@@ -1,6 +1,6 @@
 //! The one definition of *the application's accounts*: those of [`Class::Application`] that reach a
-//! migrated database by any privilege, role or wildcard, and the administrators that `--accounts`
-//! names.
+//! migrated database by any privilege, role, wildcard or namesake, and the administrators that
+//! `--accounts` names.
 //!
 //! The plan copies all of them, the write block stops those that can write, and a proxy may get the
 //! hashes of those that have no global privilege.
@@ -36,8 +36,8 @@ pub enum Class {
 
 impl Class {
     /// `administers`: the account or one of its roles has CREATE USER with the global GRANT OPTION.
-    pub(crate) fn of(user: &str, administers: bool, own_users: &[&str]) -> Self {
-        if own_users.contains(&user) {
+    pub(super) fn of(user: &str, administers: bool, own_user: &str) -> Self {
+        if user == own_user {
             Self::Own
         } else if SYSTEM_USERS.contains(&user) {
             Self::System

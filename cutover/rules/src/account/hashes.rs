@@ -39,10 +39,12 @@ pub fn application_hashes(
         .collect()
 }
 
-/// The grants of the account and of its roles.
+/// The grants that the account may use, and its lines that are not understood.
 fn lines(account: &Account, source: &Catalog) -> Vec<Line> {
     let holders = source.holders(account, source.roles(account));
-    holders.into_iter().flat_map(|holder| &holder.grants).map(|sql| Line::parse(sql)).collect()
+    let own = holders.into_iter().flat_map(|holder| &holder.grants).map(|sql| Line::parse(sql));
+    let possible = source.possible_grants(account).into_iter().map(Line::Privileges);
+    own.filter(|line| *line == Line::Other).chain(possible).collect()
 }
 
 fn native_hash(account: &Account) -> Option<String> {

@@ -3,7 +3,10 @@
 
 use sha2::{Digest, Sha256};
 
-use super::login::{CACHING_SHA2, NATIVE, SHA256};
+use super::{
+    Account,
+    login::{CACHING_SHA2, NATIVE, SHA256},
+};
 
 const SALT_BYTES: usize = 20;
 /// Those of `sha256_password`.
@@ -11,6 +14,14 @@ const DEFAULT_ROUNDS: usize = 5_000;
 /// MySQL refuses longer ones, and the cost of SHA-crypt grows with the square of the length.
 const MAX_PASSWORD_BYTES: usize = 256;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+/// A string that changes with the password of any of `accounts`. It is empty unless a hash has a
+/// salt, because whatever is derived from it would let its reader test guesses of the password.
+pub fn password_digest(accounts: &[Account]) -> String {
+    let logins = || accounts.iter().map(Account::login);
+    let has_salt = logins().any(|login| login.hash.starts_with(b"$"));
+    logins().filter(|_| has_salt).map(|login| login.fingerprint()).collect()
+}
 
 /// `None` for a plugin or a format that is not known.
 pub(super) fn matches(plugin: &str, hash: &[u8], password: &[u8]) -> Option<bool> {

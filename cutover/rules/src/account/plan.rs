@@ -7,6 +7,7 @@
 //! other direction has only what has changed since.
 
 mod credential;
+mod namesakes;
 mod planner;
 mod privileges;
 mod shards;
@@ -83,6 +84,12 @@ pub struct Plan {
     /// The accounts whose password is needed, by their names in the target. Each has the index of
     /// its source, and the account there.
     pub passwords: BTreeMap<String, (usize, Account)>,
+    /// The accounts that a write block may lock, and whose hashes cannot be compared, by their
+    /// names in the target. Each has the accounts that must share a password, the first source's
+    /// first.
+    pub unproven: BTreeMap<String, Vec<Account>>,
+    /// The compared accounts that are the only ones of their user names, on both sides.
+    pub unambiguous: BTreeSet<String>,
     /// The compared accounts, without roles.
     pub n_accounts: usize,
     /// The accounts whose administrative privileges are not copied, each with a list of those.
@@ -133,6 +140,13 @@ pub enum Fault {
     Taken(String),
     /// No statement of DM's removes the difference.
     Unresolved(String),
+    /// Somebody else's accounts of the same user name, which the text lists, would inherit its
+    /// privileges or lose their logins to it. The plan grants it nothing.
+    Collides(String),
+    /// Some of its clients get another account or other privileges in the target.
+    Diverted(String),
+    /// Only one side accepts a password that RETAIN CURRENT PASSWORD has kept.
+    SecondPassword,
     /// TiDB accepts a GRANT on columns, but may ignore it. The text lists the privileges.
     OnlyOnColumns(String),
     /// The task merges databases, and the account has the privileges that the text lists on only

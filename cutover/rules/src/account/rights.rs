@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{
-    TableName,
+    Product, TableName,
+    name::matches_pattern,
     privilege::{
         Grants,
         line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege},
@@ -131,12 +132,26 @@ impl Place {
 
 impl Reader<'_> {
     pub(super) fn at_login(&self, account: &Account) -> Rights {
-        self.of(&self.catalog.holders(account, self.catalog.active_roles(account)))
+        self.of_session(account, self.catalog.active_roles(account), &self.catalog.donors(account))
     }
 
     /// Including what the account gains by SET ROLE.
     pub(super) fn attainable(&self, account: &Account) -> Rights {
-        self.of(&self.catalog.holders(account, self.catalog.roles(account)))
+        self.with_donors(account, &self.catalog.donors(account))
+    }
+
+    /// What is attainable for the clients that have these [donors](Catalog::donors_from).
+    pub(super) fn with_donors(&self, account: &Account, donors: &[&Account]) -> Rights {
+        self.of_session(account, self.catalog.roles(account), donors)
+    }
+
+    /// Whether some session of the account may have a right. The write block judges by the same
+    /// grants.
+    pub(super) fn may_reach(&self, account: &Account) -> bool {
+        let donors = self.catalog.possible_donors(account);
+        !self.attainable(account).is_empty()
+            || !self.of_roles(account.proxied()).is_empty()
+            || donors.into_iter().any(|donor| !self.of_rows(account, &[donor]).is_empty())
     }
 
     /// The rights of the roles with these names, and of those that they contain.
@@ -218,52 +233,89 @@ impl Reader<'_> {
             .collect()
     }
 
+    fn of_session(
+        &self,
+        account: &Account,
+        roles: BTreeSet<String>,
+        donors: &[&Account],
+    ) -> Rights {
+        // While a role is active, MySQL uses only the grants of the account and its roles.
+        let stands_alone = donors.len() < 2
+            || self.catalog.is_role(account)
+            || (self.catalog.platform.product == Product::MySql
+                && !self.catalog.active_roles(account).is_empty());
+
+        let holders = self.catalog.holders(account, roles);
+        if stands_alone {
+            return self.of(&holders);
+        }
+
+        let mut rights = self.of_rows(account, donors);
+        rights.0.extend(self.of(&holders[1..]).0);
+        rights
+    }
+
     fn of(&self, holders: &[&Account]) -> Rights {
+        Rights(holders.iter().flat_map(|holder| self.of_rows(holder, &[holder]).0).collect())
+    }
+
+    /// The global privileges of `account`, and for each database and object those of the first of
+    /// `donors` that has a grant on it.
+    fn of_rows(&self, account: &Account, donors: &[&Account]) -> Rights {
+        let global = self.grants(account, |grant| grant.level == Level::Global || grant.is_revoked);
+        let on_databases = Vec::from_iter(donors.iter().map(|donor| {
+            let levels = Vec::from_iter(donor.privileges().map(|grant| grant.level));
+            (levels, self.grants(donor, |grant| matches!(grant.level, Level::Database(_))))
+        }));
+
         let mut rights = Rights::default();
-        for holder in holders {
-            // With the lines for roles, `Grants` would take the privileges for those of several
-            // holders.
-            let lines = Vec::from_iter(
-                holder.grants.iter().filter(|sql| matches!(Line::parse(sql), Line::Privileges(_))),
-            );
-            let grants = Grants::parse(self.catalog.platform, "", &lines);
-            let grants = if self.catalog.has_partial_revokes {
-                grants.with_partial_revokes()
+        let mut add = |database: &str, place: Place, mut privileges: Vec<&'static str>| {
+            let database = if self.catalog.ignores_case {
+                database.to_lowercase()
             } else {
-                grants
+                database.to_owned()
             };
+            let first = on_databases
+                .iter()
+                .find(|(levels, _)| levels.iter().any(|level| self.is_on(level, &database)));
+            privileges.retain(|privilege| {
+                global.has_on_database(privilege, &database)
+                    || first.is_some_and(|(_, grants)| grants.has_on_database(privilege, &database))
+            });
 
-            let mut add = |database: &str, place: Place, mut privileges: Vec<&'static str>| {
-                let database = if self.catalog.ignores_case {
-                    database.to_lowercase()
-                } else {
-                    database.to_owned()
-                };
-                privileges.retain(|privilege| grants.has_on_database(privilege, &database));
+            let right = |privilege| Right { place: place.clone(), privilege, column: None };
+            rights.0.extend(privileges.into_iter().map(right));
+        };
 
-                let right = |privilege| Right { place: place.clone(), privilege, column: None };
-                rights.0.extend(privileges.into_iter().map(right));
-            };
+        for (from, to) in &self.routes.databases {
+            add(from, Place::Database(to.clone()), self.on_databases());
+        }
 
-            for (from, to) in &self.routes.databases {
-                add(from, Place::Database(to.clone()), self.on_databases());
+        // A table that is routed out of its database keeps the privileges that it had through the
+        // database.
+        for (from, to) in &self.routes.objects {
+            if self.routes.databases.get(&from.schema) != Some(&to.schema) {
+                add(
+                    &from.schema,
+                    Place::Object { kind: String::new(), name: to.clone() },
+                    self.on_tables(),
+                );
             }
+        }
 
-            // A table that is routed out of its database keeps the privileges that it had through
-            // the database.
-            for (from, to) in &self.routes.objects {
-                if self.routes.databases.get(&from.schema) != Some(&to.schema) {
-                    add(
-                        &from.schema,
-                        Place::Object { kind: String::new(), name: to.clone() },
-                        self.on_tables(),
-                    );
-                }
-            }
+        // TiDB searches the grants on tables in the order of their primary key.
+        let mut donors = donors.to_vec();
+        if self.catalog.is_tidb() {
+            donors.sort_by(|one, other| one.host.cmp(&other.host));
+        }
 
-            let on_objects =
-                holder.privileges().filter(|grant| matches!(grant.level, Level::Object { .. }));
-            rights.0.extend(on_objects.flat_map(|grant| self.of_exact(&grant).0));
+        let mut hidden = Vec::new();
+        for donor in donors {
+            let grants = Vec::from_iter(donor.privileges().filter(|grant| {
+                matches!(grant.level, Level::Object { .. }) && !hidden.contains(&grant.level)
+            }));
+            rights.0.extend(grants.iter().flat_map(|grant| self.of_exact(grant).0));
+            hidden.extend(grants.into_iter().map(|grant| grant.level));
         }
 
         // Beside administrative privileges alone, GRANT OPTION allows nothing in a database.
@@ -271,6 +323,26 @@ impl Reader<'_> {
             Rights::default()
         } else {
             rights
+        }
+    }
+
+    fn grants(&self, holder: &Account, keeps: fn(&Grant) -> bool) -> Grants {
+        let is_kept =
+            |sql: &&String| matches!(Line::parse(sql), Line::Privileges(grant) if keeps(&grant));
+        let lines = Vec::from_iter(holder.grants.iter().filter(is_kept));
+        let grants = Grants::parse(self.catalog.platform, "", &lines);
+        if self.catalog.has_partial_revokes { grants.with_partial_revokes() } else { grants }
+    }
+
+    /// Whether `level` is a name or pattern for `database`.
+    fn is_on(&self, level: &Level, database: &str) -> bool {
+        match level {
+            Level::Database(name) if self.catalog.has_partial_revokes => name == database,
+            Level::Database(pattern) if self.catalog.is_tidb() => {
+                matches_pattern(&pattern.to_lowercase(), &database.to_lowercase())
+            }
+            Level::Database(pattern) => matches_pattern(pattern, database),
+            Level::Global | Level::Object { .. } => false,
         }
     }
 

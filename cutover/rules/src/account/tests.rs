@@ -4,7 +4,7 @@ use dm_cutover_machine::plan;
 use dm_model::TableName;
 
 use super::{mark::Mark, *};
-use crate::routes::Routes;
+use crate::{routes::Routes, writers::{self, Footprint}};
 
 const NATIVE: &str =
     "IDENTIFIED WITH 'mysql_native_password' AS '*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
@@ -25,6 +25,8 @@ pub(super) fn catalog(product: Product, accounts: &[Account]) -> Catalog {
         ignores_case: false,
         activates_all_roles: false,
         mandatory_roles: String::new(),
+        resolves_names: true,
+        second_passwords: BTreeMap::new(),
     }
 }
 
@@ -449,4 +451,58 @@ fn the_fault_of_somebody_elses_account_changes_with_each_of_its_privileges() {
             .faults
     };
     assert_ne!(faults("UPDATE ON `logs`.*"), faults("UPDATE ON `payroll`.*"));
+}
+
+fn at(host: &str, account: Account) -> Account {
+    Account { host: host.into(), ..account }
+}
+
+#[test]
+fn an_account_that_inherits_is_copied_and_locked_but_one_for_other_hosts_is_not() {
+    let source = mysql(&[
+        at("10.%", app(&["INSERT ON `shop`.*"])),
+        at("10.1.%", app(&[])),
+        at("11.%", app(&[])),
+        app(&[]),
+    ]);
+
+    let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
+    let logins = writers::Login::all_in(&source, &footprint, &[]);
+    let locked = logins.iter().filter(|login| login.writes).map(|login| &login.account.host);
+    assert_eq!(Vec::from_iter(locked), ["10.%", "10.1.%"]);
+
+    let copied = Case::new(source, mysql(&[])).plan().writers;
+    assert_eq!(Vec::from_iter(copied), ["`app`@`10.%`", "`app`@`10.1.%`"]);
+}
+
+#[test]
+fn nothing_is_granted_that_somebody_elses_account_would_inherit() {
+    for adopts in [false, true] {
+        let tenant = at("127.0.0.%", app(&["SELECT ON `crm`.*"]));
+        let case = Case::new(mysql(&[app(&["INSERT ON `shop`.*"])]), mysql(&[tenant]));
+        let case = Case { adopts, ..case };
+        assert_eq!(case.faults(), ["Collides"]);
+        assert!(case.plan().changes.is_empty());
+    }
+}
+
+#[test]
+fn a_host_that_only_the_source_shuts_out_is_reported() {
+    let banned = at("10.0.0.5", account("app", "ACCOUNT LOCK", &[]));
+    let source = mysql(&[app(&["INSERT ON `shop`.*"]), banned]);
+    let target = mysql(&[marked(app(&["INSERT ON `my_shop`.*"]), &[])]);
+    assert_eq!(Case::new(source, target).faults(), ["Diverted"]);
+}
+
+#[test]
+fn a_rollback_locks_an_original_only_if_its_locked_copy_had_a_password() {
+    let back = |options: &str| {
+        let copy = marked(account("app", options, &["SELECT ON `shop`.*"]), &[]);
+        let case = Case::new(catalog(Product::TiDb, &[copy]), mysql(&[app(&["SELECT ON *.*"])]));
+        Case { is_return: true, ..case }
+    };
+
+    let unused = back("ACCOUNT LOCK").plan();
+    assert!(unused.faults.is_empty() && unused.changes.is_empty());
+    assert_eq!(back(&format!("{NATIVE} ACCOUNT LOCK")).statements(), ["ALTER USER `app` ACCOUNT LOCK"]);
 }

@@ -1,51 +1,19 @@
-//! What each account of a server can do, computed from the rows of its grant tables.
+//! What each account of a server can do, as far as it matters for a write block.
 //!
-//! Every granted role counts, because a session can activate it. Partial revokes and the precedence
-//! of a specific database grant over a wildcard are ignored. So an account may be taken for a
-//! writer wrongly, but none is missed.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Every grant counts that a session may use. Partial revokes and the precedence of one grant over
+//! another are ignored. So an account may be taken for a writer wrongly, but none is missed.
 
 use dm_cutover_machine::plan::Account;
-use dm_model::name::matches_pattern;
+use dm_model::{
+    name::matches_pattern,
+    privilege::line::{ALL, Grant, Level},
+};
 
 use super::Footprint;
-use crate::account::Class;
+use crate::account::{self, Catalog, Class};
 
-/// The grant tables of a server.
-#[derive(Debug, Default)]
-pub struct GrantTables {
-    /// The accounts that are no roles, each with whether it is locked.
-    pub accounts: Vec<(Account, bool)>,
-    pub privileges: Vec<(Account, Privilege)>,
-    /// An account or role, and a role or proxied user whose privileges it can take on.
-    pub memberships: Vec<(Account, Account)>,
-    /// The roles that every account has.
-    pub public_roles: Vec<Account>,
-}
-
-/// A privilege, reduced to what matters for a write block.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Privilege {
-    Read(Level),
-    /// Any privilege that changes rows or table definitions.
-    Write(Level),
-    Execute(Level),
-    PassReadOnly,
-    /// CREATE USER with the global GRANT OPTION.
-    Administer,
-    /// MySQL's `SYSTEM_USER`.
-    SystemUser,
-}
-
-/// The objects of a [`Privilege`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Level {
-    /// Without an `object` it may contain wildcards, and is `%` for a global privilege.
-    pub schema: String,
-    /// A table or routine.
-    pub object: Option<String>,
-}
+/// The privileges that change rows or table definitions.
+const WRITING: [&str; 8] = [ALL, "INSERT", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "INDEX"];
 
 /// An account as which a client can connect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,47 +30,35 @@ pub struct Login {
     pub is_protected: bool,
 }
 
-impl GrantTables {
-    /// `own_users`: DM's user names on this server. `others`: its databases outside the migration.
-    pub fn logins(
-        &self,
-        footprint: &Footprint,
-        others: &[String],
-        own_users: &[&str],
-    ) -> Vec<Login> {
-        let privileges = by_account(&self.privileges);
-        let roles = by_account(&self.memberships);
-        let login = |(account, is_locked): &(Account, bool)| {
-            let mut reached = BTreeSet::new();
-            let mut open = Vec::from_iter(self.public_roles.iter().chain([account]));
-            while let Some(next) = open.pop() {
-                if reached.insert(next) {
-                    open.extend(roles.get(next).into_iter().flatten());
-                }
-            }
+impl Login {
+    /// All of a server, in the order of their names. `others`: its databases outside the migration.
+    pub fn all_in(catalog: &Catalog, footprint: &Footprint, others: &[String]) -> Vec<Self> {
+        // MariaDB 10.11 has taken READ_ONLY ADMIN out of SUPER.
+        let super_passes = !catalog.is_mariadb() || catalog.platform.version < (10, 11, 0);
+        let login = |account: &account::Account| {
+            let grants = catalog.possible_grants(account);
+            let has_globally = |privileges: &[&str]| {
+                grants.iter().any(|grant| grant.level == Level::Global && names(grant, privileges))
+            };
 
-            let held: Vec<&Privilege> =
-                reached.iter().filter_map(|it| privileges.get(it)).flatten().copied().collect();
-
-            Login {
-                account: account.clone(),
-                class: Class::of(&account.user, held.contains(&&Privilege::Administer), own_users),
-                is_locked: *is_locked,
-                writes: held.iter().any(|it| it.writes_to(footprint)),
-                uses_others: held
-                    .iter()
-                    .filter_map(|it| it.level())
-                    .any(|it| others.iter().any(|db| it.covers(db))),
-                passes_read_only: held.contains(&&Privilege::PassReadOnly),
-                is_protected: held.contains(&&Privilege::SystemUser),
+            Self {
+                account: Account { user: account.user.clone(), host: account.host.clone() },
+                class: catalog.class(account),
+                is_locked: account.is_locked(),
+                writes: grants.iter().any(|grant| writes_to(grant, footprint)),
+                uses_others: grants.iter().any(|grant| others.iter().any(|db| uses(grant, db))),
+                passes_read_only: has_globally(&[ALL, "CONNECTION_ADMIN", "READ_ONLY ADMIN"])
+                    || (super_passes && has_globally(&["SUPER"])),
+                is_protected: has_globally(&["SYSTEM_USER"]),
             }
         };
 
-        self.accounts.iter().map(login).collect()
+        let users = catalog.accounts.iter().filter(|account| !account.is_mariadb_role());
+        let mut logins = Vec::from_iter(users.map(login));
+        logins.sort_by(|one, other| one.account.cmp(&other.account));
+        logins
     }
-}
 
-impl Login {
     /// Whether `name` is its `user` or `user@host`.
     pub fn has_name(&self, name: &str) -> bool {
         name == self.account.user || name == self.account.to_string()
@@ -115,37 +71,27 @@ impl Login {
     }
 }
 
-impl Privilege {
-    fn level(&self) -> Option<&Level> {
-        match self {
-            Self::Read(level) | Self::Write(level) | Self::Execute(level) => Some(level),
-            Self::PassReadOnly | Self::Administer | Self::SystemUser => None,
-        }
-    }
+fn writes_to(grant: &Grant, footprint: &Footprint) -> bool {
+    let (schema, object) = match &grant.level {
+        Level::Global => ("%", None),
+        Level::Database(pattern) => (pattern.as_str(), None),
+        Level::Object { name, .. } => (name.schema.as_str(), Some(name.table.as_str())),
+    };
 
-    fn writes_to(&self, footprint: &Footprint) -> bool {
-        match self {
-            Self::Write(level) => footprint.has_table(&level.schema, level.object.as_deref()),
-            Self::Execute(level) => footprint.has_routine(&level.schema, level.object.as_deref()),
-            Self::Read(_) | Self::PassReadOnly | Self::Administer | Self::SystemUser => false,
-        }
+    (names(grant, &WRITING) && footprint.has_table(schema, object))
+        || (grant.includes("EXECUTE") && footprint.has_routine(schema, object))
+}
+
+fn uses(grant: &Grant, database: &str) -> bool {
+    let is_on_data = names(grant, &WRITING) || names(grant, &["SELECT", "EXECUTE"]);
+    match &grant.level {
+        Level::Global => is_on_data,
+        Level::Database(pattern) => is_on_data && matches_pattern(pattern, database),
+        Level::Object { name, .. } => name.schema == database,
     }
 }
 
-impl Level {
-    fn covers(&self, schema: &str) -> bool {
-        if self.object.is_some() {
-            self.schema == schema
-        } else {
-            matches_pattern(&self.schema, schema)
-        }
-    }
-}
-
-fn by_account<T>(rows: &[(Account, T)]) -> BTreeMap<&Account, Vec<&T>> {
-    let mut grouped: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (account, value) in rows {
-        grouped.entry(account).or_default().push(value);
-    }
-    grouped
+/// Whether the grant has one of `privileges`, even if only on a column.
+fn names(grant: &Grant, privileges: &[&str]) -> bool {
+    grant.privileges.iter().any(|held| privileges.contains(&held.name.as_str()))
 }

@@ -45,6 +45,17 @@ pub(crate) enum AccountProblem {
     OnlyLocal { account: String },
     #[error("{account} gains access to the rows of other shards by {privileges}")]
     GainsByMerge { account: String, privileges: String },
+    #[error(
+        "DM grants nothing to {account}, because it would share privileges or logins with the \
+         target's {others}"
+    )]
+    Collides { account: String, others: String },
+    #[error("the target treats some clients of {account} differently: {how}")]
+    Diverted { account: String, how: String },
+    #[error("{account} has a secondary password that only one of the servers accepts")]
+    SecondPassword { account: String },
+    #[error("cannot verify the password given for {account} in every server")]
+    Unproven { account: String },
 }
 
 impl Coded for AccountProblem {
@@ -76,13 +87,13 @@ impl Coded for AccountProblem {
             ),
             Self::Uncompared { .. } => (
                 61762,
-                "Log in to the target with the application's password, or let DM adopt the \
-                 account and set it.",
+                "Give the password to `dmctl prepare`, which verifies it for an account that can \
+                 write. Or add `--adopt`, and DM sets it.",
             ),
             Self::SourcesDisagree { .. } => (
                 61763,
                 "Make sure that all clients use the password that the account has in the \
-                 first source.",
+                 first source. If the hashes have salts, `dmctl prepare` can verify that.",
             ),
             Self::WrongPassword { .. } => {
                 (61764, "Repeat the command with the application's current password.")
@@ -101,6 +112,26 @@ impl Coded for AccountProblem {
                 61770,
                 "If the account may use the rows of all shards, accept this finding. \
                  Otherwise lock it in the source before `dmctl prepare`.",
+            ),
+            Self::Collides { .. } => (
+                61771,
+                "Rename one of the two users, or give them hosts that do not overlap. If the \
+                 target's account is obsolete, drop it.",
+            ),
+            Self::Diverted { .. } => (
+                61772,
+                "Drop the account that the application does not need, and run `dmctl prepare`. If \
+                 no client connects from such a host, accept this finding.",
+            ),
+            Self::SecondPassword { .. } => (
+                61773,
+                "Switch all clients to the primary password, and then run ALTER USER with DISCARD \
+                 OLD PASSWORD.",
+            ),
+            Self::Unproven { .. } => (
+                61774,
+                "If it is the application's password, set it in all sources, and add `--adopt`, so \
+                 that DM sets it in the target.",
             ),
             Self::NeedsTls { .. } => (61768, "Configure a certificate in the target."),
             Self::OnlyLocal { .. } => (

@@ -4,9 +4,10 @@
 //! The addresses are those that the proxies report. An account is therefore missed if it names the
 //! proxy's host by a DNS name other than `localhost`, or by its address behind NAT.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_cutover_rules::account::is_in_network;
 use dm_model::{
     human::{first_of, short_list},
     name::matches_pattern,
@@ -71,26 +72,4 @@ pub(super) async fn review(
     }
 
     Ok(findings)
-}
-
-/// `None` unless `host` is an IPv4 address with a netmask or prefix length (MySQL manual,
-/// "Specifying Account Names").
-fn is_in_network(ip: IpAddr, host: &str) -> Option<bool> {
-    let IpAddr::V4(ip) = ip else { return None };
-    let (network, mask) = host.split_once('/')?;
-    let of_length = |n_bits| Ipv4Addr::from_bits(!u32::MAX.unbounded_shr(n_bits));
-    let mask = mask.parse().ok().or_else(|| mask.parse().ok().map(of_length))?;
-    Some(ip & mask == network.parse::<Ipv4Addr>().ok()? & mask)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn networks_have_a_mask_or_a_length() {
-        let hosts = ["10.1.0.0/255.255.0.0", "10.1.0.0/16", "10.1.0.0/24", "10.1.2.3/32", "10.%"];
-        let found = hosts.map(|host| is_in_network([10, 1, 2, 3].into(), host));
-        assert_eq!(found, [Some(true), Some(true), Some(false), Some(true), None]);
-    }
 }

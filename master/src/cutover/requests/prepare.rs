@@ -103,7 +103,14 @@ pub(crate) async fn prepare(
             .collect(),
     };
 
-    Ok(response(Box::pin(preparation.apply(&consent)).await.map_err(failed)?))
+    let remaining = Box::pin(preparation.apply(&consent)).await.map_err(failed)?;
+    if !remaining.proofs.is_empty() {
+        migration.options.accepted.clone_from(&remaining.proofs);
+        let state = leading.read().await?;
+        acceptances::update(leading, &state, &migration, &BTreeSet::new()).await?;
+    }
+
+    Ok(response(remaining))
 }
 
 /// After a cutover the plan runs the other way, with the same files as the rollback.

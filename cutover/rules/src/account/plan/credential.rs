@@ -84,6 +84,28 @@ impl Credential<'_> {
         }
     }
 
+    /// Whether this is a rollback, and the copy is still as DM has created it: locked, and without
+    /// a password. Nobody has used it, so it says nothing about what the original should be.
+    pub(super) fn is_unused_copy(&self) -> bool {
+        let copy = self.wanted.account;
+        let login = copy.login();
+
+        self.request.is_return
+            && self.existing.is_some()
+            && !(self.wanted.is_role || self.wanted.is_blocked)
+            && login.is_locked
+            && (login.has_empty_password() || login.hash == NO_PASSWORD.as_bytes())
+            && !Mark::of(copy, self.request.task).is_empty()
+    }
+
+    /// Whether a secondary password works on only one side. No statement sets one from its hash.
+    pub(super) fn has_other_second_password(&self) -> bool {
+        let own = self.wanted.source.catalog.second_passwords.get(&self.wanted.account.name());
+        let other =
+            self.existing.and_then(|other| self.target.catalog.second_passwords.get(&other.name()));
+        self.wanted.logs_in && own != other && (own.is_some() || !self.request.is_return)
+    }
+
     /// Whether the plan sets a password that the operator must give.
     pub(super) fn needs_password(&self) -> bool {
         self.password() == Password::Differs && self.identified().is_none()

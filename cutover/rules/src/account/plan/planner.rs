@@ -11,6 +11,7 @@ use dm_model::{
 use super::{
     Change, Destination, Fault, Origin, Plan, Request,
     credential::{Credential, Password},
+    namesakes::Namesakes,
     privileges::Grantee,
     shards::Shard,
     wanted::{self, Wanted, is_listed},
@@ -20,7 +21,7 @@ use crate::{
         Account, Catalog, Class, PUBLIC, is_loopback,
         mark::Mark,
         quoted,
-        rights::{Reader, Rights},
+        rights::{Reader, Right, Rights},
     },
     routes::Routes,
 };
@@ -42,6 +43,20 @@ struct Outcome {
     faults: Vec<Fault>,
     /// Its privileges differ, possibly because those of its roles do.
     needs_roles: bool,
+}
+
+impl Outcome {
+    /// DM may not or cannot align it.
+    fn is_refused(&self) -> bool {
+        let is_refusal = |fault: &Fault| {
+            matches!(fault, Fault::Taken(_) | Fault::Unresolved(_) | Fault::Collides(_))
+        };
+        self.faults.iter().any(is_refusal)
+    }
+
+    fn has_changes(&self) -> bool {
+        !self.acquisition.is_empty() || !self.changes.is_empty()
+    }
 }
 
 impl<'a> Planner<'a> {
@@ -66,6 +81,11 @@ impl<'a> Planner<'a> {
         let mut outcomes = self.outcomes();
 
         for (name, wanted) in self.wanted.iter().filter(|(_, wanted)| wanted.logs_in) {
+            let catalogs = [wanted.source.catalog, &self.target.catalog];
+            if catalogs.iter().all(|catalog| catalog.namesakes(&wanted.account.user).len() == 1) {
+                plan.unambiguous.insert(name.clone());
+            }
+
             plan.n_accounts += 1;
             let administrative = wanted.source.administrative(wanted.account);
             plan.administrative.extend(
@@ -98,6 +118,7 @@ impl<'a> Planner<'a> {
             }
         }
 
+        let diverted = self.diverted(&outcomes);
         plan.changes
             .extend(outcomes.values().flat_map(|outcome| outcome.acquisition.iter().cloned()));
 
@@ -123,11 +144,88 @@ impl<'a> Planner<'a> {
                 plan.writers.extend((is_open && wanted.can_write()).then(|| name.clone()));
             }
 
+            plan.unproven.extend(self.unproven(&name, &faults).map(|all| (name.clone(), all)));
             plan.changes.extend(changes);
             plan.faults.extend(faults.into_iter().map(|fault| (name.clone(), fault)));
         }
 
+        plan.faults.extend(diverted);
         plan
+    }
+
+    /// As in [`Plan::unproven`]. A rollback returns to the passwords that the application had.
+    fn unproven(&self, name: &str, faults: &[Fault]) -> Option<Vec<Account>> {
+        let wanted = self.wanted.get(name).filter(|_| !self.request.is_return)?;
+        let is_read =
+            |right: &Right| ["SELECT", "SHOW VIEW", "LOCK TABLES"].contains(&right.privilege);
+        let may_be_locked =
+            wanted.account.is_among(self.request.named) || !wanted.attainable.0.iter().all(is_read);
+
+        // The fault `Taken` already blocks, and its fix sets the password.
+        let is_uncompared = faults.contains(&Fault::Uncompared)
+            && !faults.iter().any(|fault| matches!(fault, Fault::Taken(_)));
+        let is_open =
+            is_uncompared || faults.contains(&Fault::SourcesDisagree { is_certain: false });
+
+        let in_sources = [wanted.account].into_iter().chain(wanted.namesakes.iter().copied());
+        let in_target = self.counterpart(name, wanted).filter(|_| is_uncompared);
+        (may_be_locked && is_open).then(|| in_sources.chain(in_target).cloned().collect())
+    }
+
+    /// The differences that remain between accounts which need no change. In a rollback they would
+    /// only restore what the clients had.
+    fn diverted(&self, outcomes: &BTreeMap<String, Outcome>) -> Vec<(String, Fault)> {
+        let is_settled = |account: &Account| {
+            let outcome = outcomes.get(&account.name());
+            outcome.is_none_or(|outcome| !outcome.has_changes() && !outcome.is_refused())
+        };
+
+        let mut seen = BTreeSet::new();
+        let mut found = BTreeMap::new();
+        for wanted in
+            self.wanted.values().filter(|wanted| wanted.logs_in && !self.request.is_return)
+        {
+            let user = &wanted.account.user;
+            if seen.insert((wanted.source_idx, user)) {
+                found.extend(self.namesakes().differences(wanted.source, user, is_settled));
+            }
+        }
+
+        found.into_iter().map(|((name, _), clause)| (name, Fault::Diverted(clause))).collect()
+    }
+
+    /// Withholds the accounts whose privileges somebody else would get.
+    fn refuse_collisions(&self, outcomes: &mut BTreeMap<String, Outcome>) {
+        let is_foreign = |other: &&Account| {
+            let is_taken = |fault: &Fault| matches!(fault, Fault::Taken(_));
+            let outcome = outcomes.get(&other.name());
+            !self.is_marked(other) && outcome.is_none_or(|known| known.faults.iter().any(is_taken))
+        };
+
+        let mut collisions = Vec::new();
+        for (name, wanted) in &self.wanted {
+            let is_granted = outcomes.get(name).is_some_and(|outcome| outcome.needs_roles)
+                || self.target.catalog.find(name).is_some_and(|copy| self.is_marked(copy));
+            let rivals = self.namesakes().rivals(name, wanted).into_iter().filter(is_foreign);
+            let rivals = Vec::from_iter(rivals.map(Account::name));
+            if is_granted && !rivals.is_empty() {
+                collisions.push((name.clone(), Fault::Collides(rivals.join(", "))));
+            }
+        }
+
+        // If the privileges are granted already, a new password or a lock must still arrive.
+        for (name, fault) in collisions {
+            let outcome = outcomes.entry(name).or_default();
+            if outcome.needs_roles {
+                *outcome = Outcome::default();
+            }
+            outcome.faults.push(fault);
+        }
+    }
+
+    fn namesakes(&self) -> Namesakes<'_> {
+        let Self { target, in_target, request, .. } = *self;
+        Namesakes { wanted: &self.wanted, target, in_target, request }
     }
 
     /// A role is planned only if it is DM's, or if an account that needs it differs.
@@ -155,6 +253,7 @@ impl<'a> Planner<'a> {
             outcomes.insert(name.clone(), outcome);
         }
 
+        self.refuse_collisions(&mut outcomes);
         self.settle(outcomes)
     }
 
@@ -169,14 +268,12 @@ impl<'a> Planner<'a> {
                 .collect()
         };
 
-        let refused = names(|outcome| {
-            outcome
-                .faults
-                .iter()
-                .any(|fault| matches!(fault, Fault::Taken(_) | Fault::Unresolved(_)))
-        });
-        let changed =
-            names(|outcome| !outcome.acquisition.is_empty() || !outcome.changes.is_empty());
+        let refused = names(Outcome::is_refused);
+        let changed = names(Outcome::has_changes);
+
+        // A difference may be inherited, and disappear with the change of a namesake.
+        let user = |name: &String| self.wanted.get(name).map(|wanted| &wanted.account.user);
+        let changed_users = BTreeSet::from_iter(changed.iter().map(user));
 
         for (name, outcome) in &mut outcomes {
             let roles = self.with_roles(name);
@@ -184,7 +281,7 @@ impl<'a> Planner<'a> {
                 outcome.acquisition.clear();
                 outcome.changes.clear();
                 outcome.faults.retain(|fault| *fault != Fault::NeedsPassword);
-            } else if roles.is_disjoint(&changed) {
+            } else if roles.is_disjoint(&changed) && !changed_users.contains(&user(name)) {
                 for fault in &mut outcome.faults {
                     if let Fault::Differs(text) = fault {
                         *fault = Fault::Unresolved(std::mem::take(text));
@@ -219,13 +316,22 @@ impl<'a> Planner<'a> {
         let target = self.target;
         let request = self.request;
         let existing = self.counterpart(name, wanted);
+        let credential = Credential { name, wanted, existing, target, request };
+        if credential.is_unused_copy() {
+            return Outcome::default();
+        }
+
         if let Some(other) = existing.filter(|other| self.is_reserved(wanted, other)) {
-            return self.reserved(wanted, other);
+            let mut outcome = self.reserved(wanted, other);
+            outcome
+                .faults
+                .extend(credential.has_other_second_password().then_some(Fault::SecondPassword));
+            return outcome;
         }
 
         // An adopted account for one host is created beside the target's account for any host.
         let existing = if request.adopts { target.catalog.find(name) } else { existing };
-        let credential = Credential { name, wanted, existing, target, request };
+        let credential = Credential { existing, ..credential };
         let is_own = existing.is_none() || !credential.marks().is_empty();
 
         let is_in_use = |other: &Account| other.can_log_in() || is_listed(target.own_locks, other);
@@ -351,6 +457,10 @@ impl<'a> Planner<'a> {
             return Some("its name or definition cannot be copied safely");
         }
 
+        if user.is_empty() {
+            return Some("every user would inherit the privileges of an anonymous account");
+        }
+
         (*user == self.target.catalog.own_user)
             .then_some("it has the user name of DM's own account")
     }
@@ -361,6 +471,16 @@ impl<'a> Planner<'a> {
         let mut faults = Vec::from_iter(
             (credential.password() == Password::Unknown).then_some(Fault::Uncompared),
         );
+
+        faults.extend(credential.has_other_second_password().then_some(Fault::SecondPassword));
+
+        let proxied =
+            BTreeSet::from_iter(credential.existing.into_iter().flat_map(Account::proxied));
+        for other in wanted.account.proxied().filter(|other| !proxied.contains(other)) {
+            if wanted.logs_in && self.wanted.contains_key(&other) {
+                faults.push(Fault::Unresolved(format!("it lacks PROXY ON {other}")));
+            }
+        }
 
         let own = wanted.account.login();
         let logins = wanted.namesakes.iter().map(|account| account.login());
@@ -441,7 +561,7 @@ impl<'a> Planner<'a> {
         };
 
         if !marks.is_empty() && !self.serves_others(account, marks.len()) {
-            let kind = if account.host.is_empty() { "ROLE" } else { "USER" };
+            let kind = if account.is_mariadb_role() { "ROLE" } else { "USER" };
 
             // A member's REVOKE of this role may come later, and would fail.
             let is_granted = self

@@ -29,6 +29,8 @@ pub(super) struct Wanted<'a> {
     pub(super) is_application: bool,
     pub(super) is_definer: bool,
     pub(super) logs_in: bool,
+    /// DM's write block has locked it.
+    pub(super) is_blocked: bool,
     pub(super) at_login: Rights,
     pub(super) attainable: Rights,
     /// Those that reach a migrated database, if the target has roles.
@@ -147,8 +149,8 @@ impl<'a> Selection<'a, '_> {
             Class::Own | Class::System => false,
         };
 
-        let reaches = !self.source.attainable(account).is_empty()
-            || other.is_some_and(|other| !self.in_target.attainable(other).is_empty());
+        let reaches = self.source.may_reach(account)
+            || other.is_some_and(|other| !self.in_target.with_donors(other, &[]).is_empty());
         if !(is_named || is_definer || copy.is_some() || (reaches && (is_application || is_role))) {
             return None;
         }
@@ -167,8 +169,10 @@ impl<'a> Selection<'a, '_> {
         let mut attainable = self.possible(&self.source.of_roles(roles.clone()));
         attainable.0.extend(at_login.0.clone());
 
+        let is_blocked = is_listed(self.own_locks, account);
+
         // The operator may have locked a named account in order to stop the application.
-        let is_open = account.can_log_in() || is_named || is_listed(self.own_locks, account);
+        let is_open = account.can_log_in() || is_named || is_blocked;
         Some(Wanted {
             source_idx: self.source_idx,
             source: self.source,
@@ -178,6 +182,7 @@ impl<'a> Selection<'a, '_> {
             is_application: is_application || is_role,
             is_definer,
             logs_in: is_application && is_open && !is_role,
+            is_blocked,
             at_login,
             attainable,
             of_active_roles: self.possible(&self.source.of_roles(active_roles.clone())),
@@ -190,7 +195,8 @@ impl<'a> Selection<'a, '_> {
     fn name_in_target(&self, account: &Account) -> String {
         match self.target.catalog.is_mariadb() {
             true if self.source.catalog.is_role(account) => quoted(&account.user, ""),
-            false if account.host.is_empty() => quoted(&account.user, "%"),
+            true if account.host.is_empty() => quoted(&account.user, "%"),
+            false if account.is_mariadb_role() => quoted(&account.user, "%"),
             true | false => account.name(),
         }
     }

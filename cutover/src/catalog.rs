@@ -1,36 +1,42 @@
-//! Reads the accounts of a server, and the authentication plugins that it offers.
+//! Reads the accounts of a server, and the authentication plugins that it offers. The plan of
+//! accounts and the write block both use it, so that they agree about who reaches a table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_rules::account::{Account, Catalog};
 use dm_model::{
     Product,
-    quoting::{literal, quote_identifier},
+    quoting::{account_identifier, literal, quote_identifier},
 };
 use dm_mysql::{Result, inspector::Inspector};
 
 /// The errors for a row of `mysql.user` that the server ignores, as it does a host name under
 /// `skip_name_resolve`.
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
-/// Users that belong to the server, its package or its provider.
-const INTERNAL: [&str; 4] = ["", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
+/// `ER_PARSE_ERROR`. MySQL 5.6 and MariaDB 10.1 have no SHOW CREATE USER.
+const SYNTAX_ERROR: u16 = 1064;
 
-/// It needs SELECT on the `mysql` database. `own_user` is DM's user name on this server.
-pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catalog> {
+/// It needs SELECT on the `mysql` database.
+pub(crate) async fn read(server: &mut Inspector) -> Result<Catalog> {
+    let client = server.query::<String>("SELECT CURRENT_USER()").await?.concat();
     let is_mysql = server.facts().product() == Product::MySql;
     let mandatory: Vec<(String, String)> =
         server.query("SHOW GLOBAL VARIABLES LIKE 'mandatory_roles'").await?;
     let has_partial_revokes = server.is_on("partial_revokes").await?;
     let activates_all_roles = is_mysql && server.is_on("activate_all_roles_on_login").await?;
+    let resolves_names = !server.is_on("skip_name_resolve").await?;
     let accounts = accounts(server).await?;
+    let second_passwords = second_passwords(server).await?;
 
     Ok(Catalog {
         platform: server.facts().platform(),
         accounts,
-        own_user: own_user.to_owned(),
+        own_user: client.rsplit_once('@').map_or(client.as_str(), |(user, _)| user).to_owned(),
         has_partial_revokes,
         ignores_case: server.facts().lower_case_table_names != 0,
         activates_all_roles,
+        resolves_names,
+        second_passwords,
         mandatory_roles: mandatory
             .into_iter()
             .filter(|_| is_mysql)
@@ -39,7 +45,19 @@ pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catal
     })
 }
 
-/// All accounts and roles, except the server's internal ones.
+/// SHOW CREATE USER omits them.
+async fn second_passwords(server: &mut Inspector) -> Result<BTreeMap<String, String>> {
+    if server.facts().product() != Product::MySql || server.facts().version_number < (8, 0, 14) {
+        return Ok(BTreeMap::new());
+    }
+
+    let sql = "SELECT user, host, HEX(user_attributes->>'$.additional_password') AS hash \
+               FROM mysql.user HAVING hash IS NOT NULL";
+    let rows = server.query::<(String, String, String)>(sql).await?.into_iter();
+    Ok(rows.map(|(user, host, hash)| (account_identifier(&user, &host), hash)).collect())
+}
+
+/// All accounts and roles.
 async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
     let product = server.facts().product();
     if product == Product::MySql && server.facts().version_number >= (8, 0, 17) {
@@ -51,17 +69,6 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         .query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host")
         .await?
     {
-        if INTERNAL.contains(&user.as_str())
-            || user.starts_with("mysql.")
-            || (user == "mysql" && host == "localhost")
-        {
-            continue;
-        }
-
-        let is_role = product == Product::MariaDb && host.is_empty();
-
-        // Elsewhere an empty host means any.
-        let host = if host.is_empty() && !is_role { "%".to_owned() } else { host };
         let mut account = Account { user, host, create_sql: String::new(), grants: Vec::new() };
         match complete(server, &mut account).await {
             Err(error)
@@ -75,20 +82,20 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
 
 /// Reads the statements of an account. A role of MariaDB has no host.
 async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
-    let name = account.name();
-    account.create_sql = match account.host.is_empty() {
-        true => format!("CREATE ROLE IF NOT EXISTS {name}"),
-        // For an expired password, MariaDB has a second row with the policy.
-        false => server
-            .query::<String>(&format!("SHOW CREATE USER {name}"))
-            .await?
-            .into_iter()
-            .take(1)
-            .collect(),
+    let is_role = server.facts().product() == Product::MariaDb && account.host.is_empty();
+    account.create_sql = if is_role {
+        format!("CREATE ROLE {}", quote_identifier(&account.user))
+    } else {
+        match server.query::<String>(&format!("SHOW CREATE USER {}", account.name())).await {
+            Err(error) if error.number() == Some(SYNTAX_ERROR) => String::new(),
+            // For an expired password, MariaDB has a second row with the policy.
+            rows => rows?.into_iter().take(1).collect(),
+        }
     };
 
+    let name = account.name();
     account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
-    if account.host.is_empty() {
+    if is_role {
         // MariaDB adds the grants of the roles that a role contains.
         let grantees = [format!(" TO {name}"), format!(" TO {}", account.user)];
         account.grants.retain(|line| {
@@ -121,7 +128,7 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
 }
 
 /// The plugins with which a client can log in over TCP.
-pub(super) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> {
+pub(crate) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> {
     if !server.facts().is_tidb {
         let sql = "SELECT plugin_name FROM information_schema.plugins \
                    WHERE plugin_type = 'AUTHENTICATION' AND plugin_status = 'ACTIVE'";
@@ -139,7 +146,7 @@ pub(super) async fn plugins(server: &mut Inspector) -> Result<BTreeSet<String>> 
 }
 
 /// MySQL 8.4 lacks the variable, and generates a certificate by itself.
-pub(super) async fn has_tls(server: &mut Inspector) -> Result<bool> {
+pub(crate) async fn has_tls(server: &mut Inspector) -> Result<bool> {
     let rows: Vec<(String, String)> = server.query("SHOW VARIABLES LIKE 'have_ssl'").await?;
     Ok(rows.iter().all(|(_, value)| value == "YES"))
 }
