@@ -50,13 +50,21 @@ pub(crate) fn path(port: u16) -> Option<PathBuf> {
 /// The address and token of this user's migration at `addrs`. The address is always 127.0.0.1,
 /// because `localhost` may resolve to ::1, where another user can listen on the same port.
 pub(crate) fn find(addrs: &[String]) -> Option<(Vec<String>, Bearer)> {
-    let [addr] = addrs else { return None };
-    let (_, port) = addr
-        .trim_start_matches("http://")
-        .rsplit_once(':')
-        .filter(|(host, _)| ["127.0.0.1", "localhost"].contains(host))?;
-    let token = fs::read_to_string(path(port.parse().ok()?)?).ok()?;
+    let port = loopback_port(addrs)?;
+    let token = fs::read_to_string(path(port)?).ok()?;
     Some((vec![format!("127.0.0.1:{port}")], Bearer::new(token.trim())))
+}
+
+/// The file in which the migration at `addrs` names its proxy's password file, if the proxy needs
+/// passwords. Only the migration knows its state directory.
+pub(crate) fn password_pointer(addrs: &[String]) -> Option<PathBuf> {
+    Some(path(loopback_port(addrs)?)?.with_extension("password-file"))
+}
+
+fn loopback_port(addrs: &[String]) -> Option<u16> {
+    let [addr] = addrs else { return None };
+    let (host, port) = addr.trim_start_matches("http://").rsplit_once(':')?;
+    port.parse().ok().filter(|_| ["127.0.0.1", "localhost"].contains(&host))
 }
 
 /// As in the XDG Base Directory Specification.

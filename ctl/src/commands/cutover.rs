@@ -10,6 +10,7 @@ mod link;
 pub(super) mod prepare;
 mod price;
 mod progress;
+mod proxy_passwords;
 mod rollback;
 mod scripts;
 mod traffic;

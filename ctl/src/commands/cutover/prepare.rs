@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use console::Term;
 use dm_proto::pb::{AccountPassword, PrepareRequest, PrepareResponse};
 
-use super::scripts;
+use super::{proxy_passwords, scripts};
 use crate::{
     app::Globals,
     args::prepare::PrepareArgs,
@@ -41,7 +41,10 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
     let has_changes = !(response.account_changes.is_empty() && response.object_changes.is_empty());
     let may_change_settings =
         !response.setting_changes.is_empty() && (args.change_settings || is_interactive);
-    if !args.dry_run && (has_changes || may_change_settings) {
+    let may_verify =
+        !response.needed_passwords.is_empty() && (args.passwords.is_some() || is_interactive);
+
+    if !args.dry_run && (has_changes || may_change_settings || may_verify) {
         out::complain(&format!("{}\n\n", page.preparation(&response, Moment::Before, &[])));
         let omits_settings = !response.setting_changes.is_empty() && !args.change_settings;
         let for_settings =
@@ -60,11 +63,19 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
         }
 
         add_logins(&mut request, args, &response, is_interactive)?;
+        let verified = needed(&request.passwords, &response);
         response = send(
             globals,
             PrepareRequest { dry_run: false, plan: response.plan.clone(), ..request },
         )
         .await?;
+
+        if is_interactive
+            && !verified.is_empty()
+            && let Some(path) = proxy_passwords::find(globals).await
+        {
+            proxy_passwords::offer(&path, &verified, agrees)?;
+        }
     }
 
     let paths = scripts::write(&args.script_dir, &task, &mut response.scripts, None)?;
@@ -109,7 +120,7 @@ fn add_logins(
         None => String::new(),
     };
 
-    if request.administrator.is_empty() && plan.needs_administrator {
+    if request.administrator.is_empty() && needs_login {
         return Ok(());
     }
 
@@ -135,6 +146,16 @@ fn add_logins(
     }
 
     Ok(())
+}
+
+/// Those of `given` that the leader verifies when it applies `plan`, each with its `user@host`.
+fn needed(given: &[AccountPassword], plan: &PrepareResponse) -> Vec<AccountPassword> {
+    let named = |name: &str| given.iter().rfind(|entry| entry.account == name);
+    let of_account = |account: &String| {
+        let entry = named(account).or_else(|| named(account.rsplit_once('@')?.0))?;
+        Some(AccountPassword { account: account.clone(), password: entry.password.clone() })
+    };
+    plan.needed_passwords.iter().filter_map(of_account).collect()
 }
 
 /// An error does not repeat the line, which may be a password.

@@ -73,6 +73,8 @@ pub(super) struct LocalCluster {
     /// The admin's token, once the master has bound its port.
     token_file: Option<TokenFile>,
     pub(super) proxy_token: ProxyToken,
+    /// See [`local_token::password_pointer`].
+    pub(super) password_pointer: Option<TokenFile>,
     /// The only port that other hosts can reach.
     pub(super) proxy_port: Option<ProxyPort>,
     /// In the order of their start.
@@ -116,6 +118,7 @@ impl LocalCluster {
         Ok(Self {
             task: task.to_owned(),
             proxy_token: ProxyToken::new(&directory),
+            password_pointer: None,
             proxy_port: None,
             directory,
             port,

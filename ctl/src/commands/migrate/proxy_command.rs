@@ -10,7 +10,10 @@ use dm_preflight::Servers;
 use dm_proto::{cluster::ProxyState, pb::ProxyInfo};
 
 use super::{local_cluster::LocalCluster, submit::Master};
-use crate::{app::Globals, client::local_token};
+use crate::{
+    app::Globals,
+    client::local_token::{self, TokenFile},
+};
 
 /// The command always names it. A proxy reads the file again at every dry run, but a new flag would
 /// need a restart.
@@ -65,12 +68,22 @@ pub(super) async fn hint(
     let mut lines =
         vec!["For a cutover without errors, first point the application at this proxy:".to_owned()];
     let mut passwords = PASSWORD_FILE.to_owned();
+    let mut offer = "";
 
     if let Some(local) = local {
         local.proxy_token.issue(master, &migration.name).await?;
         let path = local.proxy_token.path().with_file_name(PASSWORD_FILE);
         create_password_file(&path).context("write to the state directory")?;
         passwords = shell_word(&path.display().to_string());
+
+        // A pointer that is not needed is dropped, which also removes that of a killed run.
+        local.password_pointer = None;
+        local.password_pointer = local_token::password_pointer(&globals.master_addrs)
+            .and_then(|pointer| TokenFile::create(pointer, path.to_str()?).ok())
+            .filter(|_| outlook.needs_passwords);
+        if local.password_pointer.is_some() {
+            offer = " (once the proxy runs, `dmctl prepare` offers that)";
+        }
 
         let token = shell_word(&local.proxy_token.path().display().to_string());
         lines.push(command(&masters, format!("--token-file {token} --password-file {passwords}")));
@@ -106,7 +119,7 @@ pub(super) async fn hint(
     if outlook.needs_passwords {
         lines.push(format!(
             "The target lacks mysql_native_password. The sessions of accounts that use it can move \
-             only if you add a line USER:PASSWORD for each to {passwords}"
+             only if you add a line USER:PASSWORD for each to {passwords}{offer}"
         ));
     }
 
