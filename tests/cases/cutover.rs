@@ -3,7 +3,7 @@
 mod closed;
 mod comparison;
 mod findings;
-mod fixture;
+pub(crate) mod fixture;
 mod objects;
 mod prepare;
 mod programs;

@@ -37,6 +37,7 @@ mod probes;
 mod proof;
 mod proxy;
 mod proxy_sessions;
+mod readiness;
 mod relay;
 mod retention;
 mod rounds;

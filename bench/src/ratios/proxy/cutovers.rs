@@ -41,7 +41,9 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
             Pair::MariadbMysql => {
                 (n_repetitions, &["--reverse", "--accept-items=accounts,settings"], &servers[..])
             }
-            Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=accounts,settings"], &servers[1..]),
+            Pair::MysqlTidb => {
+                (1, &["--no-reverse", "--accept-items=accounts,settings"], &servers[1..])
+            }
         };
 
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());

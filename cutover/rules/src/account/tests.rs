@@ -4,7 +4,10 @@ use dm_cutover_machine::plan;
 use dm_model::TableName;
 
 use super::{mark::Mark, *};
-use crate::{routes::Routes, writers::{self, Footprint}};
+use crate::{
+    routes::Routes,
+    writers::{self, Footprint},
+};
 
 const NATIVE: &str =
     "IDENTIFIED WITH 'mysql_native_password' AS '*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
@@ -504,5 +507,8 @@ fn a_rollback_locks_an_original_only_if_its_locked_copy_had_a_password() {
 
     let unused = back("ACCOUNT LOCK").plan();
     assert!(unused.faults.is_empty() && unused.changes.is_empty());
-    assert_eq!(back(&format!("{NATIVE} ACCOUNT LOCK")).statements(), ["ALTER USER `app` ACCOUNT LOCK"]);
+    assert_eq!(
+        back(&format!("{NATIVE} ACCOUNT LOCK")).statements(),
+        ["ALTER USER `app` ACCOUNT LOCK"]
+    );
 }

@@ -1,0 +1,5 @@
+//! "Ready" means that the application works in the target as it did in the source.
+
+mod accounts;
+mod differential;
+mod passwords;
