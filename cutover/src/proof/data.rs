@@ -7,6 +7,7 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::ChunkRow;
 use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
@@ -18,7 +19,7 @@ use jiff::SignedDuration;
 use tokio::time::Instant;
 
 use crate::{
-    Inventory, Migration, Result, Source,
+    Inventory, InventoryTable, Migration, Result, Source,
     proof::{
         TaskStatus,
         copies::Copies,
@@ -165,6 +166,12 @@ pub async fn check(
     );
     findings.extend(Box::pin(warnings(migration, inventory)).await?);
 
+    // A lock's finding explains why shards differ.
+    let accepted = &migration.options.accepted;
+    if cluster.locks().iter().all(|lock| rollout::finding(migration, lock).is_among(accepted)) {
+        findings.extend(unequal_cascades(migration, inventory));
+    }
+
     let tables = compared.tables;
     let equal = || tables.iter().filter(|it| it.result() == TableResult::Equal);
     let n_rows: u64 = equal().map(|it| it.source_rows).sum();
@@ -306,6 +313,33 @@ fn unwatched(
     })?;
 
     Some(ProofProblem::Unwatched { reason, age: SignedDuration::from_secs(age_seconds(oldest)) })
+}
+
+/// A shard without a foreign key records no orphans, so another shard's cascade may have changed
+/// them since their scan (ADR 143).
+fn unequal_cascades(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
+    let cascading_columns = |shard: &InventoryTable| {
+        let has_key = shard.extracted.is_empty() && shard.create_sql.contains("FOREIGN KEY");
+        let parsed = has_key.then(|| parse_create(&shard.create_sql, SqlMode::default()).ok());
+        let keys = parsed.flatten().into_iter().flat_map(|(.., table)| table.foreign_keys);
+        BTreeSet::from_iter(keys.filter(|key| key.changes_rows()).map(|key| key.columns))
+    };
+
+    let replays = migration.sources.iter().any(|source| source.config.mode.has_sync());
+    let unequal = inventory.tables.values().filter(|table| {
+        replays
+            && table.shards.len() > 1
+            && !migration.skips(&table.name)
+            && BTreeSet::from_iter(table.shards.iter().map(cascading_columns)).len() > 1
+    });
+
+    let names = Vec::from_iter(unequal.map(|table| &table.name));
+    let tables = format!(
+        "{} (only some shards have a cascading foreign key, which can change the others' rows; \
+         add it to all shards)",
+        list(&names)?
+    );
+    Some(ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(&names))
 }
 
 fn age_seconds(time: UnixMillis) -> i64 {
