@@ -425,30 +425,35 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     }
 
     if let Some(sync) = subtask.replication() {
-        let mut last_command = "";
-        for it in &sync.detached_tables {
-            let state = it.state();
-            let mut text = format!("{} is {}\n", it.table, state.as_str_name());
+        // The tables that wait together have the same reason and the same fix.
+        let groups = sync.detached_tables.chunk_by(|one, next| {
+            (one.state, &one.command) == (next.state, &next.command)
+                && key_wait(&one.reason) == key_wait(&next.reason)
+                && (one.state() != DetachedState::Suspended || !one.command.is_empty())
+        });
 
-            // The tables that wait together have the same reason and the same fix.
-            let is_repeated =
-                std::mem::replace(&mut last_command, it.command.as_str()) == it.command;
-            if is_repeated && !it.command.is_empty() {
-                lines.push(("Table", text));
-                continue;
-            }
+        for group in groups {
+            let first = &group[0];
+            let names = human::short_list(group.iter().map(|detached| &detached.table));
+            let verb = if group.len() == 1 { "is" } else { "are" };
+            let heading = format!("{names} {verb} {}\n", first.state().as_str_name());
 
-            if state == DetachedState::Suspended {
-                text += &(view::error::render(&it.reason) + "\n");
-            } else if let Some((wait, _)) = it.reason.split_once(KEY_WAIT_END) {
-                text += &format!("{wait}{KEY_WAIT_END}\n");
-            }
-
-            lines.push(("Table", text + &it.command));
+            let text = if first.state() == DetachedState::Suspended {
+                format!("{heading}{}\n", view::error::render(&first.reason))
+            } else {
+                // The state alternates with each retry, which is no news.
+                key_wait(&first.reason).map_or(heading, |wait| format!("{wait}{KEY_WAIT_END}\n"))
+            };
+            lines.push(("Table", text + &first.command));
         }
     }
 
     lines
+}
+
+/// Which table waits for a key, also from the reason of a table that it holds back.
+fn key_wait(reason: &str) -> Option<&str> {
+    reason.split_once(KEY_WAIT_END)?.0.rsplit(" is detached: ").next()
 }
 
 #[cfg(test)]
