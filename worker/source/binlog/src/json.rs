@@ -11,6 +11,7 @@ mod text;
 mod tree;
 
 pub use difference::apply_differences;
+pub use text::write_double;
 
 use crate::Error;
 

@@ -113,7 +113,7 @@ pub(super) fn write_string(text: &str, out: &mut String) {
 
 /// Shortest digits that read back as the same number; plain notation from 1e-15 to below 1e15 and
 /// for larger numbers with a fraction, else an exponent.
-fn write_double(value: f64, out: &mut String) {
+pub fn write_double(value: f64, out: &mut String) {
     const PLAIN: std::ops::RangeInclusive<i32> = -15..=14;
 
     // Of two shortest texts that are equally close, servers choose the even one, like rounding to
@@ -121,7 +121,10 @@ fn write_double(value: f64, out: &mut String) {
     let shortest = format!("{:e}", value.abs());
     let n_digits =
         shortest.split('e').next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
-    let scientific = format!("{:.*e}", n_digits.saturating_sub(1), value.abs());
+    let rounded = format!("{:.*e}", n_digits.saturating_sub(1), value.abs());
+
+    // Doubles are denser below a power of two, so its rounded text may denote its neighbour.
+    let scientific = if rounded.parse() == Ok(value.abs()) { rounded } else { shortest };
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
