@@ -12,7 +12,8 @@ mod field_type;
 use dm_ddl::{
     SqlMode,
     table::{
-        Column, DataType, Generated, Index, IndexKind, IndexOn, IndexPart, Table, parse_create,
+        Column, DataType, FloatDigits, Generated, Index, IndexKind, IndexOn, IndexPart, Table,
+        parse_create,
     },
 };
 use dm_model::{TableName, quoting::definition_literal};
@@ -126,6 +127,7 @@ fn parse_column(column: &Value) -> Option<Column> {
         comment: word(&column["comment"]),
         left_out: false,
         charset_guessed: false,
+        float_digits: FloatDigits::default(),
         data_type,
     })
 }

@@ -10,6 +10,7 @@ mod build;
 mod charset;
 mod checks;
 mod difference;
+mod float_digits;
 mod identity;
 mod key_parts;
 mod new_keys;
@@ -26,6 +27,7 @@ pub use auto_increment::AutoIncrement;
 pub use charset::{is_no_pad, max_bytes_per_char, of_collation, standard_name};
 pub use checks::{Checks, check_names};
 pub use difference::AmbiguousColumns;
+pub use float_digits::FloatDigits;
 pub use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
@@ -90,6 +92,8 @@ pub struct Column {
     /// as a marker in stored CREATE TABLE text.
     #[serde(skip)]
     pub charset_guessed: bool,
+    #[serde(skip)]
+    pub float_digits: FloatDigits,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
-use dm_model::quoting::{push_hex, push_quoted, quote_identifier};
+use dm_model::quoting::{push_hex, quote_identifier};
 use dm_row::{
     change::LiteralRow,
     literal::{
@@ -156,6 +156,7 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
         // As FLOAT, the value would be printed with six digits only; as a double it is exact.
         // (Adding zero would remove the sign of -0.)
         TextKind::Number if column.data_type == DataType::Float => format!("{quoted}*1e0"),
+        TextKind::Set if column.data_type.is_wide_set() => format!("CAST({quoted} AS UNSIGNED)"),
         TextKind::Enum | TextKind::Set => format!("{quoted}+0"),
         TextKind::Number
         | TextKind::Bit
@@ -205,17 +206,17 @@ pub(super) fn write_text(
     };
 
     match kind {
-        TextKind::Number => write_number(bytes, out)?,
+        TextKind::Number => match plan.substitute(bytes) {
+            Some(number) => plan.write(&Value::Double(number), out)?,
+            None => write_number(bytes, out)?,
+        },
         TextKind::Bit => plan.write(&Value::Bit(bytes), out)?,
         TextKind::Text if bytes.first() == Some(&RAW_MARK) => match plan.charset() {
             Some(charset) if !charset.can_write(&bytes[1..]) => return Err(Error::NoCharacter),
             Some(_) | None => plan.write(&Value::Bytes(&bytes[1..]), out)?,
         },
         TextKind::Quoted | TextKind::Text => match std::str::from_utf8(bytes) {
-            Ok(text) => {
-                plan.check_text(text)?;
-                push_quoted(out, text);
-            }
+            Ok(text) => plan.write_text(text, out)?,
             Err(_) => return Err(unreadable(bytes, "text in UTF-8")),
         },
         TextKind::Binary { pad_to } => push_hex(out, bytes, pad_to),

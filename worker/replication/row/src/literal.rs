@@ -9,14 +9,16 @@
 //! statement generator adds.
 
 pub mod charset;
+mod json;
 mod member_names;
+pub(crate) mod numbers;
 pub mod plain;
 mod timestamp_range;
 
 use std::io::Write as _;
 
 use dm_binlog::Value;
-use dm_ddl::table::{Column, DataType, Table};
+use dm_ddl::table::{Column, DataType, FloatDigits, Table};
 use dm_model::quoting::{push_binary, push_hex, push_quoted};
 
 use self::{charset::Charset, timestamp_range::TimestampRange};
@@ -71,6 +73,12 @@ enum LiteralKind {
         unsigned: bool,
     },
     Real,
+    /// Rounded as the target's column does, so that WHERE finds the stored value.
+    TiDbDouble(FloatDigits),
+    /// For a `FLOAT(M,D)` whose largest stored value is above the `limit` that it accepts.
+    CappedFloat {
+        limit: f64,
+    },
     Decimal,
     Bit,
     Year,
@@ -94,6 +102,8 @@ enum LiteralKind {
         members: Vec<String>,
     },
     Json,
+    /// JSON or UTF-8 text for a JSON column of MySQL.
+    MySqlJson,
     Geometry,
     Vector {
         as_text: bool,
@@ -202,8 +212,19 @@ impl LiteralPlan {
             (LiteralKind::Integer { unsigned }, Value::Int { value, width }) => {
                 plain::integer(*value, *width, *unsigned, out)
             }
-            (LiteralKind::Real, Value::Float(value)) => plain::real(f64::from(*value), out),
-            (LiteralKind::Real, Value::Double(value)) => plain::real(*value, out),
+            (LiteralKind::Real | LiteralKind::TiDbDouble(_), Value::Float(value)) => {
+                plain::real(f64::from(*value), out)
+            }
+            (LiteralKind::CappedFloat { limit }, Value::Float(value)) => {
+                let value = f64::from(*value);
+                plain::real(numbers::capped(value, *limit).unwrap_or(value), out)
+            }
+            (LiteralKind::Real | LiteralKind::CappedFloat { .. }, Value::Double(value)) => {
+                plain::real(*value, out)
+            }
+            (LiteralKind::TiDbDouble(digits), Value::Double(value)) => {
+                plain::real(digits.in_tidb(*value), out)
+            }
             (LiteralKind::Decimal, Value::Decimal(text)) => out.extend_from_slice(text.as_bytes()),
             (LiteralKind::Bit, Value::Bit(bytes)) => plain::bits(bytes, out)?,
             (LiteralKind::Year, Value::Year(year)) => write_to(out, format_args!("{year}")),
@@ -256,12 +277,8 @@ impl LiteralPlan {
                 write_to(out, format_args!("{bits}"))
             }
             (LiteralKind::Set { members }, Value::Set(bits)) => push_members(members, *bits, out)?,
-            (LiteralKind::Json, Value::Json(binary)) => push_quoted(out, &json_text(binary)?),
-            (LiteralKind::Json | LiteralKind::Text(_), Value::OwnedJsonText(text)) => {
-                push_quoted(out, text)
-            }
-            (LiteralKind::Json, Value::Bytes(bytes)) => Charset::Utf8.write(bytes, out),
-            (LiteralKind::Json, Value::OwnedBytes(bytes)) => Charset::Utf8.write(bytes, out),
+            (LiteralKind::Json | LiteralKind::MySqlJson, _) => self.write_json(value, out)?,
+            (LiteralKind::Text(_), Value::OwnedJsonText(text)) => push_quoted(out, text),
             (LiteralKind::Geometry, Value::Geometry(bytes) | Value::Bytes(bytes)) => {
                 push_binary(out, bytes, 0)
             }
@@ -303,12 +320,37 @@ impl LiteralPlan {
         Ok(())
     }
 
-    /// Fails if a TIMESTAMP, given as a string in UTC, is out of range for the target's column.
-    pub fn check_text(&self, text: &str) -> Result<(), Error> {
-        match &self.kind {
-            LiteralKind::Timestamp { range } => range.check_text(text),
-            _ => Ok(()),
+    fn write_json(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+        let bytes = match value {
+            Value::Json(binary) => return self.write_text(&json_text(binary)?, out),
+            Value::OwnedJsonText(text) => text.as_bytes(),
+            Value::Bytes(bytes) => bytes,
+            Value::OwnedBytes(bytes) => bytes.as_slice(),
+            _ => return Err(Error::Type { found: value_name(value), data_type: self.kind.name() }),
+        };
+
+        match std::str::from_utf8(bytes) {
+            Ok(text) => self.write_text(text, out)?,
+            Err(_) => push_hex(out, bytes, 0),
         }
+        Ok(())
+    }
+
+    /// Appends the literal of a value that a server has returned as a string.
+    ///
+    /// # Errors
+    /// A TIMESTAMP, given in UTC, is out of range for the target's column.
+    pub fn write_text(&self, text: &str, out: &mut Vec<u8>) -> Result<(), Error> {
+        if let LiteralKind::Timestamp { range } = &self.kind {
+            range.check_text(text)?;
+        }
+
+        if matches!(self.kind, LiteralKind::MySqlJson) {
+            json::write_for_mysql(text, out);
+        } else {
+            push_quoted(out, text);
+        }
+        Ok(())
     }
 
     /// The charset of character data, for comparing values as the target does.
@@ -317,6 +359,8 @@ impl LiteralPlan {
             LiteralKind::Text(charset) => Some(*charset),
             LiteralKind::Integer { .. }
             | LiteralKind::Real
+            | LiteralKind::TiDbDouble(_)
+            | LiteralKind::CappedFloat { .. }
             | LiteralKind::Decimal
             | LiteralKind::Bit
             | LiteralKind::Year
@@ -328,6 +372,7 @@ impl LiteralPlan {
             | LiteralKind::Enum { .. }
             | LiteralKind::Set { .. }
             | LiteralKind::Json
+            | LiteralKind::MySqlJson
             | LiteralKind::Geometry
             | LiteralKind::Vector { .. }
             | LiteralKind::Uuid
@@ -342,7 +387,7 @@ impl LiteralKind {
     fn name(&self) -> &'static str {
         match self {
             Self::Integer { .. } => "integer",
-            Self::Real => "float or double",
+            Self::Real | Self::TiDbDouble(_) | Self::CappedFloat { .. } => "float or double",
             Self::Decimal => "decimal",
             Self::Bit => "bit",
             Self::Year => "year",
@@ -354,7 +399,7 @@ impl LiteralKind {
             Self::Binary { .. } => "binary",
             Self::Enum { .. } => "enum",
             Self::Set { .. } => "set",
-            Self::Json => "json",
+            Self::Json | Self::MySqlJson => "json",
             Self::Geometry => "geometry",
             Self::Vector { .. } => "vector",
             Self::Uuid => "uuid",

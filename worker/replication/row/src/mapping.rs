@@ -166,6 +166,7 @@ impl Mapping {
             }
 
             let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
+            let plan = plan.stored_in(spec.target_table_def, target, spec.dialect);
             let plan = plan.naming_members(source, target, |text, key| {
                 push_folded(fold_of(spec.target_table_def, target, spec.dialect), text, key);
             });

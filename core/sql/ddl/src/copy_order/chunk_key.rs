@@ -191,9 +191,9 @@ fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, O
         }
         text if prefix.is_some() && is_variable_text(text) => Some(text_cast(table, at, prefix)?),
         known if has_known_order(known) => None,
-        // Their bounds are numbers. The 64th member of a SET is a sign bit in comparisons.
+        // Their bounds are numbers.
         DataType::Enum { .. } | DataType::Bit { .. } => None,
-        DataType::Set { members } if members.len() < 64 => None,
+        DataType::Set { .. } if !column.data_type.is_wide_set() => None,
         DataType::Decimal { .. } => Some(Default::default()),
         DataType::Time { .. } => cast_as("TIME(6)"),
         DataType::Uuid => cast_as("UUID"),

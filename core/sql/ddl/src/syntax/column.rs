@@ -11,7 +11,7 @@ use crate::syntax::lexer::{Span, TokenKind};
 use crate::syntax::parser::Parser;
 use crate::syntax::sql_mode::SqlMode;
 use crate::syntax::statement::TableRole;
-use crate::table::{Checks, Column, DataType, ForeignKey, Generated};
+use crate::table::{Checks, Column, DataType, FloatDigits, ForeignKey, Generated};
 
 mod data_type;
 
@@ -110,6 +110,7 @@ impl Parser<'_> {
                 comment: None,
                 left_out: false,
                 charset_guessed: false,
+                float_digits: FloatDigits::default(),
             },
             primary: false,
             unique: false,

@@ -26,7 +26,9 @@ impl LiteralPlan {
                 self.kind = LiteralKind::Enum { literals, n_members: members.len() };
             }
             (DataType::Set { members }, DataType::Set { members: theirs })
-                if are_plain(theirs, &fold) && theirs.starts_with(members) =>
+                if (are_plain(theirs, &fold)
+                    || source.data_type.is_wide_set() && are_known(theirs))
+                    && theirs.starts_with(members) =>
             {
                 self.kind = LiteralKind::Set { members: members.clone() };
             }
@@ -35,6 +37,11 @@ impl LiteralPlan {
 
         self
     }
+}
+
+/// A list of names cannot show an empty one, and SHOW CREATE TABLE prints `?` for some characters.
+fn are_known(members: &[String]) -> bool {
+    members.iter().all(|member| !member.is_empty() && !member.contains('?'))
 }
 
 /// Whether every charset has these names, none can be read as a number, and no two are equal in the

@@ -24,7 +24,7 @@ use crate::literal::{Dialect, same_members};
 const SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
 /// Whether a table's INSERT, REPLACE and UPDATE statements run in strict mode.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Strictness {
     Strict,
     /// Lenient, unless a value may not fit into one of the `narrow` columns.
@@ -35,7 +35,7 @@ pub(crate) enum Strictness {
 }
 
 /// A written column of the target that may not hold every value that it gets.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NarrowColumn {
     /// Its index among the written columns.
     at: usize,
@@ -62,7 +62,8 @@ impl Strictness {
             may_be_rejected |=
                 source.is_some() && matches!(target.data_type, DataType::Enum { .. });
 
-            let room = match source {
+            // The source's definition does not say whether it has the same (M,D).
+            let room = match source.filter(|_| target.float_digits.limit().is_none()) {
                 Some(source) if holds_all(spec, source, target) => continue,
                 Some(source) if holds_all_but_null(spec, source, target) => Room::All,
                 Some(_) | None => {

@@ -6,10 +6,10 @@
 
 use dm_ddl::table::{Column, DataType, Table};
 
-use crate::literal::charset::name_of;
+use crate::literal::{charset::name_of, numbers::as_float};
 
 /// The non-NULL values that a target column stores unchanged.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) enum Room {
     /// Every value of the source's column.
     All,
@@ -21,6 +21,11 @@ pub(super) enum Room {
         n_whole_digits: usize,
         scale: usize,
         is_unsigned: bool,
+    },
+    /// `FLOAT(M,D)` or `DOUBLE(M,D)`, which rounds in every SQL mode.
+    Real {
+        min: f64,
+        max: f64,
     },
     Text {
         n_chars: usize,
@@ -49,6 +54,11 @@ impl Room {
         }
         if let Some(n_bytes) = binary_size(&target.data_type) {
             return Self::Bytes(n_bytes);
+        }
+        if let Some(limit) = target.float_digits.limit() {
+            let is_float = target.data_type == DataType::Float;
+            let max = if is_float { limit.max(as_float(limit)) } else { limit };
+            return Self::Real { min: if is_unsigned(target) { 0.0 } else { -max }, max };
         }
 
         let (last_char, is_utf8) = match charset(table, target) {
@@ -108,6 +118,9 @@ impl Room {
                     && whole.trim_start_matches('0').len() <= *n_whole_digits
                     && fraction.trim_end_matches('0').len() <= *scale
             }),
+            Self::Real { min, max } => number()
+                .and_then(|text| text.parse().ok())
+                .is_some_and(|value: f64| (*min..=*max).contains(&value)),
             Self::Text { n_chars, n_bytes, last_char } => text().is_some_and(|text| {
                 text.len() <= *n_bytes
                     && text.chars().count() <= *n_chars

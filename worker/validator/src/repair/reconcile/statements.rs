@@ -222,7 +222,11 @@ fn columns(side: &ComparisonSide) -> Vec<Column> {
             }
             charset => (charset, table_def.column_collation(at)),
         };
+
+        // TiDB has no expression for the exact number of a wide SET.
+        let is_read_by_name = side.is_tidb && column.data_type.is_wide_set();
         Column {
+            data_type: if is_read_by_name { DataType::LongText } else { column.data_type.clone() },
             charset: charset.map(str::to_owned),
             collation: collation.map(str::to_owned),
             ..column.clone()

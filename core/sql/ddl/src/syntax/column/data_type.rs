@@ -35,17 +35,17 @@ impl Parser<'_> {
                 def.unique = true;
                 DataType::BigInt
             }
-            "FLOAT" | "FLOAT4" => match self.precision()? {
-                Some((precision, None)) if precision > 24 => DataType::Double,
+            "FLOAT" | "FLOAT4" => match self.float_precision(def)? {
+                Some(25..) => DataType::Double,
                 _ => DataType::Float,
             },
             "DOUBLE" | "FLOAT8" => {
                 self.take(&["PRECISION"]);
-                self.precision()?;
+                self.float_precision(def)?;
                 DataType::Double
             }
             "REAL" => {
-                self.precision()?;
+                self.float_precision(def)?;
                 if self.real_is_float() { DataType::Float } else { DataType::Double }
             }
             "DECIMAL" | "DEC" | "NUMERIC" | "FIXED" | "NUMBER" => {
@@ -165,6 +165,15 @@ impl Parser<'_> {
         let scale = if self.take_symbol(',') { Some(self.number()?) } else { None };
         self.need_symbol(')', "`)` after a precision")?;
         Ok(Some((precision, scale)))
+    }
+
+    /// Returns the `p` of `FLOAT(p)`. An `(M,D)` goes into the column.
+    fn float_precision(&mut self, def: &mut ColumnDef) -> Result<Option<u32>, Error> {
+        let Some((precision, scale)) = self.precision()? else { return Ok(None) };
+        let Some(scale) = scale else { return Ok(Some(precision)) };
+
+        def.column.float_digits.0 = u8::try_from(precision).ok().zip(u8::try_from(scale).ok());
+        Ok(None)
     }
 
     fn fsp(&mut self) -> Result<u8, Error> {
