@@ -16,7 +16,13 @@ pub(crate) enum NormalForm {
     Bytes,
     Decimal,
     Float,
+    /// `DOUBLE(M,D)`: the decimal with `scale` fractional digits that the double approximates.
+    Fixed {
+        scale: usize,
+    },
     Bits,
+    /// The number of an ENUM or SET value.
+    Ordinal,
     Time,
     Json,
     /// TiDB prints a vector as `[1,2]`; other servers send its bytes.
@@ -42,7 +48,7 @@ impl NormalForm {
         let text = || std::str::from_utf8(value).ok();
         let owned = |text: String| Cow::Owned(text.into_bytes());
         let normal = match self {
-            Self::Bytes => None,
+            Self::Bytes | Self::Ordinal => None,
             Self::Decimal => {
                 text().map(|text| without_zerofill(without_trailing_zeros(text)).as_bytes().into())
             }
@@ -50,6 +56,10 @@ impl NormalForm {
             Self::Float => text()
                 .and_then(|text| text.parse::<f64>().ok())
                 .map(|it| owned((it + 0.0).to_string())),
+            Self::Fixed { scale } => text()
+                .and_then(|text| text.parse::<f64>().ok())
+                .and_then(|stored| format!("{stored:.scale$}").parse::<f64>().ok())
+                .map(|rounded| owned((rounded + 0.0).to_string())),
             Self::Bits => Some(owned(
                 value.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)).to_string(),
             )),
@@ -77,6 +87,13 @@ pub(crate) fn is_integer(data_type: &DataType) -> bool {
             | DataType::Int
             | DataType::BigInt
     )
+}
+
+/// Whether two values of the type have one text: an empty member looks like the error value of an
+/// ENUM, and like no member in a SET.
+pub(crate) fn needs_ordinal(data_type: &DataType) -> bool {
+    let (DataType::Enum { members } | DataType::Set { members }) = data_type else { return false };
+    members.iter().any(String::is_empty) && !data_type.is_wide_set()
 }
 
 fn without_trailing_zeros(text: &str) -> &str {
@@ -111,6 +128,9 @@ mod tests {
             &[(Decimal, "10"), (Decimal, "10.00"), (Float, "1e1")],
             &[(Decimal, "00.50"), (Float, "0.5")],
             &[(Decimal, "-0.50")],
+            &[(Fixed { scale: 2 }, "1.1400000000000001"), (Float, "1.14"), (Decimal, "1.140")],
+            &[(Fixed { scale: 2 }, "1.15")],
+            &[(Float, "1.1400000000000001")],
             &[(Bytes, "001")],
             &[(Bytes, "1 ")],
             &[(Float, "1.2345678806304932")],

@@ -105,7 +105,10 @@ impl Reader {
     /// takes every type.
     pub fn key_hash(&self) -> String {
         let hash = |field: &Field| {
-            let value = if field.form == NormalForm::Float {
+            let value = if matches!(
+                field.form,
+                NormalForm::Float | NormalForm::Fixed { .. } | NormalForm::Ordinal
+            ) {
                 field.expression.clone()
             } else {
                 quote_identifier(&field.name)
@@ -268,7 +271,8 @@ impl Reader {
     /// 1267, 1270, 1271). CONVERT substitutes `?`, which is harmless: a lookup may return too many
     /// rows, and a bound may be any value.
     fn literal(&self, field: &Field, value: &[u8]) -> Option<String> {
-        let literal = literal::of(self.data_type(field), value)?;
+        let data_type = if field.is_ordinal() { &DataType::BigInt } else { self.data_type(field) };
+        let literal = literal::of(data_type, value)?;
         let table = &self.side.table_def;
         let Some(at) = field.column_idx.filter(|_| !literal.is_ascii() && !self.side.is_tidb)
         else {
@@ -284,13 +288,41 @@ impl Reader {
         })
     }
 
+    /// The literal of what MySQL or MariaDB stores for a value of a `DOUBLE(M,D)`.
+    fn approximation(&self, field: &Field, value: &[u8]) -> Option<String> {
+        let at = field.column_idx.filter(|_| matches!(field.form, NormalForm::Fixed { .. }))?;
+        let value: f64 = std::str::from_utf8(value).ok()?.parse().ok()?;
+        let stored = self.side.table_def.columns[at].float_digits.in_mysql(value);
+        (!self.side.is_tidb && stored.is_finite()).then(|| format!("{stored:e}"))
+    }
+
     fn one_of(&self, field: &Field, values: BTreeSet<Option<&[u8]>>) -> String {
         let name = quote_identifier(&field.name);
-        let list = join(values.iter().filter_map(|value| self.literal(field, (*value)?)), ",");
-        match (list.is_empty(), values.contains(&None)) {
-            (true, _) => format!("{name} IS NULL"),
-            (false, true) => format!("({name} IS NULL OR {name} IN ({list}))"),
-            (false, false) => format!("{name} IN ({list})"),
+        let data_type = self.data_type(field);
+        let spellings =
+            |value: &&[u8]| [self.literal(field, value), self.approximation(field, value)];
+        let mut list = Vec::from_iter(values.iter().flatten().flat_map(spellings).flatten());
+
+        // After `IN` with one number, MySQL puts it in the column's place in `key_hash`, where `5`
+        // is not the column's `00005` or `5.00`.
+        let is_number =
+            matches!(field.form, NormalForm::Decimal | NormalForm::Float | NormalForm::Bits);
+        if list.len() == 1 && is_number && !self.side.is_tidb {
+            list.extend_from_within(..);
+        }
+
+        // An index of TiDB does not find the error value of an ENUM by its text.
+        let has_error_value =
+            matches!(data_type, DataType::Enum { .. }) && values.contains(&Some(b"".as_slice()));
+        let terms = [
+            (list.is_empty() || values.contains(&None)).then(|| format!("{name} IS NULL")),
+            has_error_value.then(|| format!("{name} = 0")),
+            (!list.is_empty()).then(|| format!("{name} IN ({})", list.join(","))),
+        ];
+
+        match Vec::from_iter(terms.into_iter().flatten()).as_slice() {
+            [term] => term.clone(),
+            terms => format!("({})", terms.join(" OR ")),
         }
     }
 
@@ -324,6 +356,11 @@ impl Reader {
 }
 
 impl Field {
+    /// Whether it is an ENUM or SET that is read as its number.
+    pub fn is_ordinal(&self) -> bool {
+        self.form == NormalForm::Ordinal
+    }
+
     fn normalize<'a>(&self, value: &'a [u8]) -> Cow<'a, [u8]> {
         let value = self.form.normalize(value);
         if value.len() <= MAX_VALUE_BYTES || self.is_searched {

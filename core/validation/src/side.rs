@@ -81,7 +81,12 @@ impl ComparisonSide {
             _ => name,
         };
 
-        Some((expression, NormalForm::of(&column.data_type)))
+        let form = match (&column.data_type, column.float_digits.scale()) {
+            (DataType::Double, Some(scale)) => NormalForm::Fixed { scale: scale.into() },
+            (data_type, _) => NormalForm::of(data_type),
+        };
+
+        Some((expression, form))
     }
 }
 

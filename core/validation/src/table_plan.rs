@@ -11,11 +11,12 @@ pub(crate) mod tests;
 mod traversals;
 
 use dm_ddl::table::{Column, DataType, IndexOn};
+use dm_model::quoting::quote_identifier;
 
 pub use self::traversals::{Server, Traversal};
 use crate::{
     ComparisonSide, literal,
-    normal_form::NormalForm,
+    normal_form::{NormalForm, needs_ordinal},
     reader::{Field, Reader},
     record::{Cell, RowKey},
     row::{Key, pack, unpack},
@@ -100,7 +101,15 @@ impl TablePlan {
         let reader = |side: &ComparisonSide| {
             let field = |name: &&str| {
                 let target_type = target.column(name)?.data_type.clone();
-                let (expression, form) = side.field(name, &target_type)?;
+                let has_same_type = |other: &ComparisonSide| {
+                    other.column(name).is_some_and(|column| column.data_type == target_type)
+                };
+                let (expression, form) =
+                    if needs_ordinal(&target_type) && sides().all(has_same_type) {
+                        (format!("{} + 0", quote_identifier(name)), NormalForm::Ordinal)
+                    } else {
+                        side.field(name, &target_type)?
+                    };
 
                 Some(Field {
                     column_idx: side.table_def.column(name).map(|(at, _)| at),

@@ -55,6 +55,8 @@ impl ImageReader<'_> {
         Some(Logged::Value(match (value, &column.data_type) {
             // A generated column that the image omits is decoded as NULL.
             (Value::Null, _) => return column.generated.is_none().then_some(Logged::Null),
+            (Value::Enum(number), _) if field.is_ordinal() => number.to_string().into_bytes(),
+            (Value::Set(bits), _) if field.is_ordinal() => bits.to_string().into_bytes(),
             (Value::Enum(0), _) => Vec::new(),
             (Value::Enum(number), DataType::Enum { members }) => {
                 of_members(members.get(usize::from(*number) - 1)?.clone())?
