@@ -180,13 +180,15 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     ];
     sides.in_target(&migration).await?;
 
-    let repair = cutover.plan(&[62643, 62644, 62645, 62648]).await?;
-    for finding in repair.findings() {
+    for finding in cutover.plan(&[62644, 62648]).await?.findings() {
         ensure!(finding.severity == Severity::Fatal, "{finding:?}");
         sides.source.execute(&finding.command.lines().skip(1).collect::<Vec<_>>()).await?;
     }
 
-    ensure!(changes(cutover.roll_back().await?) == [2, 0, 0]);
+    let mut repair = cutover.lose(&[62644]).await?;
+    let mut session = cutover.begin(&repair).await?;
+    let first_pass = repair.first_pass(&cutover.migration, &mut session, &cutover.worker);
+    ensure!(changes(ok(Box::pin(first_pass).await)?) == [2, 0, 0]);
     contents::same((&sides.source, "shop"), (&sides.target, "moved")).await?;
     sides.in_source(&["SET sql_log_bin = 0", "INSERT INTO fresh VALUES (NULL)"]).await?;
     ensure!(sides.source.number("SELECT MAX(id) FROM shop.fresh").await? == 2);

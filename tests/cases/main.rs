@@ -40,6 +40,7 @@ mod proxy_sessions;
 mod readiness;
 mod relay;
 mod retention;
+mod rollback;
 mod rounds;
 mod servers;
 mod sharded_app;

@@ -1,0 +1,73 @@
+//! A proxy that holds one statement back, so that a fault hits at exactly that point. The server
+//! gets it later, as from a frozen process that wakes up.
+
+use std::sync::{Arc, Mutex};
+
+use anyhow::Result;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    sync::oneshot,
+};
+
+/// Dropping it lets the statement pass.
+pub(super) type Held = oneshot::Sender<()>;
+type Bait = Arc<Mutex<Option<(String, oneshot::Sender<Held>)>>>;
+
+/// It ends with the test's runtime.
+pub(super) struct Trap {
+    pub(super) port: u16,
+    bait: Bait,
+}
+
+impl Trap {
+    pub(super) async fn start(server_port: u16) -> Result<Self> {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
+        let this = Self { port: listener.local_addr()?.port(), bait: Bait::default() };
+
+        let bait = Arc::clone(&this.bait);
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(relay(client, server_port, Arc::clone(&bait)));
+            }
+        });
+
+        Ok(this)
+    }
+
+    /// Holds the next statement that contains `text`.
+    pub(super) fn set(&self, text: &str) -> oneshot::Receiver<Held> {
+        let (tx, rx) = oneshot::channel();
+        *self.bait.lock().unwrap() = Some((text.to_owned(), tx));
+        rx
+    }
+}
+
+async fn relay(mut client: TcpStream, server_port: u16, bait: Bait) -> Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
+
+    let requests = async {
+        let mut buffer = vec![0; 1 << 16];
+        while let n_bytes @ 1.. = from_client.read(&mut buffer).await? {
+            let sent = String::from_utf8_lossy(&buffer[..n_bytes]);
+            let caught = bait.lock().unwrap().take_if(|(text, _)| sent.contains(text.as_str()));
+            if let Some((_, test)) = caught {
+                let (held, released) = oneshot::channel();
+                drop(test.send(held));
+                let _dropped = released.await;
+            }
+            to_server.write_all(&buffer[..n_bytes]).await?;
+        }
+
+        Ok(())
+    };
+
+    tokio::select! {
+        ended = requests => ended,
+        ended = tokio::io::copy(&mut from_server, &mut to_client) => Ok(ended.map(drop)?),
+    }
+}
