@@ -1,7 +1,7 @@
 //! The web console of a real cluster, used over HTTP as by a browser without JavaScript.
 
 mod actions;
-mod client;
+pub(crate) mod client;
 mod fixture;
 mod outages;
 mod roles;

@@ -1,6 +1,6 @@
 //! The repair of a rollback by comparison, with real servers and without a cluster.
 
-mod fixture;
+pub(crate) mod fixture;
 
 use anyhow::{Context, Result, ensure};
 use dm_cutover::repair::Worker;
@@ -318,7 +318,13 @@ async fn more_differences_than_fit_into_memory_are_repaired() -> Result<()> {
         ])
         .await?;
 
-    let tally = sides.cut_over("", "").await?.roll_back().await?;
+    let mut cutover = sides.cut_over("", "").await?;
+    let mut repair = cutover.plan(&[]).await?;
+    ok(Box::pin(repair.measure(&cutover.migration, &cutover.worker)).await)?;
+    ensure!(codes(repair.findings()) == [62655], "{:?}", repair.findings());
+    cutover.losses.extend(repair.findings()[0].open_loss().cloned());
+
+    let tally = cutover.roll_back().await?;
     ensure!(changes(tally) == [20, 21_000, 0] && tally.n_compared == 21_020, "{tally}");
     sides.have_same_rows(&["line", "file"]).await
 }
