@@ -3,5 +3,8 @@
 mod change_log;
 mod consent;
 mod faults;
+mod inheritance;
 mod plan;
+mod price;
 mod schema;
+mod silence;
