@@ -2,7 +2,7 @@
 //! its findings, and ends with an item that is `ok`.
 
 mod accounts;
-mod fixture;
+pub(crate) mod fixture;
 mod hostile;
 mod objects;
 mod tables;

@@ -1,5 +1,8 @@
 //! "Ready" means that the application works in the target as it did in the source.
 
 mod accounts;
+mod behaviour;
 mod differential;
+mod mirror;
 mod passwords;
+mod tls;

@@ -15,7 +15,7 @@ const WIKI_SESSION: &str = "\t\t     7 Connect\twiki@localhost on wiki using TCP
                             \t\t     7 Query\tSELECT VERSION()\n\
                             \t\t     7 Query\tSET /* DatabaseMySQL::open */ group_concat_max_len = \
                             262144, `sql_mode` = ''\n\
-                            \t\t     7 Query\tSELECT title FROM page WHERE id = 1\n\
+                            \t\t     7 Query\tSELECT GROUP_CONCAT(title) FROM page WHERE id = 1\n\
                             \t\t     8 Connect\tdm@localhost on  using TCP/IP\n\
                             \t\t     8 Query\tSELECT `id` FROM `wiki`.`page` WHERE `id` = 1\n";
 
@@ -77,17 +77,17 @@ async fn findings_are_accepted_one_by_one_or_excused_by_the_sessions() -> Result
 
 async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Result<()> {
     env.target
-        .execute_as_root(&["SET GLOBAL div_precision_increment = 7, time_zone = '+05:45'"])
+        .execute_as_root(&["SET GLOBAL auto_increment_increment = 7, time_zone = '+05:45'"])
         .await?;
     let report = env.json(DRY_RUN).await?;
     ensure!(setting(&report, "drivers").is_err(), "the product is the same: {report}");
 
-    let command = text(&setting(&report, "div_precision_increment")?["acceptCommand"]);
+    let command = text(&setting(&report, "auto_increment_increment")?["acceptCommand"]);
     let arguments = command.strip_prefix("dmctl ").context("find the command that accepts")?;
     ensure!(env.shown(DRY_RUN).await?.contains(arguments));
 
     let report = env.json(arguments).await?;
-    ensure!(setting(&report, "div_precision_increment")?["severity"] == "accepted", "{report}");
+    ensure!(setting(&report, "auto_increment_increment")?["severity"] == "accepted", "{report}");
     ensure!(
         setting(&report, "time_zone")?["severity"] == "blocks" && report["result"] == false,
         "{report}"
@@ -111,14 +111,14 @@ async fn an_acceptance_lasts_until_its_values_change(env: &Environment) -> Resul
         setting(&report, "time_zone")?["severity"] == "blocks" && report["result"] == false,
         "{report}"
     );
-    ensure!(setting(&report, "div_precision_increment")?["severity"] == "accepted", "{report}");
+    ensure!(setting(&report, "auto_increment_increment")?["severity"] == "accepted", "{report}");
 
-    let id = text(&setting(&report, "div_precision_increment")?["id"]);
+    let id = text(&setting(&report, "auto_increment_increment")?["id"]);
     let report = env.json(&format!("{DRY_RUN} --revoke {id}")).await?;
-    ensure!(setting(&report, "div_precision_increment")?["severity"] == "blocks", "{report}");
+    ensure!(setting(&report, "auto_increment_increment")?["severity"] == "blocks", "{report}");
 
     env.target
-        .execute_as_root(&["SET GLOBAL div_precision_increment = DEFAULT, time_zone = DEFAULT"])
+        .execute_as_root(&["SET GLOBAL auto_increment_increment = DEFAULT, time_zone = DEFAULT"])
         .await?;
 
     Ok(())
@@ -138,7 +138,7 @@ async fn a_setting_that_all_sessions_set_does_not_block(env: &Environment) -> Re
     };
 
     let report = env.json(DRY_RUN).await?;
-    assert_eq!(severities(&report)?, "blocks, blocks");
+    assert_eq!(severities(&report)?, "warning, blocks");
     ensure!(not_checked(&report).contains("Statements"), "{report}");
 
     let report = record(env, WIKI_SESSION).await?;

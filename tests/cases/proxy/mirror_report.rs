@@ -11,12 +11,15 @@ use crate::proxy::fixture::{SOON, Shop, connect};
 const N_INDEXES: usize = 10;
 const N_ROWS: usize = 5_000;
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 /// Mirrors `traffic`, and returns dmctl's answer.
-async fn mirrored(shop: &Shop, traffic: impl Future<Output = Result<()>>) -> Result<Value> {
+pub(crate) async fn mirrored(
+    shop: &Shop,
+    traffic: impl Future<Output = Result<()>>,
+) -> Result<Value> {
     start_mirror(&shop.cluster, "shop").await?;
     traffic.await?;
     shop.json("mirror shop --stop").await

@@ -2,6 +2,7 @@
 //! it.
 
 use anyhow::{Result, ensure};
+use dm_statement::verdict::Effect;
 use mysql_async::prelude::Queryable;
 
 use crate::statements::fixture::{Shop, expect};
@@ -171,5 +172,10 @@ pub(crate) async fn django_would_add_dashes(shop: &Shop) -> Result<()> {
     let report = shop.check(&["SELECT id FROM tokens"]).await?;
     expect(&report, &["CHAR(32): `moved`.`tokens`.`id`"], &[])?;
     ensure!(!report.findings[0].cause.text.contains("md5"));
+    ensure!(report.findings[0].cause.effect == Effect::Guess);
+
+    shop.replicate(&["CREATE TABLE shop.django_migrations (id INT PRIMARY KEY)"]).await?;
+    let report = shop.check(&["SELECT id FROM tokens"]).await?;
+    ensure!(report.findings[0].cause.effect == Effect::Schema);
     Ok(())
 }

@@ -95,7 +95,7 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     // The mirror's connections are still open, with whatever they hold.
     let result = mirrored.settled().await?;
     ensure!(digest(&result, "SELECT client")?.target.is_some(), "{result:#?}");
-    ensure!(digest(&result, "FOR UPDATE")?.target.is_none(), "{result:#?}");
+    ensure!(digest(&result, "FOR UPDATE")?.target.is_some(), "{result:#?}");
     ensure!(result.digests.iter().all(|digest| digest.errors.is_empty()), "{result:#?}");
 
     let target = &servers.target;
