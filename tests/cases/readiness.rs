@@ -4,5 +4,7 @@ mod accounts;
 mod behaviour;
 mod differential;
 mod mirror;
+mod object_findings;
+mod objects;
 mod passwords;
 mod tls;
