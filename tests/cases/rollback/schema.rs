@@ -14,7 +14,7 @@ pub(super) const LIMITS: &str = "--quiet-time 200ms --timeout 80s --max-downtime
 pub(super) const ACCEPTED: &str = "--accept-items=objects,settings,accounts,statements,rollback";
 
 /// A table, its rows, and what the application does to it in the target.
-const RELEASE: [(&str, &str, &[&str]); 11] = [
+const RELEASE: [(&str, &str, &[&str]); 12] = [
     (
         "customer (id INT PRIMARY KEY, name VARCHAR(3))",
         "(1, 'a'), (2, NULL)",
@@ -85,6 +85,11 @@ const RELEASE: [(&str, &str, &[&str]); 11] = [
         ],
     ),
     ("word (w INT)", "(1)", &["ALTER TABLE word CHANGE w v INT"]),
+    (
+        "vote (n INT)",
+        "(1), (1), (NULL)",
+        &["DELETE FROM vote ORDER BY n LIMIT 2", "ALTER TABLE vote ADD PRIMARY KEY (n)"],
+    ),
     ("draft (n INT)", "(1)", &["RENAME TABLE draft TO post"]),
     (
         "price (id INT PRIMARY KEY, v DECIMAL(4,2), kind ENUM('a'))",

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use dm_copy_plan::copy::{Copy, Verb};
 use dm_ddl::{
     SqlMode,
-    table::{Column, DataType, Table as TableDef, engine_without_transactions, parse_create},
+    table::{
+        Column, DataType, IndexKind, Table as TableDef, engine_without_transactions, parse_create,
+    },
 };
 use dm_model::{Product, TableName, quoting::quote_identifier};
 use dm_mysql::ServerFacts;
@@ -58,7 +60,7 @@ impl Table {
     ) -> Result<Self> {
         let in_source = side(&pair.source, source_sql, source, projection)?;
         let in_target = side(&pair.target, target_sql, target, Projection::default())?;
-        let plan = TablePlan::new(Scope::Table, std::slice::from_ref(&in_source), &in_target);
+        let plan = comparison(&in_source, &in_target).ok_or(Error::Definition)?;
         let copy_of = |columns: Vec<Column>| {
             Copy::build(&Spec {
                 source: &pair.target,
@@ -119,7 +121,7 @@ impl Table {
             })
         };
 
-        Ok(Self { plan: plan.ok_or(Error::Definition)?, copy, vector_idxs, kept })
+        Ok(Self { plan, copy, vector_idxs, kept })
     }
 
     pub(super) fn in_source(&self) -> &Reader {
@@ -193,6 +195,20 @@ impl Table {
         let sql = format!("DELETE FROM {} WHERE {condition} LIMIT {n_rows}", reader.side.name);
         Ok(Write { sql: sql.into_bytes(), n_times: 1 })
     }
+}
+
+/// A unique key that only the target has identifies no row of the former source, which gets that
+/// key after the repair and may have duplicates until then.
+fn comparison(in_source: &ComparisonSide, in_target: &ComparisonSide) -> Option<TablePlan> {
+    let plan = |target| TablePlan::new(Scope::Table, std::slice::from_ref(in_source), target);
+    let mut keyless = in_target.clone();
+    for index in &mut keyless.table_def.indexes {
+        if matches!(index.kind, IndexKind::Primary | IndexKind::Unique) {
+            index.kind = IndexKind::Key;
+        }
+    }
+
+    plan(&keyless).filter(|plan| !plan.has_unique_key).or_else(|| plan(in_target))
 }
 
 fn side(

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use dm_model::TableName;
 use dm_validation::{
     reader::Chunk,
     reconciliation::{Mode, Tally},
@@ -144,25 +145,22 @@ async fn open(pass: &Pass, lane: &mut Lane, table_idx: usize) -> Result<(Surveye
         lane.target.create_table(&job.pair.target)
     )?;
 
+    let is_measuring = pass.request.mode == Mode::Compare;
     let (source_sql, target_sql) = match definitions {
         (Some(source_sql), Some(target_sql)) => (source_sql, target_sql),
         // The rollback will create the table.
-        (None, Some(_)) if pass.request.mode == Mode::Compare => {
-            let mut n_rows = 0;
-            let take = |row: &[Option<&[u8]>]| {
-                if let [Some(digits)] = row {
-                    n_rows = String::from_utf8_lossy(digits).parse().unwrap_or(0);
-                }
-            };
-            lane.target.query(&format!("SELECT COUNT(*) FROM {}", job.pair.target), take).await?;
-
-            let tally = Tally { n_compared: n_rows, n_inserted: n_rows, ..Tally::default() };
-            return Ok((Surveyed { tally, ..Surveyed::default() }, Vec::new()));
-        }
+        (None, Some(_)) if is_measuring => return Box::pin(all_new(lane, &job.pair.target)).await,
         (None, _) | (_, None) => return Err(Error::Definition),
     };
 
-    let table = pass.table(lane, job, &job.pair.source, [&source_sql, &target_sql])?;
+    let table = match pass.table(lane, job, &job.pair.source, [&source_sql, &target_sql]) {
+        // The rollback will replace all of its columns.
+        Err(Error::Definition) if is_measuring && !job.relaxations.is_empty() => {
+            return Box::pin(all_new(lane, &job.pair.target)).await;
+        }
+        table => table?,
+    };
+
     let mut new_columns = table.plan.ignored_columns.clone();
     new_columns.retain(|name| table.in_source().side.table_def.column(name).is_none());
 
@@ -175,6 +173,20 @@ async fn open(pass: &Pass, lane: &mut Lane, table_idx: usize) -> Result<(Surveye
     });
 
     Ok((Surveyed { new_columns, ..Surveyed::default() }, cuts.collect()))
+}
+
+/// Counts every row of the target's `table` as an insert.
+async fn all_new(lane: &mut Lane, table: &TableName) -> Result<(Surveyed, Vec<Work>)> {
+    let mut n_rows = 0;
+    let take = |row: &[Option<&[u8]>]| {
+        if let [Some(digits)] = row {
+            n_rows = String::from_utf8_lossy(digits).parse().unwrap_or(0);
+        }
+    };
+    lane.target.query(&format!("SELECT COUNT(*) FROM {table}"), take).await?;
+
+    let tally = Tally { n_compared: n_rows, n_inserted: n_rows, ..Tally::default() };
+    Ok((Surveyed { tally, ..Surveyed::default() }, Vec::new()))
 }
 
 async fn cut(
