@@ -148,9 +148,10 @@ impl Catalog {
     /// Every grant that some session of the account may use: its own, those of its roles and of the
     /// accounts that it can proxy, and those that it may inherit from a namesake.
     pub(crate) fn possible_grants(&self, account: &Account) -> Vec<Grant> {
-        let names = account.granted_roles().into_iter().chain(account.proxied());
+        let donors = self.possible_donors(account);
+        let names = self.roles_with(account, &donors).into_iter().chain(account.proxied());
         let holders = self.holders(account, names.chain(self.mandatory()).collect());
-        let inherited = self.possible_donors(account).into_iter().flat_map(Account::privileges);
+        let inherited = donors.into_iter().flat_map(Account::privileges);
         let inherited = inherited.filter(|grant| grant.level != Level::Global);
 
         holders.into_iter().flat_map(Account::privileges).chain(inherited).collect()
@@ -178,16 +179,25 @@ impl Catalog {
     fn is_role(&self, account: &Account) -> bool {
         let is_granted = || {
             let name = account.name();
-            self.accounts.iter().any(|member| self.roles(member).contains(&name))
+            self.accounts.iter().any(|member| self.roles_with(member, &[]).contains(&name))
         };
         account.is_mariadb_role() || (account.is_locked() && is_granted())
     }
 
     /// The roles that the account can name in SET ROLE.
     fn roles(&self, account: &Account) -> BTreeSet<String> {
+        self.roles_with(account, &self.donors(account))
+    }
+
+    /// The same for a session with these `donors`, whose roles MariaDB accepts too.
+    fn roles_with(&self, account: &Account, donors: &[&Account]) -> BTreeSet<String> {
+        let inherits = self.is_mariadb() && !account.is_mariadb_role();
+        let donors = donors.iter().filter(|donor| inherits && donor.user == account.user);
+        let inherited = donors.flat_map(|donor| donor.granted_roles());
+
         // MySQL creates a role with an expired password. Roles do not inherit the mandatory ones.
         let mandatory = self.mandatory().filter(|_| !account.login().is_expired);
-        account.granted_roles().into_iter().chain(mandatory).collect()
+        account.granted_roles().into_iter().chain(inherited).chain(mandatory).collect()
     }
 
     fn mandatory(&self) -> impl Iterator<Item = String> {
@@ -227,7 +237,7 @@ impl Catalog {
     }
 
     pub(crate) fn class(&self, account: &Account) -> Class {
-        let holders = self.holders(account, self.roles(account));
+        let holders = self.holders(account, self.roles_with(account, &[]));
         let is_administrative = |grant: Grant| {
             grant.level == Level::Global
                 && grant.includes("CREATE USER")

@@ -192,13 +192,20 @@ async fn compare(kind: ServerKind, target: Version) -> Result<()> {
     println!("{}", findings.join("\n"));
 
     // No finding excuses these.
+    let mut breaches = Vec::new();
     for ((probe, after), former) in probes.iter().zip(&after).zip(former) {
-        let is_read = probe.statements[0].starts_with("SELECT");
-        ensure!(is_read || former.is_err(), "the former source takes a write: {probe:?}");
-        ensure!(probe.password != TENANT || after.is_err(), "a tenant has access: {probe:?}");
+        if former.is_ok() && !probe.statements[0].starts_with("SELECT") {
+            breaches.push(format!("the former source takes a write: {probe:?}"));
+        }
+        if after.is_ok() && probe.password == TENANT {
+            breaches.push(format!("a tenant has access: {probe:?}"));
+        }
     }
 
-    let n_changed = expect_reported(&probes, &before, &after, &findings)?;
+    let n_changed = expect_reported(&probes, &before, &after, &findings);
+    ensure!(breaches.is_empty(), "{}\n{n_changed:?}", breaches.join("\n"));
+    let n_changed = n_changed?;
+
     let is_reported = |user: &&User| findings.iter().any(|text| text.contains(&user.subject()));
     let reported = Vec::from_iter(users.iter().filter(is_reported).map(|user| user.name.as_str()));
     let is_unchanged = |name: &&&str| {

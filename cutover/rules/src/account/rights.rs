@@ -142,15 +142,17 @@ impl Reader<'_> {
 
     /// What is attainable for the clients that have these [donors](Catalog::donors_from).
     pub(super) fn with_donors(&self, account: &Account, donors: &[&Account]) -> Rights {
-        self.of_session(account, self.catalog.roles(account), donors)
+        self.of_session(account, self.catalog.roles_with(account, donors), donors)
     }
 
     /// Whether some session of the account may have a right. The write block judges by the same
     /// grants.
     pub(super) fn may_reach(&self, account: &Account) -> bool {
         let donors = self.catalog.possible_donors(account);
+        let roles = self.catalog.roles_with(account, &donors);
+
         !self.attainable(account).is_empty()
-            || !self.of_roles(account.proxied()).is_empty()
+            || !self.of_roles(account.proxied().chain(roles)).is_empty()
             || donors.into_iter().any(|donor| !self.of_rows(account, &[donor]).is_empty())
     }
 

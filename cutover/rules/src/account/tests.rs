@@ -512,3 +512,12 @@ fn a_rollback_locks_an_original_only_if_its_locked_copy_had_a_password() {
         ["ALTER USER `app` ACCOUNT LOCK"]
     );
 }
+
+#[test]
+fn only_in_mariadb_a_session_can_set_the_role_of_a_namesake() {
+    let heir = at("10.%", app(&[]));
+    for (product, n_roles) in [(Product::MariaDb, 1), (Product::MySql, 0), (Product::TiDb, 0)] {
+        let server = catalog(product, &[app(&["`clerk`"]), heir.clone()]);
+        assert_eq!(server.roles(&heir).len(), n_roles);
+    }
+}

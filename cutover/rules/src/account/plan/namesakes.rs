@@ -34,12 +34,14 @@ impl<'a> Namesakes<'a> {
         let takes_logins = !self.request.adopts && catalog.find(name).is_none();
         let mut rivals = catalog.namesakes(user);
         rivals.retain(|other| {
+            let gains =
+                || !wanted.attainable.without(&self.in_target.with_donors(other, &[])).is_empty();
+
             other.user == *user
                 && other.name() != name
-                && (catalog.may_inherit(&other.host, host)
-                    || (takes_logins && catalog.may_overlap(&other.host, host)))
                 && catalog.class(other) == Class::Application
-                && !wanted.at_login.without(&self.in_target.with_donors(other, &[])).is_empty()
+                && ((catalog.may_inherit(&other.host, host) && gains())
+                    || (takes_logins && catalog.may_overlap(&other.host, host)))
         });
 
         rivals

@@ -118,7 +118,8 @@ impl Grantee<'_> {
         let catalog = &self.target.catalog;
         let name = self.name;
         let mut changes = self.revoke_roles(&wanted.roles);
-        let granted = self.existing.map(|account| catalog.roles(account)).unwrap_or_default();
+        let granted =
+            self.existing.map(|account| catalog.roles_with(account, &[])).unwrap_or_default();
         changes.extend(
             wanted
                 .roles
