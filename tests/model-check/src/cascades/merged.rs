@@ -212,7 +212,7 @@ impl Model {
                 state.fill(table)?;
                 state.shards[0].copied[table] = true;
             }
-            // The copy does not record the source's orphans: see the known differences.
+            // Validation records the orphans of a copy (ADR 143), which the model leaves out.
             Move::Insert(_, session) | Move::Delete(_, session)
                 if session != Session::Checked && !is_copied =>
             {
