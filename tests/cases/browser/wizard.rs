@@ -17,6 +17,10 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     for (source, privileges) in it.sources.iter().zip(["ALL", "SELECT"]) {
         create_user(source, privileges).await?;
     }
+    for (source, database) in it.sources.iter().zip(["shop_02", "shop_04"]) {
+        let sql = format!("CREATE TABLE {database}.units (id INT PRIMARY KEY) SELECT 1 AS id");
+        source.execute(&[sql.as_str()]).await?;
+    }
 
     create_user(&it.target, "ALL").await?;
     it.sources[0].execute(&["CREATE TABLE shop_01.`<xss>, *` (v INT)"]).await?;
@@ -47,13 +51,14 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
 
     page.click(".choice").await?;
     page.click("label:has([name=shard-keys])").await?;
+    page.fill("reference-tables", &["shop_02.units"]).await?;
     page.audit("wizard-routes").await?;
     page.follow(NEXT).await?;
 
     let fix = page.text("[data-finding=Error] [data-code]").await?;
-    assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop.orders"]);
+    assert_eq!(page.all("[data-route]", "dataset.route").await?, ["shop.orders", "shop.units"]);
     ensure!(page.all(NEXT, "id").await?.is_empty());
-    ensure!(page.text("[data-total]").await?.starts_with("4 tables, about "));
+    ensure!(page.text("[data-total]").await?.starts_with("6 tables, about "));
 
     page.audit("wizard-missing-privilege").await?;
     it.sources[1].execute_as_root(&[fix.as_str()]).await?;
@@ -72,7 +77,11 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
 
     it.sources[1].execute(&["INSERT INTO shop_04.orders VALUES (1, 1, 'new')"]).await?;
     it.until_rows("shop.orders WHERE shard LIKE 'shop-_:shop_0_'", 1001).await?;
-    it.until_rows("information_schema.tables WHERE table_schema LIKE 'shop%'", 1).await?;
+    it.until_rows("information_schema.tables WHERE table_schema LIKE 'shop%'", 2).await?;
+    it.until_rows("shop.units", 1).await?;
+
+    page.open("task?name=shop&tab=tables").await?;
+    ensure!(page.text("[data-reference]").await?.contains("shop.units from database shop_02"));
 
     let audit = it.dmctl("audit").await?;
     assert_eq!(strings(&audit["records"], "/interface"), ["console", "console"]);

@@ -1,4 +1,4 @@
-//! The cutover of a merge: the copies of a reference table, a rollout, and a removed server.
+//! The cutover of a merge: the copies of a reference table, a rollout, orphans, and removed shards.
 
 use std::fs;
 
@@ -155,6 +155,89 @@ async fn a_rollout_and_a_removed_server_are_named(target: impl Into<Version>) ->
     run.stop(Signal::SIGTERM).await
 }
 
+async fn orphans_are_spared_or_reported(target: impl Into<Version>) -> Result<()> {
+    let app = App::start_with(ServerKind::MySql.into(), target, TABLES).await?;
+    app.on(1, "SET foreign_key_checks = 0; INSERT INTO items VALUES (7, 10, 0)").await?;
+    let run = app.migrate("--reference-tables countries")?.prints("no differences").await?;
+
+    // The copy has brought an item whose order only the other shard has.
+    app.on(0, "DELETE FROM orders WHERE id = 10").await?;
+    app.merged("items", "id, order_id").await?;
+    app.target_has("SELECT COUNT(*) FROM dm_meta.dm_validation_difference", "0").await?;
+
+    let key = "CONSTRAINT about FOREIGN KEY (id) REFERENCES orders (id) ON DELETE CASCADE";
+    app.on(0, &format!("CREATE TABLE notes (id INT PRIMARY KEY, {key})")).await?;
+    app.target_has("SELECT COUNT(*) FROM app.notes", "0").await?;
+    app.on(1, "CREATE TABLE notes (id INT PRIMARY KEY); INSERT INTO notes VALUES (20), (30)")
+        .await?;
+    let report = Report::blocked_by(&app, &[], &[60545]).await?;
+    ensure!(report.text(60545, "msg")?.contains("only some shards"));
+    app.on(0, "DELETE FROM orders WHERE id = 20").await?;
+    app.merged("orders", "id").await?;
+
+    // The scan after this statement finds one note missing and protects the other.
+    app.on(1, &format!("SET foreign_key_checks = 0; ALTER TABLE notes ADD {key}")).await?;
+    let unlock = "shard-ddl-lock unlock app-`app`.`notes` --action skip -s app-2 -d app -t notes";
+    app.until("the lock, which waits for the shard that has always had the key", || async {
+        app.dmctl().ok(&Vec::from_iter(unlock.split(' '))).await.map(Some)
+    })
+    .await?;
+
+    app.target_has("SELECT COUNT(*) FROM dm_meta.dm_validation_difference", "1").await?;
+    app.dmctl().ok(&["validation", "repair", "app", "--all"]).await?;
+    app.on(0, "DELETE FROM orders WHERE id = 30").await?;
+    app.merged("orders", "id").await?;
+    app.merged("notes", "id").await?;
+
+    // Replication has not reached this DDL, so it has no lock.
+    app.dmctl().ok(&["pause-task", "app", "-s", "app-1"]).await?;
+    app.on(0, "ALTER TABLE orders RENAME COLUMN total TO amount").await?;
+    let checklist = app.dmctl().run(&["cutover", "app", "--dry-run"]).await?.stdout;
+    ensure!(checklist.contains("60543") && !checklist.contains("ADD "), "{checklist}");
+
+    run.stop(Signal::SIGTERM).await
+}
+
+async fn an_excluded_shard_keeps_its_rows(target: impl Into<Version>) -> Result<()> {
+    const IDS: &str = "SELECT IFNULL(GROUP_CONCAT(id ORDER BY id), '') FROM app.t";
+
+    let app = App::start(target, "").await?;
+    for (shard_idx, table) in [(0, "t_1"), (0, "t_2"), (1, "t_3"), (1, "u_4")] {
+        let sql = format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT {} AS id", &table[2..]);
+        app.on(shard_idx, &sql).await?;
+    }
+    let line =
+        format!("SRC {} DST --merge app.t_*=app.t --merge app.u_*=app.u", app.shard(1).root_dsn());
+    app.shop.migrate(&line)?.prints("In sync").await?.stop(Signal::SIGTERM).await?;
+
+    let run = app.shop.migrate(&format!("{line} --exclude t_2,t_3 --yes"))?;
+    let run = run.prints("In sync").await?;
+    let report = Report::blocked_by(&app, &[], &[]).await?;
+    ensure!(report.text(61530, "msg")?.contains("`t_2`"));
+
+    app.target().execute(&["DELETE FROM app.t WHERE id = 1"]).await?;
+    app.dmctl().ok(&["table", "copy", "app", "app.t_1", "-s", "app-1"]).await?;
+    app.target_has(IDS, "1,2,3").await?;
+
+    // The protection outlasts a restart, and ends with the printed statements.
+    let restart = async || {
+        app.dmctl().ok(&["pause-task", "app"]).await?;
+        app.dmctl().ok(&["resume-task", "app"]).await
+    };
+    restart().await?;
+    let report = Report::blocked_by(&app, &[], &[]).await?;
+    for finding in report.findings().filter(|finding| finding["code"] == 61530) {
+        app.target().execute(&[finding["command"].as_str().unwrap_or_default()]).await?;
+    }
+
+    restart().await?;
+    Report::blocked_by(&app, &[], &[60544]).await?;
+    app.dmctl().ok(&["validation", "repair", "app", "--all"]).await?;
+    app.target_has(IDS, "1").await?;
+
+    run.stop(Signal::SIGTERM).await
+}
+
 #[tokio::test]
 async fn copies_are_blocked_and_compared_for_mariadb() -> Result<()> {
     Box::pin(copies_are_blocked_and_compared(ServerKind::MariaDb)).await
@@ -175,4 +258,26 @@ async fn a_rollout_and_a_removed_server_are_named_for_mariadb() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn a_rollout_and_a_removed_server_are_named_for_tidb() -> Result<()> {
     Box::pin(a_rollout_and_a_removed_server_are_named(Version::TIDB)).await
+}
+
+#[tokio::test]
+async fn orphans_are_spared_or_reported_for_mariadb() -> Result<()> {
+    Box::pin(orphans_are_spared_or_reported(ServerKind::MariaDb)).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn orphans_are_spared_or_reported_for_tidb() -> Result<()> {
+    Box::pin(orphans_are_spared_or_reported(Version::TIDB)).await
+}
+
+#[tokio::test]
+async fn an_excluded_shard_keeps_its_rows_for_mariadb() -> Result<()> {
+    Box::pin(an_excluded_shard_keeps_its_rows(ServerKind::MariaDb)).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn an_excluded_shard_keeps_its_rows_for_tidb() -> Result<()> {
+    Box::pin(an_excluded_shard_keeps_its_rows(Version::TIDB)).await
 }

@@ -2,7 +2,7 @@
 //! are `app-1`, `app-2` and so on.
 
 use anyhow::{Result, bail, ensure};
-use dm_tests::{MariaDb, Server, ServerKind, ServerOptions, Version, cluster::Dmctl, wait};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Dmctl, wait};
 use mysql_async::prelude::Queryable;
 
 use crate::migrate::fixture::{LIMIT, Run, Shop};
@@ -17,29 +17,40 @@ pub(super) const TABLES: &str = "\
     CONSTRAINT part FOREIGN KEY (order_id) REFERENCES orders (id) ON DELETE CASCADE);\
     INSERT INTO countries VALUES ('de', 'Germany'), ('fr', 'France');\
     INSERT INTO orders SELECT seq * 10 + @shard, seq % 20 * 10 + @shard, \
-    IF(seq % 2, 'de', 'fr'), seq + @@port FROM seq_1_to_200;\
-    INSERT INTO items SELECT id * 10 + seq, id, total FROM orders, seq_1_to_2";
+    IF(seq % 2, 'de', 'fr'), seq + @@port FROM (WITH RECURSIVE s (seq) AS \
+    (SELECT 1 UNION ALL SELECT seq + 1 FROM s WHERE seq < 200) SELECT seq FROM s) AS numbers;\
+    INSERT INTO items SELECT id * 10 + seq, id, total \
+    FROM orders, (SELECT 1 AS seq UNION SELECT 2) AS numbers";
 
 pub(super) struct App {
     /// The first shard, the target, and dmctl's home directory.
     pub(super) shop: Shop,
     pub(super) others: Vec<Server>,
+    source: Version,
 }
 
 impl App {
     /// Starts two shards, and runs `sql` on each.
     pub(super) async fn start(target: impl Into<Version>, sql: &str) -> Result<Self> {
-        let shop = Shop::start_with(ServerKind::MariaDb, target, ServerOptions::default()).await?;
+        Self::start_with(ServerKind::MariaDb.into(), target, sql).await
+    }
+
+    pub(super) async fn start_with(
+        source: Version,
+        target: impl Into<Version>,
+        sql: &str,
+    ) -> Result<Self> {
+        let shop = Shop::start_with(source, target, ServerOptions::default()).await?;
         shop.source.execute(&["DROP DATABASE shop", "CREATE DATABASE app"]).await?;
 
-        let mut app = Self { shop, others: Vec::new() };
+        let mut app = Self { shop, others: Vec::new(), source };
         app.on(0, sql).await?;
         app.add_shard(sql).await?;
         Ok(app)
     }
 
     pub(super) async fn add_shard(&mut self, sql: &str) -> Result<()> {
-        let server = MariaDb::start().await?;
+        let server = Server::start(self.source, ServerOptions::default()).await?;
         server.execute(&["CREATE DATABASE app"]).await?;
         self.others.push(server);
         self.on(self.others.len(), sql).await
