@@ -68,6 +68,8 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
     ] {
         let found = review(&migration).await?;
         expect(&found, topic, codes)?;
+        let hidden = &item(&found, Topic::Accounts).findings;
+        ensure!(hidden.iter().all(|finding| finding.acceptable_id().is_some()), "{hidden:?}");
         obey(&found, topic, server).await?;
     }
 
