@@ -43,7 +43,7 @@ pub use dm_validation::reconciliation::{Reconciliation, Request, Tally};
 use self::{
     definitions::Definitions, problem::RepairProblem, rows::RowPlan, schema_plan::SchemaPlan,
 };
-pub use self::{programs::restore_programs, readiness::ineligibility};
+pub use self::{definitions::created_tables, programs::restore_programs, readiness::ineligibility};
 use crate::{
     Blockers, Failure, Inventory, Migration, Result, Source, checklist, proof,
     write_block::{self, StrayWrites, Strays},

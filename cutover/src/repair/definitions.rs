@@ -82,7 +82,7 @@ impl Definitions {
         let mut this = Self { ends_in_2038, ..Self::default() };
 
         for (pair, sql) in Box::pin(comparison.created(migration)).await? {
-            if this.note(&format!("created {}", pair.target), baseline) {
+            if this.note(&created_line(&pair), baseline) {
                 let change = comparison.creation(&pair, &sql).unwrap_or(Change::Unparsed);
                 this.tables.push(pair.clone());
                 this.changes.push((pair, change));
@@ -315,6 +315,21 @@ impl<'a> Comparison<'a> {
     }
 }
 
+/// The former source's names for the tables that the target has got since the cutover with this
+/// `baseline`.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn created_tables(migration: &Migration, baseline: &str) -> Result<Vec<TableName>> {
+    let baseline = BTreeSet::from_iter(baseline.lines());
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let comparison = Box::pin(Comparison::new(migration, &inventory)).await?;
+
+    let mut created = Box::pin(comparison.created(migration)).await?;
+    created.retain(|(pair, _)| !baseline.contains(created_line(pair).as_str()));
+    Ok(created.into_iter().map(|(pair, _)| pair.source).collect())
+}
+
 fn findings_of(
     table: &TableName,
     alteration: &Alteration,
@@ -337,6 +352,10 @@ fn findings_of(
     }
 
     findings
+}
+
+fn created_line(pair: &TablePair) -> String {
+    format!("created {}", pair.target).replace(char::is_control, " ")
 }
 
 /// `table` is the name in the former source.

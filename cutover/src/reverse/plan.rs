@@ -13,7 +13,7 @@ use dm_cutover_rules::{
     rollback_plan::reverse_name,
 };
 use dm_model::{
-    Location,
+    Location, TableName,
     human::{short_list, short_list_of_clauses},
     shell_word,
 };
@@ -106,7 +106,7 @@ async fn plan_task(
 
     let mut server = source.connect().await?;
     let config = &source.config;
-    let inverse = match inverse_of(source, &mut server, &mut target).await? {
+    let inverse = match inverse_of(source, &[], &mut server, &mut target).await? {
         Ok(inverse) => inverse,
         Err(problem) => return refused(problem),
     };
@@ -171,18 +171,19 @@ pub async fn incomparability(
 ) -> Result<Option<Failure>> {
     match repair::ineligibility(migration, inventory) {
         Some(finding) => Ok(Some(Failure(vec![finding]))),
-        None => Ok(Box::pin(swap_sides(migration, key)).await?.err()),
+        None => Ok(Box::pin(swap_sides(migration, &[], key)).await?.err()),
     }
 }
 
 /// The files of a task with the sides of `migration` swapped. A rollback by comparison never starts
 /// it, but learns from it which tables of the target to block. The inner error says why there is no
-/// such task.
+/// such task. It also covers the tables that the rollback will have `created` in the source.
 ///
 /// # Errors
 /// A server does not answer.
 pub async fn swap_sides(
     migration: &Migration,
+    created: &[TableName],
     key: Option<&SecretKey>,
 ) -> Result<Result<ReverseTask>> {
     let [source] = migration.sources.as_slice() else {
@@ -192,7 +193,7 @@ pub async fn swap_sides(
     };
 
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
-    let task = inverse_of(source, &mut server, &mut target).await?.and_then(|inverse| {
+    let task = inverse_of(source, created, &mut server, &mut target).await?.and_then(|inverse| {
         let task = files::reverse_task(&source.config, &inverse, target.facts().has_gtid(), key);
         task.map_err(|reason| ReverseProblem::Precheck { reason })
     });
@@ -325,6 +326,7 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
 /// The inner error says why the task's rules have no inverse.
 async fn inverse_of(
     source: &Source,
+    created: &[TableName],
     server: &mut Inspector,
     target: &mut Inspector,
 ) -> Result<std::result::Result<Inverse, ReverseProblem>> {
@@ -337,7 +339,11 @@ async fn inverse_of(
         case: config.case,
     };
 
-    Ok(invert(&task, &catalog(server, source).await?, &in_target).map_err(ReverseProblem::from))
+    let mut in_source = catalog(server, source).await?;
+    in_source.databases.extend(created.iter().map(|table| table.schema.clone()));
+    in_source.tables.extend(created.iter().cloned());
+
+    Ok(invert(&task, &in_source, &in_target).map_err(ReverseProblem::from))
 }
 
 async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {

@@ -10,9 +10,10 @@ use crate::cutover::fixture::{Environment, UTF8};
 /// Every password, row value and literal of a definition contains it.
 const SECRET: &str = "hush";
 
-const APPLICATION: [&str; 9] = [
-    "CREATE USER app IDENTIFIED BY 'hush-password'",
-    "GRANT SELECT, INSERT ON app.* TO app",
+const ACCOUNT: [&str; 2] =
+    ["CREATE USER app IDENTIFIED BY 'hush-password'", "GRANT SELECT, INSERT ON app.* TO app"];
+
+const APPLICATION: [&str; 7] = [
     "CREATE TABLE app.t (id INT AUTO_INCREMENT PRIMARY KEY, v TEXT)",
     "INSERT INTO app.t VALUES (1, 'hush-row')",
     "CREATE VIEW app.v AS SELECT 'hush-view' AS c",
@@ -58,6 +59,7 @@ const OF_WORKERS: [&str; 9] = [
 async fn every_change_is_logged_without_its_secrets() -> Result<()> {
     let env = &Environment::start(Version::MYSQL_8_4, 1).await?;
     env.mysql.execute(&[&format!("CREATE DATABASE app {UTF8}")]).await?;
+    env.mysql.execute_as_root(&ACCOUNT).await?;
     env.mysql.execute(&APPLICATION).await?;
     env.migrate("app", &["mysql"], "", "").await?;
     for server in [&env.mysql, &env.target] {

@@ -233,6 +233,8 @@ async fn replaced_triggers_and_events_do_not_return_beside_their_successors() ->
         "DROP TRIGGER edited",
         &trigger("sold_v2", "PRECEDES kept", "A"),
         &trigger("edited", "", "C"),
+        "CREATE TABLE refund (n INT)",
+        "CREATE TRIGGER negated BEFORE INSERT ON refund FOR EACH ROW SET NEW.n = -NEW.n",
         "DROP EVENT dropped",
         "ALTER EVENT edited DO DO 2",
         "INSERT INTO sale VALUES (1, '')",
@@ -250,6 +252,8 @@ async fn replaced_triggers_and_events_do_not_return_beside_their_successors() ->
     succeeds(env, "rollback app --yes").await?;
     env.mysql.execute(&["INSERT INTO app.sale VALUES (2, '')"]).await?;
     assert_eq!(env.mysql.text("SELECT GROUP_CONCAT(trace) FROM app.sale").await?, "AbC,AbC");
+    env.mysql.execute(&["INSERT INTO app.refund VALUES (-5)"]).await?;
+    assert_eq!(env.mysql.number("SELECT n = 5 FROM app.refund").await?, 1);
 
     let events = "SELECT CONCAT_WS(' ', event_name, status, event_definition) \
                   FROM information_schema.events";

@@ -72,7 +72,10 @@ pub(in crate::cutover) async fn swapped_files(
     record: &CutoverRecord,
 ) -> Result<SubtaskFiles> {
     let forward = revocable::migration(context, record)?;
-    let task = Box::pin(reverse::swap_sides(&forward, context.secret_key.as_ref())).await??;
+    let baseline = record.cutover.files.get(repair::BASELINE).map_or("", String::as_str);
+    let created = Box::pin(repair::created_tables(&forward, baseline)).await?;
+    let task =
+        Box::pin(reverse::swap_sides(&forward, &created, context.secret_key.as_ref())).await??;
 
     Ok(SubtaskFiles {
         source: task.source_id,
