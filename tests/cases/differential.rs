@@ -6,7 +6,7 @@
 //! before. [`switches`] lists known errors, and refusals that are correct.
 
 mod application;
-mod column;
+pub(crate) mod column;
 mod compare;
 mod constraints;
 mod ddl;

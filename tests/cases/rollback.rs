@@ -8,3 +8,4 @@ mod plan;
 mod price;
 mod schema;
 mod silence;
+mod values;

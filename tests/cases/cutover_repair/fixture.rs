@@ -111,6 +111,11 @@ impl Sides {
             None,
         )?;
 
+        self.cut_over_task(config).await
+    }
+
+    /// As [`cut_over`](Self::cut_over), for any task between the two servers.
+    pub(crate) async fn cut_over_task(&self, config: SubtaskConfig) -> Result<Cutover> {
         let migration = Migration::new(
             vec![config.clone()],
             Options::default(),

@@ -35,7 +35,7 @@ pub(crate) struct Type {
     pub(crate) class: Class,
 }
 
-const INTEGERS: &[&str] = &[
+pub(crate) const INTEGERS: &[&str] = &[
     "TINYINT",
     "TINYINT UNSIGNED",
     "SMALLINT",
@@ -51,7 +51,7 @@ const INTEGERS: &[&str] = &[
 ];
 
 /// These exist in all servers. `utf8` means `utf8mb3` everywhere.
-const COLLATIONS: &[&str] = &[
+pub(crate) const COLLATIONS: &[&str] = &[
     "utf8mb4_general_ci",
     "utf8mb4_bin",
     "utf8mb4_unicode_ci",
