@@ -118,10 +118,16 @@ pub(super) fn upsertable(
     unique_keys: &[UniqueKey],
     dialect: Dialect,
 ) -> bool {
-    // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
-    let is_reversed =
-        |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
-    if dialect == Dialect::TiDb && target.columns.iter().any(is_reversed) {
+    let is_changed_by_values = |column: &TableColumn| match &column.data_type {
+        // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
+        DataType::Bit { n_bits: 57.. } => dialect == Dialect::TiDb,
+        // It goes through the value's text, which does not show an empty member.
+        DataType::Enum { members } | DataType::Set { members } => {
+            members.iter().any(String::is_empty)
+        }
+        _ => false,
+    };
+    if target.columns.iter().any(is_changed_by_values) {
         return false;
     }
 
