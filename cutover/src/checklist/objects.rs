@@ -180,7 +180,8 @@ impl Objects {
         existing.extend(active.existing);
 
         let mut events = Vec::new();
-        for read in sources {
+        let mut first_affected = None;
+        for (source, read) in migration.sources.iter().zip(sources) {
             let is_affected = |it: &Creation| {
                 it.object.kind == Kind::Event
                     && it.object.is_active
@@ -188,6 +189,10 @@ impl Objects {
             };
 
             events.extend(read.creations.iter().filter(|it| is_affected(it)).cloned());
+            if first_affected.is_none() && !events.is_empty() {
+                first_affected = Some((source.address(), events.len()));
+            }
+
             objects.in_sources.extend(read.creations);
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
@@ -283,13 +288,15 @@ impl Objects {
             .map(Object::quoted_definer)
             .collect();
 
-        if !events.is_empty() && !target.facts().is_tidb {
-            let disable =
-                events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE").join("; ")));
+        if let Some((source, n_events)) = first_affected.filter(|_| !target.facts().is_tidb) {
+            // A fix is for one server. The next checklist has that of the next source.
+            let disable = events[..n_events]
+                .iter()
+                .map(|it| it.object.alter_event("DISABLE").join("; ") + ";");
             let start = set_globally(target.facts(), "event_scheduler = ON");
             let finding = match runs_events {
                 true => ChecklistProblem::SchedulerOn { events: titles(&events) }
-                    .blocks_until(&address, disable),
+                    .blocks_until(&source, disable),
                 false => ChecklistProblem::SchedulerOff { events: titles(&events) }
                     .blocks_until(&address, [start]),
             };
