@@ -129,8 +129,12 @@ impl Reader {
         let hashes = hashes.iter().map(|it| quoting::literal(it));
 
         // After `IN` with one value, TiDB would hash that value instead of the column, whatever the
-        // collation.
+        // collation. With a zero date, it would fail with error 1406.
         if self.side.is_tidb {
+            let is_substituted = |data_type: &DataType| {
+                data_type.takes_prefix()
+                    || matches!(data_type, DataType::DateTime { .. } | DataType::Timestamp { .. })
+            };
             let searched = self
                 .fields
                 .iter()
@@ -138,7 +142,7 @@ impl Reader {
                 .filter(|(it, _)| it.is_searched && it.column_idx.is_some());
             let matching =
                 searched.map(|(field, value)| match value.and_then(|it| self.literal(field, it)) {
-                    Some(text) if self.data_type(field).takes_prefix() => {
+                    Some(text) if is_substituted(self.data_type(field)) => {
                         format!("{} BETWEEN {text} AND {text}", quote_identifier(&field.name))
                     }
                     Some(_) | None => self.one_of(field, BTreeSet::from([value])),
