@@ -73,8 +73,8 @@ pub(crate) struct RollbackArgs {
     /// now]
     #[arg(long, value_parser = Method::ALL.map(Method::as_str))]
     pub(crate) method: Option<String>,
-    /// Do not ask: accept the plan of the method compare, except its losses, or that the method
-    /// discard may lose writes
+    /// Do not ask: accept the plan of the method compare, except its losses, or that an explicit
+    /// --method discard may lose writes
     #[arg(long)]
     pub(crate) yes: bool,
     /// With the method discard, open a former source that an earlier rollback has repaired only in

@@ -106,7 +106,7 @@ impl Coded for DriverProblem {
             Self::Unconfirmed => (
                 62424,
                 "`dmctl rollback TASK --dry-run` says what would be lost, \
-                 and `--yes` accepts that.",
+                 and `--method discard --yes` accepts that.",
             ),
             Self::PlanUnconfirmed => (
                 62427,

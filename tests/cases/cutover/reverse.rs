@@ -77,13 +77,13 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     ensure!(!status["nextSteps"].to_string().contains("the application to"), "{status}");
     refuses(&env, "rollback lib --method reverse", "61582").await?;
 
-    let loss = refuses(&env, "rollback lib", "The target does not answer").await?;
+    let loss = refuses(&env, "rollback lib --yes", "The target does not answer").await?;
     ensure!(
         loss.contains("lib-back has applied the target's binlog up to") && loss.contains("--yes"),
         "{loss}"
     );
 
-    succeeds(&env, "rollback lib --yes").await?;
+    succeeds(&env, "rollback lib --method discard --yes").await?;
     env.mysql.execute(&["CALL lib.add_book(5)"]).await?;
     ensure!(env.mysql.number("SELECT COUNT(*) FROM lib.audit").await? == 5);
     ensure!(env.mysql.number(ENABLED_EVENTS).await? == 1);
@@ -165,7 +165,7 @@ async fn falls_back_before_the_task_is_stopped(env: &mut Environment) -> Result<
         .await?;
 
         env.target.kill();
-        succeeds(env, "rollback lib --yes").await
+        succeeds(env, "rollback lib --method discard --yes").await
     };
 
     let (cutover, ()) = tokio::try_join!(dmctl.run(&["cutover", "lib"]), fall_back)?;

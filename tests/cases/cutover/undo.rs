@@ -226,7 +226,7 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     .await?;
 
     env.target.kill();
-    let report = env.json("rollback lib --yes").await?;
+    let report = env.json("rollback lib --method discard --yes").await?;
     ensure!(
         report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605,
         "{report}"

@@ -97,7 +97,7 @@ async fn a_target_that_dies_at_the_commit_point_leads_to_the_rollback() -> Resul
     .await?;
     ensure!(!status_shows(&env, "does not answer").await?);
 
-    succeeds(&env, "rollback app --yes").await?;
+    succeeds(&env, "rollback app --method discard --yes").await?;
     ensure!(dmctl.wait_exit(SOON)? == Some(1) && status_shows(&env, "discarded").await?);
 
     let mut application = Conn::new(env.maria.opts_as("app", "")).await?;

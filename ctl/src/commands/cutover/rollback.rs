@@ -59,13 +59,15 @@ impl Invocation<'_> {
 
             let page = Page::new(self.globals.dmctl(), &self.link.task);
             out::complain(&format!("\n{}\n\n", page.proposal(&checked)));
+            ask_consent("--yes")?;
+        }
+
+        // A script's `--yes` for a comparison must not lose the writes of a target that restarts.
+        if is_discard && (!args.yes || args.method.is_none()) {
+            ask_consent("--method discard --yes")?;
         }
 
         let confirmed = is_discard || compares;
-        if confirmed && !args.yes {
-            ask_consent()?;
-        }
-
         let id = plan.cutover.map_or(0, |last| last.id);
         let request = RollbackRequest { method: plan.rollback_method, confirmed, id, ..request };
 
@@ -91,11 +93,12 @@ impl Invocation<'_> {
     }
 }
 
-fn ask_consent() -> Result<()> {
+/// Asks on a terminal. Without one, the error names the `flags` that give the consent.
+fn ask_consent(flags: &str) -> Result<()> {
     let unchanged = |advice: &str| Refused(format!("nothing was changed{advice}"));
     ensure!(
         io::stdin().is_terminal() && io::stderr().is_terminal(),
-        unchanged("; add --yes to accept this")
+        unchanged(&format!("; add {flags} to accept this"))
     );
 
     out::complain("Type yes to accept this: ");
