@@ -72,15 +72,22 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
     words.join(" ") + " --accept "
 }
 
-/// The command that repeats a rollback by comparison, and also consents to `losses`.
-pub(super) fn lose_command(rollback: &Migration, losses: &[String]) -> String {
-    let options = &rollback.options;
+/// The command that repeats a rollback by comparison with `max_downtime_ms`, and also consents to
+/// `losses`.
+pub(super) fn compare_command(
+    rollback: &Migration,
+    max_downtime_ms: u64,
+    losses: &[String],
+) -> String {
     let mut words = vec![format!("{} --method compare", rollback.command())];
-    if options.max_downtime_ms != Options::default().max_downtime_ms {
-        words.push(format!("--max-downtime {}ms", options.max_downtime_ms));
+    if max_downtime_ms != Options::default().max_downtime_ms {
+        words.push(match max_downtime_ms % 1000 {
+            0 => format!("--max-downtime {}s", max_downtime_ms / 1000),
+            _ => format!("--max-downtime {max_downtime_ms}ms"),
+        });
     }
 
-    words.extend(flags(options, losses));
+    words.extend(flags(&rollback.options, losses));
     words.join(" ")
 }
 

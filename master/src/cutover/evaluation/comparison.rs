@@ -161,7 +161,8 @@ impl Comparison {
     pub(in crate::cutover) fn to_plan(&self, back: &Migration) -> pb::RepairPlan {
         let mut plan = self.repair.to_plan();
         if !plan.losses.is_empty() {
-            plan.lose_command = acceptances::lose_command(back, &plan.losses);
+            plan.lose_command =
+                acceptances::compare_command(back, back.options.max_downtime_ms, &plan.losses);
         }
         plan
     }
@@ -237,6 +238,7 @@ fn too_slow(migration: &Migration, elapsed: Duration) -> Option<Finding> {
     let limit = Duration::from_millis(migration.options.max_downtime_ms);
     let problem =
         DriverProblem::TooSlow { took: human::duration(elapsed), limit: human::duration(limit) };
-    let command = format!("{} --max-downtime {}s", migration.command(), 2 * elapsed.as_secs() + 2);
+    let suggested_ms = (2 * elapsed.as_secs() + 2) * 1000;
+    let command = acceptances::compare_command(migration, suggested_ms, &[]);
     (elapsed >= limit).then(|| Finding::new(Severity::Fatal, &problem).with_command(command))
 }
