@@ -244,7 +244,8 @@ impl Plan {
                      up, and opens {source}."
                 ),
                 format!(
-                    "Writes pause as in a cutover{}, and {limit}. Nothing is lost.",
+                    "Writes pause as in a cutover{}, and {limit}. The former source gets every \
+                     write of the target, including any damage.",
                     last_pause(cutover)
                 ),
             ],
@@ -290,7 +291,8 @@ impl Plan {
             lines.push(format!(
                 "An earlier rollback has repaired only a part of {source}, \
                  so its rows are of different times, and related rows may not fit together. \
-                 Opening it needs --accept-partial-repair."
+                 Any schema changes of that rollback stay, including dropped constraints. \
+                 Opening the server needs --accept-partial-repair."
             ));
         }
 
@@ -331,8 +333,8 @@ impl Plan {
 
         if self.incomparable.is_none() {
             lines.push(format!(
-                "To lose nothing, see whether `dmctl rollback {task} --dry-run` finds \
-                 another method."
+                "To lose nothing of an undamaged target, see whether \
+                 `dmctl rollback {task} --dry-run` finds another method."
             ));
         }
 
