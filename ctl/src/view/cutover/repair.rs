@@ -8,11 +8,20 @@ use super::{Page, section};
 use crate::view::layout::{bad, list, one_line, page, table};
 
 impl Page {
-    /// What the operator is asked to accept.
+    /// What the operator is asked to accept: the changes of rows and objects, and every finding.
     pub(crate) fn proposal(&self, checked: &CheckCutoverResponse) -> String {
         let items = checked.checklist.iter().flat_map(|checklist| &checklist.items);
-        let data = items.filter(|item| item.name == Topic::Data.name()).map(|item| self.item(item));
-        page(data.chain([self.repair_plan(checked.repair_plan.as_ref())]))
+        let shown = items.filter(|item| {
+            item.name == Topic::Data.name()
+                || item.name == Topic::Objects.name()
+                || !item.findings.is_empty()
+        });
+
+        page(
+            shown
+                .map(|item| self.item(item))
+                .chain([self.repair_plan(checked.repair_plan.as_ref())]),
+        )
     }
 
     /// Empty if there is no plan, or it changes nothing.
