@@ -82,9 +82,16 @@ impl Invocation<'_> {
 
         // The record has no row values, so the keys take another comparison.
         if ended.has_misfit() && is_undone(&ended) {
-            say("Looking for the rows that do not fit.");
-            let checked = self.check(args.to_options(), Some(Method::Compare.as_str())).await;
-            if let Some(plan) = checked.ok().and_then(|checked| checked.repair_plan) {
+            say("Looking for the rows that do not fit. Ctrl-C skips that.");
+            let mut interrupts = Interrupts::listen()?;
+            let check = Box::pin(self.check(args.to_options(), Some(Method::Compare.as_str())));
+            let checked = tokio::select! {
+                biased;
+                () = interrupts.any() => None,
+                checked = check => checked.ok(),
+            };
+
+            if let Some(plan) = checked.and_then(|checked| checked.repair_plan) {
                 out::complain(&format!("{}\n", repair::misfits(&plan)));
             }
         }
