@@ -92,7 +92,8 @@ pub fn restore_programs(
             && !review.retired_triggers.contains(&program.title)
             && works(&program.title)
     });
-    let restored = Vec::from_iter(restored.map(|it| Program { role: Role::Trigger, ..it.clone() }));
+    let restored =
+        Vec::from_iter(restored.map(|trigger| Program { role: Role::Trigger, ..trigger.clone() }));
 
     // DM has not created these in the target, so it cannot know whether a new one replaces them.
     let in_target = titles(&review.programs, Role::SourceTrigger);
@@ -106,7 +107,8 @@ pub fn restore_programs(
 
     review.programs.splice(..0, restored);
     if let Some(item) = review.items.iter_mut().find(|item| item.topic == Topic::Objects) {
-        item.findings.splice(..0, problems.iter().map(|it| Finding::new(Severity::Blocks, it)));
+        item.findings
+            .splice(..0, problems.iter().map(|problem| Finding::new(Severity::Blocks, problem)));
     }
 }
 

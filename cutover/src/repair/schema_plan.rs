@@ -68,7 +68,9 @@ impl SchemaPlan {
 
     /// Executes what precedes the repair of the rows.
     pub(super) async fn relax(&self, migration: &Migration, session: &mut Inspector) -> Result<()> {
-        for statement in self.statements.iter().filter(|it| it.phase < Phase::Constrain) {
+        for statement in
+            self.statements.iter().filter(|statement| statement.phase < Phase::Constrain)
+        {
             let outcome = statement.execute(migration, session).await;
             outcome.map_err(|error| statement.refusal(&error))?;
         }
@@ -83,7 +85,8 @@ impl SchemaPlan {
         migration: &Migration,
         session: &mut Inspector,
     ) -> Result<Option<RepairProblem>> {
-        let first_idx = self.statements.partition_point(|it| it.phase < Phase::Constrain);
+        let first_idx =
+            self.statements.partition_point(|statement| statement.phase < Phase::Constrain);
         while let Some(statement) = self.statements.get(first_idx + self.n_completed) {
             match statement.execute(migration, session).await {
                 Ok(()) => self.n_completed += 1,

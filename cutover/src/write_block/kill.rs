@@ -32,7 +32,7 @@ pub(crate) async fn connections(
         // The server has skipped the rest of the packet.
         let n_before = sessions.len();
         let alive = activity::sessions(server).await?;
-        sessions.retain(|session| alive.iter().any(|it| it.id == session.id));
+        sessions.retain(|session| alive.iter().any(|other| other.id == session.id));
 
         if sessions.len() == n_before {
             // That thread is exiting, and still listed.

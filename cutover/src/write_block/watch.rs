@@ -306,7 +306,7 @@ async fn await_writers(
     let mut open = activity::transactions(server).await?;
     let sessions = activity::sessions(server).await?;
     open.retain(|transaction| {
-        match sessions.iter().find(|it| Some(it.id) == transaction.session) {
+        match sessions.iter().find(|session| Some(session.id) == transaction.session) {
             Some(session) if session.is_ending() => transaction.is_prepared,
             Some(session) => transaction.has_changes && may_write(census, session),
             None => {

@@ -361,13 +361,16 @@ fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);
-    let has_moved = |it: &Restriction| {
-        let Restriction::DisabledEvent { name, is_migrated: true, .. } = it else { return false };
-        let mut events = record.cutover.programs.iter().filter(|it| it.role == Role::Event);
+    let has_moved = |restriction: &Restriction| {
+        let Restriction::DisabledEvent { name, is_migrated: true, .. } = restriction else {
+            return false;
+        };
+        let mut events =
+            record.cutover.programs.iter().filter(|program| program.role == Role::Event);
         events.any(|event| event.title.ends_with(&quote_identifier(&name.table)))
     };
 
-    restrictions.filter(|it| !has_moved(it)).cloned().collect()
+    restrictions.filter(|restriction| !has_moved(restriction)).cloned().collect()
 }
 
 pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {

@@ -85,10 +85,11 @@ impl Comparison {
 
         // Triggers fire in the order of their creation, so a table gets all of them from one side.
         let changed = all.iter().filter(|(_, kept)| compares && kept.is_none());
-        let changed = BTreeSet::from_iter(changed.filter_map(|(it, _)| it.object.table.clone()));
+        let changed =
+            BTreeSet::from_iter(changed.filter_map(|(creation, _)| creation.object.table.clone()));
         for (creation, kept) in all {
             let is_reordered =
-                creation.object.table.as_ref().is_some_and(|it| changed.contains(it));
+                creation.object.table.as_ref().is_some_and(|table| changed.contains(table));
             match kept {
                 Some((found, differs)) if differs || !is_reordered => {
                     this.existing.push(Existing { creation, found: found.clone(), differs });
@@ -151,7 +152,7 @@ fn of_sources(
     let mut by_table: BTreeMap<(usize, &TableName), Vec<Creation>> = BTreeMap::new();
     let mut all = Vec::new();
     for (source_idx, source) in sources.iter().enumerate() {
-        for creation in source.creations.iter().filter(|it| !is_passive(it)) {
+        for creation in source.creations.iter().filter(|creation| !is_passive(creation)) {
             match &creation.object.table {
                 Some(table) => {
                     by_table.entry((source_idx, table)).or_default().push(creation.clone())
