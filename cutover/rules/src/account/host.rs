@@ -55,6 +55,10 @@ impl Catalog {
 
     /// Whether one client may match both hosts. Only the server knows the name of an address.
     pub(super) fn may_overlap(&self, host: &str, other: &str) -> bool {
+        if are_addresses([host, other]) {
+            return host == other;
+        }
+
         let is_name = |host: &str| host.contains(char::is_alphabetic) && !host.contains(':');
         let may_resolve = self.resolves_names
             && is_name(host) != is_name(other)
@@ -79,6 +83,10 @@ impl Catalog {
     }
 
     fn covers(&self, wide: &str, narrow: &str) -> bool {
+        if are_addresses([wide, narrow]) {
+            return wide == narrow;
+        }
+
         let mut clients = clients(&[wide, narrow]);
         clients.retain(|client| self.admits(narrow, client));
         !clients.is_empty() && clients.iter().all(|client| self.admits(wide, client))
@@ -146,7 +154,7 @@ pub(super) fn clients(hosts: &[&str]) -> BTreeSet<String> {
     let ranges = BTreeSet::from_iter(hosts.iter().copied().filter(is_range));
 
     for range in &ranges {
-        for example in ranges.iter().filter(|other| *other != range).flat_map(|it| examples(it)) {
+        for example in ranges.iter().filter(|other| *other != range).copied().flat_map(examples) {
             let Ok(tail) = example.parse::<Ipv4Addr>() else {
                 clients.extend(examples(&range.replacen('%', &example, 1)));
                 continue;
@@ -187,6 +195,12 @@ fn examples(host: &str) -> Vec<String> {
     };
 
     [("1", "1"), ("254", "9")].map(fill).to_vec()
+}
+
+/// Such hosts need no sample clients. A user may have an account for each of hundreds of addresses,
+/// and all pairs of them are compared.
+fn are_addresses(hosts: [&str; 2]) -> bool {
+    hosts.iter().all(|host| host.parse::<Ipv4Addr>().is_ok())
 }
 
 /// The address and the netmask.

@@ -1,7 +1,7 @@
 //! Finds writes of NULL to a TIMESTAMP NOT NULL. Some servers store the current time, and the
 //! others fail with error 1048. A probe would need a table, which DM may not create in a source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::lexer::TokenKind;
 use dm_model::{Product, human::short_list};
@@ -36,10 +36,18 @@ impl Settings {
         let mut columns = BTreeSet::from_iter(sql.timestamps.iter().map(name));
         let mut used = Use::Undetermined;
 
-        for text in &sql.texts {
+        let mut by_table = BTreeMap::<_, Vec<_>>::new();
+        for column in &sql.timestamps {
+            by_table.entry(column.table.table.to_lowercase()).or_default().push(column);
+        }
+
+        // Otherwise the definition of each shard would be searched for the columns of all shards.
+        let may_write =
+            |text: &&Text<'_>| ["set", "insert", "replace"].iter().any(|word| text.has(word));
+
+        for text in sql.texts.iter().filter(may_write) {
             let words = BTreeSet::from_iter(text.tokens.words());
-            let is_named = |column: &&Column| words.contains(&column.table.table.to_lowercase());
-            for column in sql.timestamps.iter().filter(is_named) {
+            for column in words.iter().filter_map(|word| by_table.get(word)).flatten() {
                 let null = assigned(text, column).max(inserted(text, column));
                 if null > worst {
                     worst = null;

@@ -54,15 +54,15 @@ pub(super) async fn check(
             }
 
             for call in Call::all_in(original) {
-                let is_migrated = has_function(&in_source, &object.name.schema, &call);
-                let is_stored = is_migrated || has_function(&in_target, &name.schema, &call);
+                let is_migrated = || has_function(&in_source, &object.name.schema, &call);
+                let is_stored = || is_migrated() || has_function(&in_target, &name.schema, &call);
                 let function = format!("{}()", call.name);
 
                 match (source.resolve(&call).await?, target.resolve(&call).await?) {
-                    (Resolution::BuiltIn, Resolution::Stored) if !is_stored => {
+                    (Resolution::BuiltIn, Resolution::Stored) if !is_stored() => {
                         lacking.entry(creation.title()).or_default().insert(function);
                     }
-                    (Resolution::Stored, Resolution::BuiltIn) if is_migrated => {
+                    (Resolution::Stored, Resolution::BuiltIn) if is_migrated() => {
                         shadowed.insert(format!("{function} in {}", creation.title()));
                     }
                     _ => {}
