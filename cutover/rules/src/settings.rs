@@ -393,6 +393,7 @@ mod tests {
         }
 
         for sql in [
+            "SELECT CONVERT_TZ(at, @@session.time_zone, '+00:00')",
             "SELECT 'group_concat(', CONVERT_TZ(at, '+00:00', '+01:00') FROM t WHERE at = NULL",
             "INSERT INTO t VALUES (NULL, '2020-01-01')",
             "INSERT INTO t (id) VALUES (NULL)",

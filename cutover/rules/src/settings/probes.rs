@@ -113,8 +113,13 @@ fn zones(text: &Text<'_>) -> Vec<Option<String>> {
         .flat_map(|phrase| text.after(phrase))
         .filter(|idx| tokens.kind(*idx) == Some(TokenKind::Text));
 
+    // Every server knows the zone that its own `@@time_zone` names.
+    let arguments = calls.flat_map(|arguments| arguments.into_iter().skip(1)).filter(|argument| {
+        let is_variable = text.is(argument.start, "@") && text.is(argument.start + 1, "@");
+        !(is_variable && text.is(argument.end.saturating_sub(1), "time_zone"))
+    });
+
     // A literal ends its argument, and may follow a charset introducer.
-    let arguments = calls.flat_map(|arguments| arguments.into_iter().skip(1));
     let last_tokens = arguments.map(|argument| argument.end.saturating_sub(1)).chain(assigned);
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/_+-".contains(letter);
 
