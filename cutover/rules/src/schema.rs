@@ -71,7 +71,7 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
         ]
         .concat()
         {
-            if !found.iter().any(|it| it.text == loss.text && it.repair == loss.repair) {
+            if !found.iter().any(|known| known.text == loss.text && known.repair == loss.repair) {
                 found.push(loss);
             }
         }

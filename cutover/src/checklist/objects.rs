@@ -258,17 +258,18 @@ impl Objects {
 
         if occasion == Occasion::Cutover {
             objects.spare_grants(migration, &mut target, inventory, &in_target).await?;
-            let missing = objects.missing.iter().filter(|it| !is_passive(it));
+            let missing = objects.missing.iter().filter(|creation| !is_passive(creation));
             observed.extend(active.observed);
-            observed.extend(missing.map(|it| active::announcement(it, &objects.creatable)));
+            observed
+                .extend(missing.map(|creation| active::announcement(creation, &objects.creatable)));
         }
 
         // What only the former source has must not be left out of a later cutover.
         observed.retain(|entry| entry.source.is_some() || !is_return(migration));
 
-        let replaced = objects.creatable.iter().filter(|it| {
-            it.object.kind == Kind::Event
-                && in_target.contains_key(&(Kind::Event, inventory.key(&it.name)))
+        let replaced = objects.creatable.iter().filter(|creation| {
+            creation.object.kind == Kind::Event
+                && in_target.contains_key(&(Kind::Event, inventory.key(&creation.name)))
         });
         objects.replaced_events = replaced.map(Creation::title).collect();
 
@@ -292,7 +293,7 @@ impl Objects {
             // A fix is for one server. The next checklist has that of the next source.
             let disable = events[..n_events]
                 .iter()
-                .map(|it| it.object.alter_event("DISABLE").join("; ") + ";");
+                .map(|creation| creation.object.alter_event("DISABLE").join("; ") + ";");
             let start = set_globally(target.facts(), "event_scheduler = ON");
             let finding = match runs_events {
                 true => ChecklistProblem::SchedulerOn { events: titles(&events) }
@@ -375,7 +376,7 @@ impl Objects {
             drop: it.alter_event("DISABLE").join("; "),
         });
         let restored = self.restorations.iter().filter_map(Restoration::trigger);
-        let restored = restored.map(|it| program(Role::SourceTrigger, it));
+        let restored = restored.map(|creation| program(Role::SourceTrigger, creation));
 
         let dropped = self.retired(Kind::Event).chain(self.replaced_events.clone()).map(|title| {
             let drop = title.replacen("EVENT", "DROP EVENT IF EXISTS", 1);

@@ -353,7 +353,8 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
     let mut removed = BTreeMap::new();
     let present: Vec<_> = migration.sources.iter().map(|source| source.id().clone()).collect();
     let fold = |name: &TableName| name.to_string().to_lowercase();
-    let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
+    let migrated: BTreeSet<String> =
+        inventory.tables.values().map(|table| fold(&table.name)).collect();
 
     // The status names only some tables with duplicates, and none once a finished task has lost its
     // worker.

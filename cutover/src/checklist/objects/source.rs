@@ -131,7 +131,7 @@ impl SourceObjects {
             findings.extend(other_defaults(migration, &creations, &defaults, &to_target));
 
             // Last, because it changes the session's `sql_mode`.
-            for creation in creations.iter().filter(|it| it.object.is_active) {
+            for creation in creations.iter().filter(|creation| creation.object.is_active) {
                 let restored = creation.in_source().translated(&to_source);
                 restorations.push(Restoration::check(&mut server, restored).await?);
             }

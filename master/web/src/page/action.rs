@@ -98,7 +98,7 @@ pub fn confirm(
             @if let Some(plan) = preview.and_then(|it| it.plan.as_deref()) {
                 (prepare_fields(plan))
             }
-            @if let Some(checked) = preview.and_then(|it| it.comparison.as_deref()) {
+            @if let Some(checked) = preview.and_then(|shown| shown.comparison.as_deref()) {
                 (repair_plan::consent(checked))
             }
             @if !verb.risk.is_empty() {
