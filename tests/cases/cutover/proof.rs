@@ -434,7 +434,8 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
 
     // Nobody watches the target of an idle subtask, so a cutover does not rely on those results.
     env.target.execute(&["DELETE FROM app.t WHERE id = 2"]).await?;
-    let report = env.json(&format!("cutover app {STOPPED}")).await?;
+    let line = format!("cutover app {STOPPED} --accept {}", dm_tests::ONLY_DISCARD);
+    let report = env.json(&line).await?;
     ensure!(report["cutover"]["findings"][0]["code"] == 60544, "{report}");
     ensure!(results(&recompare(&env, "app", &[60544]).await?) == ["Different"]);
 
