@@ -160,6 +160,11 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             "withFiles" => has_files = true,
             "op" => verb = format!("{verb} {text}"),
             "cancel" if method == "check_statements" => verb = format!("cancel-{verb}"),
+            // Only `migrate` sends these: `update-task` has no such flags.
+            "addSources" | "removeSources" => {
+                verb = "change-sources".to_owned();
+                flags.push(option(&kebab_case(field.name()), &text));
+            }
             "type" => flags.push(shell_word(&format!("--{text}"))),
             "reverse" if text == "false" => flags.push("--no-reverse".to_owned()),
             "settings" => flags.extend(text.split(',').map(|setting| {
