@@ -116,7 +116,8 @@ async fn try_seed(env: &Environment, seed: u64) -> Result<()> {
     expect_reported(probes, &before, &observe(source, probes).await?, &[])?;
     ensure!(source.text(&event).await? == event_before);
 
-    env.stop(name).await
+    // No task replicates after a rollback by comparison.
+    if is_tidb { Ok(()) } else { env.stop(name).await }
 }
 
 impl<'a> Application<'a> {
