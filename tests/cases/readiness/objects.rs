@@ -187,7 +187,8 @@ impl<'a> Application<'a> {
             3 => (
                 format!(
                     "TRIGGER # BEFORE INSERT ON note FOR EACH ROW BEGIN \
-                     DECLARE word {string} DEFAULT 'a'; IF NEW.id = {number} THEN {body} END IF; END"
+                     DECLARE word {string} DEFAULT 'a'; \
+                     IF NEW.id = {number} THEN {body} END IF; END"
                 ),
                 format!("BEGIN; INSERT INTO note VALUES ({number}, ''); ROLLBACK; SELECT @result"),
             ),
