@@ -101,6 +101,13 @@ impl Definition {
         (0..tokens.len()).any(|idx| tokens.kind(idx) == Some(TokenKind::Text))
     }
 
+    /// Whether it has `CONVERT(… USING charset)`, whose result gets the charset's default
+    /// collation. A server adds this to a view that compares strings of two charsets.
+    pub fn converts_strings(&self) -> bool {
+        let tokens = Tokens::in_context(&self.sql, &self.context());
+        (1..tokens.len()).any(|idx| tokens.is(idx - 1, &["USING"]) && tokens.text(idx) != "(")
+    }
+
     /// Whether the program creates tables, which inherit the current default of their database.
     pub fn creates_tables(&self) -> bool {
         self.has_words(&["CREATE", "TABLE"])

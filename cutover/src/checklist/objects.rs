@@ -207,7 +207,7 @@ impl Objects {
 
         objects.report_lacking(&lacking, &existing, &current);
         if target.facts().is_tidb {
-            objects.findings.extend(target::case_sensitive_views(&objects.in_sources));
+            objects.findings.extend(target::views_that_lose_collations(&objects.in_sources));
         }
 
         let functions = Box::pin(Functions::read(

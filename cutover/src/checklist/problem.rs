@@ -83,7 +83,7 @@ pub(crate) enum ChecklistProblem {
     BrokenViews { side: Side, views: String },
     #[error("the tables that are created by {objects} would get another collation in the target")]
     DatabaseDefault { objects: String },
-    #[error("TiDB does not keep the case-sensitive collation of the string literals in {objects}")]
+    #[error("TiDB does not keep the collation of the literals or converted strings in {objects}")]
     ViewCollation { objects: String },
     #[error(
         "DM's user cannot determine whether the target has {names}, which views or stored \
@@ -254,8 +254,8 @@ impl Coded for ChecklistProblem {
             Self::DatabaseDefault { .. } => (62752, "Change the default of the target's database."),
             Self::ViewCollation { .. } => (
                 62753,
-                "A comparison with a table's column is not affected. In the source, add COLLATE to \
-                 the other literals whose case matters. Then accept this finding.",
+                "A literal that is compared with a column is not affected. In the source, add \
+                 COLLATE to the other strings whose case matters. Then accept this finding.",
             ),
             Self::UnseenDependencies { .. } => {
                 (62102, "Grant the privileges in the target, or check the names yourself.")

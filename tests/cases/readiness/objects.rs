@@ -145,7 +145,7 @@ impl<'a> Application<'a> {
 
             // That finding names only the first of its views.
             if target.version() == Version::TIDB && collation.ends_with("_bin") {
-                "case-sensitive collation".clone_into(&mut self.probes[number - 10].subject);
+                "collation of the literals".clone_into(&mut self.probes[number - 10].subject);
             }
         }
 

@@ -86,12 +86,14 @@ fn lacks_columns(table: &TargetTable) -> bool {
 }
 
 /// For TiDB, in which all views have one collation. The item Settings asks for one that ignores
-/// case, as the sources' default does.
-pub(super) fn case_sensitive_views(objects: &[Creation]) -> Option<Finding> {
+/// case, as the sources' default does. A charset's default collation is binary there.
+pub(super) fn views_that_lose_collations(objects: &[Creation]) -> Option<Finding> {
     let views = Vec::from_iter(objects.iter().filter(|Creation { object, original, .. }| {
+        let collation = original.encoding.collation.as_ref();
+        let is_case_sensitive = collation.is_some_and(|name| !name.ends_with("_ci"));
+
         object.kind == Kind::View
-            && original.encoding.collation.as_ref().is_some_and(|name| !name.ends_with("_ci"))
-            && original.has_strings()
+            && ((is_case_sensitive && original.has_strings()) || original.converts_strings())
     }));
 
     (!views.is_empty()).then(|| {
