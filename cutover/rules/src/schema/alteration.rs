@@ -253,7 +253,7 @@ impl Planner<'_> {
     }
 
     /// A server does not drop the only index of a foreign key or an AUTO_INCREMENT column. A plain
-    /// index takes its place, and stays.
+    /// index replaces it, and is not dropped afterwards.
     fn keep_needed_indexes(&mut self) {
         let numbered = self.former.def.columns.iter().filter(|column| {
             column.auto_increment && self.current.table.def.column(&column.name).is_some()
