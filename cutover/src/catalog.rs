@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_cutover_rules::account::{Account, Catalog};
 use dm_model::{
     Product,
-    quoting::{account_identifier, literal, quote_identifier},
+    quoting::{account_identifier, quote_identifier},
 };
 use dm_mysql::{Result, inspector::Inspector};
 
@@ -15,6 +15,8 @@ use dm_mysql::{Result, inspector::Inspector};
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
 /// `ER_PARSE_ERROR`. MySQL 5.6 and MariaDB 10.1 have no SHOW CREATE USER.
 const SYNTAX_ERROR: u16 = 1064;
+/// A packet stays far below any `max_allowed_packet`.
+const ACCOUNTS_PER_PACKET: usize = 100;
 
 /// It needs SELECT on the `mysql` database.
 pub(crate) async fn read(server: &mut Inspector) -> Result<Catalog> {
@@ -64,40 +66,105 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         server.execute("SET print_identified_with_as_hex = ON").await?;
     }
 
+    let sql = "SELECT user, host FROM mysql.user ORDER BY user, host";
     let mut accounts = Vec::new();
-    for (user, host) in server
-        .query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host")
-        .await?
-    {
-        let mut account = Account { user, host, create_sql: String::new(), grants: Vec::new() };
-        match complete(server, &mut account).await {
-            Err(error)
-                if error.number().is_some_and(|number| UNKNOWN_ACCOUNT.contains(&number)) => {}
-            outcome => accounts.push(outcome.map(|()| account)?),
+    for names in server.query::<(String, String)>(sql).await?.chunks(ACCOUNTS_PER_PACKET) {
+        let listed = Vec::from_iter(names.iter().cloned().map(|name| listed(product, name)));
+        let mut answers = Answers::prefetch(server, &listed).await?;
+
+        for mut account in listed {
+            match complete(server, &mut answers, &mut account).await {
+                Err(error)
+                    if error.number().is_some_and(|number| UNKNOWN_ACCOUNT.contains(&number)) => {}
+                outcome => accounts.push(outcome.map(|()| account)?),
+            }
         }
+    }
+
+    if product == Product::TiDb {
+        complete_in_tidb(server, &mut accounts).await?;
     }
 
     Ok(accounts)
 }
 
-/// Reads the statements of an account. A role of MariaDB has no host.
-async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
-    let is_role = server.facts().product() == Product::MariaDb && account.host.is_empty();
-    account.create_sql = if is_role {
-        format!("CREATE ROLE {}", quote_identifier(&account.user))
-    } else {
-        match server.query::<String>(&format!("SHOW CREATE USER {}", account.name())).await {
+/// An account without its statements. A role of MariaDB has no host, and no SHOW CREATE.
+fn listed(product: Product, (user, host): (String, String)) -> Account {
+    let is_role = product == Product::MariaDb && host.is_empty();
+    let create_sql = is_role.then(|| format!("CREATE ROLE {}", quote_identifier(&user)));
+    Account { user, host, create_sql: create_sql.unwrap_or_default(), grants: Vec::new() }
+}
+
+/// The queries for the definition and for the grants of a [`listed`] account.
+fn queries(account: &Account) -> (Option<String>, String) {
+    let name = account.name();
+    let of_definition = account.create_sql.is_empty().then(|| format!("SHOW CREATE USER {name}"));
+    (of_definition, format!("SHOW GRANTS FOR {name}"))
+}
+
+/// The rows of [`queries`] that were sent in one packet.
+struct Answers(BTreeMap<String, Vec<String>>);
+
+impl Answers {
+    /// A query that the server refuses has no rows here. It is repeated alone, to get its error.
+    async fn prefetch(server: &mut Inspector, accounts: &[Account]) -> Result<Self> {
+        let mut all = Vec::new();
+        for (of_definition, of_grants) in accounts.iter().map(queries) {
+            all.extend(of_definition.into_iter().chain([of_grants]));
+        }
+
+        let mut lines = vec![Vec::<Option<String>>::new(); all.len()];
+        let mut start = 0;
+        while start < all.len() {
+            let rest = &mut lines[start..];
+            let add = |idx: usize, row: &[Option<&[u8]>]| {
+                let line = row.first().and_then(|line| String::from_utf8((*line)?.to_vec()).ok());
+                rest[idx].push(line);
+            };
+            match server.read_results(&all[start..].join(";"), all.len() - start, add).await {
+                Ok(_) => break,
+                Err(error) if error.number().is_none() => return Err(error),
+                Err(_) => {}
+            }
+
+            // The server has abandoned the packet, possibly in the middle of the last answer.
+            if let Some(last) = rest.iter().rposition(|rows| !rows.is_empty()) {
+                rest[last].clear();
+                start += last + 1;
+            }
+            start += 1;
+        }
+
+        let texts = lines.into_iter().map(Option::<Vec<String>>::from_iter);
+        Ok(Self(all.into_iter().zip(texts).filter_map(|(sql, rows)| Some((sql, rows?))).collect()))
+    }
+
+    async fn take(&mut self, server: &mut Inspector, sql: &str) -> Result<Vec<String>> {
+        match self.0.remove(sql).filter(|rows| !rows.is_empty()) {
+            Some(rows) => Ok(rows),
+            None => server.query(sql).await,
+        }
+    }
+}
+
+/// Adds the statements to a [`listed`] account.
+async fn complete(
+    server: &mut Inspector,
+    answers: &mut Answers,
+    account: &mut Account,
+) -> Result<()> {
+    let (of_definition, of_grants) = queries(account);
+    account.grants = answers.take(server, &of_grants).await?;
+
+    if let Some(sql) = of_definition {
+        account.create_sql = match answers.take(server, &sql).await {
             Err(error) if error.number() == Some(SYNTAX_ERROR) => String::new(),
             // For an expired password, MariaDB has a second row with the policy.
             rows => rows?.into_iter().take(1).collect(),
-        }
-    };
-
-    let name = account.name();
-    account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
-    if is_role {
+        };
+    } else {
         // MariaDB adds the grants of the roles that a role contains.
-        let grantees = [format!(" TO {name}"), format!(" TO {}", account.user)];
+        let grantees = [format!(" TO {}", account.name()), format!(" TO {}", account.user)];
         account.grants.retain(|line| {
             let line =
                 line.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
@@ -105,22 +172,32 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
         });
     }
 
-    if server.facts().is_tidb {
-        let row =
-            format!("user = {} AND host = {}", literal(&account.user), literal(&account.host));
-        let sql =
-            format!("SELECT IFNULL(HEX(authentication_string), '') FROM mysql.user WHERE {row}");
-        let digits = server.query::<String>(&sql).await?.concat();
-        account.create_sql = with_hex_hash(&account.create_sql, &digits);
+    Ok(())
+}
 
-        // Neither statement shows them. MariaDB has this line among the grants.
-        let sql = format!(
-            "SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}"
-        );
-        for (user, host) in server.query::<(String, String)>(&sql).await? {
-            let user = quote_identifier(&user);
-            let host = quote_identifier(&host);
-            account.grants.push(format!("SET DEFAULT ROLE {user}@{host} FOR {name}"));
+/// Adds the exact hashes and the default roles, which TiDB's SHOW statements lack.
+async fn complete_in_tidb(server: &mut Inspector, accounts: &mut [Account]) -> Result<()> {
+    let mut by_name = BTreeMap::new();
+    for account in accounts {
+        by_name.insert((account.user.clone(), account.host.clone()), account);
+    }
+
+    let sql = "SELECT user, host, IFNULL(HEX(authentication_string), '') FROM mysql.user";
+    for (user, host, digits) in server.query::<(String, String, String)>(sql).await? {
+        if let Some(account) = by_name.get_mut(&(user, host)) {
+            account.create_sql = with_hex_hash(&account.create_sql, &digits);
+        }
+    }
+
+    // MariaDB has this line among the grants.
+    let sql = "SELECT user, host, default_role_user, default_role_host FROM mysql.default_roles \
+               ORDER BY default_role_host, default_role_user";
+    for (user, host, role, role_host) in
+        server.query::<(String, String, String, String)>(sql).await?
+    {
+        if let Some(account) = by_name.get_mut(&(user, host)) {
+            let role = format!("{}@{}", quote_identifier(&role), quote_identifier(&role_host));
+            account.grants.push(format!("SET DEFAULT ROLE {role} FOR {}", account.name()));
         }
     }
 

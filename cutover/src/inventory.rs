@@ -13,6 +13,9 @@ use dm_rules::{online_ddl::TableKind, route::RouteTarget};
 
 use crate::{Migration, Result, Source};
 
+/// A request has a time limit, which must suffice for any number of tables.
+const TABLES_PER_REQUEST: usize = 500;
+
 #[derive(Debug, Default)]
 pub struct Inventory {
     /// By name, in lower case if the target ignores case.
@@ -80,18 +83,19 @@ impl Inventory {
 
         let schemas: BTreeSet<String> =
             inventory.tables.keys().map(|name| name.schema.clone()).collect();
+        let mut migrated = Vec::new();
         for entry in target.table_names().await? {
             let key = inventory.key(&entry.name);
-            match inventory.tables.get_mut(&key) {
-                Some(table) => {
-                    table.create_sql =
-                        Some(target.create_table(&entry.name).await?.unwrap_or_default())
-                }
-                None if entry.is_table() && schemas.contains(&key.schema) => {
-                    inventory.foreign_tables.push(entry.name)
-                }
-                None => {}
+            if inventory.tables.contains_key(&key) {
+                migrated.push(entry.name);
+            } else if entry.is_table() && schemas.contains(&key.schema) {
+                inventory.foreign_tables.push(entry.name);
             }
+        }
+
+        for (name, create_sql) in definitions(&mut target, migrated).await? {
+            let table = inventory.tables.entry(inventory.key(&name));
+            table.and_modify(|table| table.create_sql = Some(create_sql));
         }
 
         Ok(inventory)
@@ -103,29 +107,28 @@ impl Inventory {
         source: &Source,
         server: &mut Inspector,
     ) -> Result<()> {
-        for entry in server.table_names().await? {
-            if !entry.is_table() || !source.has_table(&entry.name) {
-                continue;
-            }
-            if source.kind(&entry.name) != TableKind::Real {
-                self.tool_tables.push(entry.name);
-                continue;
-            }
+        let listed = server.table_names().await?.into_iter().filter(|entry| entry.is_table());
+        let (real, of_tools): (Vec<_>, Vec<_>) = listed
+            .map(|entry| entry.name)
+            .filter(|name| source.has_table(name))
+            .partition(|name| source.kind(name) == TableKind::Real);
+        self.tool_tables.extend(of_tools);
 
-            // Without a text the table is reported as not compared.
-            let create_sql = server.create_table(&entry.name).await?.unwrap_or_default();
-            let projection = source.rules.ignored_columns.of(&entry.name);
+        for (own_name, create_sql) in definitions(server, real).await? {
+            let projection = source.rules.ignored_columns.of(&own_name);
             if !projection.keeps_all()
                 && let Ok((.., table_def)) = parse_create(&create_sql, SqlMode::default())
             {
                 self.ignored_columns.extend(
-                    projection.ignored_in(&table_def).map(|it| format!("{}.`{it}`", entry.name)),
+                    projection
+                        .ignored_in(&table_def)
+                        .map(|column| format!("{own_name}.`{column}`")),
                 );
             }
 
-            let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
+            let RouteTarget { table: name, extracted } = route(source, &own_name)?;
             let shard =
-                InventoryTable { source_idx, name: entry.name, create_sql, extracted, projection };
+                InventoryTable { source_idx, name: own_name, create_sql, extracted, projection };
             if source.rules.block_allow.is_reference_copy(&shard.name) {
                 self.copies.push((name, shard));
                 continue;
@@ -178,6 +181,20 @@ impl Inventory {
             name.clone()
         }
     }
+}
+
+/// Each table with its SHOW CREATE TABLE. One that has just been dropped has an empty text, and is
+/// reported as not compared.
+async fn definitions(
+    server: &mut Inspector,
+    names: Vec<TableName>,
+) -> Result<Vec<(TableName, String)>> {
+    let mut texts = Vec::new();
+    for part in names.chunks(TABLES_PER_REQUEST) {
+        texts.extend(server.create_tables(&Vec::from_iter(part)).await?);
+    }
+
+    Ok(names.into_iter().zip(texts.into_iter().map(Option::unwrap_or_default)).collect())
 }
 
 fn route(source: &Source, table: &TableName) -> Result<RouteTarget> {

@@ -1,6 +1,6 @@
 //! `make applications`: real applications are migrated while they upgrade their schemas, and the
 //! predictions of `dmctl check-statements` are compared with what fails on the target.
-//! `dmctl mirror` tries them in TiDB. docs/development/proofs.md has the results.
+//! `dmctl mirror` tries them in TiDB. docs/development/proofs.md describes the cases.
 
 mod application;
 mod migration;

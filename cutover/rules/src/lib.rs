@@ -5,6 +5,7 @@
 //! executes them.
 
 pub mod account;
+pub mod approach;
 pub mod counter;
 pub mod definition;
 pub mod inverse;

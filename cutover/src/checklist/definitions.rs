@@ -1,5 +1,5 @@
 //! Reads the definitions of views and stored programs, and creates objects from untrusted text
-//! (ADR 46).
+//! (ADR 72).
 
 use dm_cutover_rules::{
     definition::{Definition, Encoding},

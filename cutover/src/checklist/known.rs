@@ -5,17 +5,35 @@
 
 use std::collections::BTreeSet;
 
-use dm_cutover_machine::checklist::{Finding, Item, Severity, Topic};
+use dm_cutover_machine::checklist::{Finding, Item, Severity};
 
-/// The items that only compare two servers. The others plan changes.
-const TOPICS: [Topic; 3] = [Topic::Schema, Topic::Accounts, Topic::Settings];
+use super::{Accounts, Adoption, Objects, Occasion, Recorded, Terms, schema, settings};
+use crate::{Inventory, Migration, Result};
+
 /// The advice to restart the application holds for every move to another product.
 const OTHER_PRODUCT: u32 = 61721;
 
-/// One line for each finding of `items`, which a review with the sides swapped has returned.
-pub fn list_known(items: &[Item]) -> String {
-    let compared = items.iter().filter(|item| TOPICS.contains(&item.topic));
-    Vec::from_iter(compared.flat_map(|item| &item.findings).filter_map(identity)).join("\n")
+/// One line for each finding of `back`, the migration with the sides swapped. It evaluates Schema,
+/// Accounts and Settings, which only compare two servers. The other items plan changes.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn list_known(back: &Migration) -> Result<String> {
+    let inventory = &Box::pin(Inventory::read(back)).await?;
+    let (objects, schema) = tokio::try_join!(
+        Box::pin(Objects::read(back, inventory, Occasion::Cutover, Adoption::Refuse)),
+        Box::pin(schema::review(back, inventory))
+    )?;
+
+    let terms = Terms { own_locks: &[], adopts: false, verified: &BTreeSet::new() };
+    let usage = &Recorded::default();
+    let (accounts, settings) = tokio::try_join!(
+        Box::pin(Accounts::read(back, inventory, &objects, terms)),
+        Box::pin(settings::review(back, inventory, &objects.in_sources, schema.collations, usage))
+    )?;
+
+    let findings = [schema.item.findings, accounts.item().findings, settings.findings].concat();
+    Ok(Vec::from_iter(findings.iter().filter_map(identity)).join("\n"))
 }
 
 /// Removes the warnings that are in `known`, a result of [`list_known`]. A known finding that would

@@ -6,10 +6,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_cutover_machine::checklist::Severity;
+use dm_cutover_rules::approach::{Approach, Decision};
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_validation::record::Status;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     Failure, Inventory, Migration, Result,
@@ -25,13 +26,6 @@ use crate::{
     },
 };
 
-/// The target is close behind if it takes no longer than this to validate what the sources have at
-/// one moment.
-const CLOSE_BEHIND: Duration = Duration::from_millis(100);
-/// After so many attempts that came no closer, the outage begins anyway. A single one is often just
-/// a burst of writes.
-const MAX_SETBACKS: u32 = 10;
-
 /// The connections and counters that the outage needs.
 pub struct Drain {
     proof: Proof,
@@ -45,7 +39,8 @@ impl Drain {
     /// watched their tables in the target.
     ///
     /// # Errors
-    /// Tables differ, the wait has made no progress for `--timeout`, or a server fails.
+    /// Tables differ, the wait has made no progress for `--timeout`, the target does not keep up,
+    /// or a server fails.
     pub async fn prepare(
         migration: &Migration,
         inventory: &Inventory,
@@ -68,17 +63,24 @@ impl Drain {
         migration.say("the AUTO_INCREMENT counters of all tables");
         let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
         counters.read_sources().await?;
-        catch_up(&mut proof, migration, cluster).await?;
+        let first = catch_up(&mut proof, migration, cluster).await?;
         counters.raise_in_advance(migration, target).await?;
 
         let copies = Box::pin(Copies::connect(migration, inventory)).await?;
-        let mut shortest = Duration::MAX;
-        let mut n_setbacks = 0;
-        while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
-            let began = Instant::now();
-            catch_up(&mut proof, migration, cluster).await?;
-            n_setbacks += u32::from(began.elapsed() >= shortest);
-            shortest = shortest.min(began.elapsed());
+        let max_downtime = Duration::from_millis(migration.options.max_downtime_ms);
+        let mut approach = Approach::new(first, max_downtime);
+        loop {
+            let cutoff = approach.cutoff();
+            let round = timeout(cutoff, catch_up(&mut proof, migration, cluster)).await;
+            let took = round.unwrap_or(Ok(cutoff))?;
+
+            match approach.on_round(took) {
+                Decision::Repeat => {}
+                Decision::BeginOutage => break,
+                Decision::GiveUp => {
+                    return Err(ProofProblem::NoCloser { took, behind: proof.behind_for }.into());
+                }
+            }
         }
 
         require_equal(&mut proof, migration, inventory).await?;
@@ -133,13 +135,16 @@ impl Drain {
     }
 }
 
+/// One round of an [`Approach`]. Returns its duration.
 async fn catch_up(
     proof: &mut Proof,
     migration: &Migration,
     cluster: &impl TaskStatus,
-) -> Result<()> {
+) -> Result<Duration> {
+    let began = Instant::now();
     let ends = proof.ends().await?;
-    require_none(&Box::pin(proof.wait(migration, cluster, &ends, Goal::Validated)).await?)
+    require_none(&Box::pin(proof.wait(migration, cluster, &ends, Goal::Validated)).await?)?;
+    Ok(began.elapsed())
 }
 
 /// Has each subtask compared whose results the wait has not vouched for: it is idle, and its

@@ -34,6 +34,8 @@ pub(crate) struct Proof {
     pub(crate) validators: Vec<Validator>,
     pub(crate) sources: Vec<Inspector>,
     pub(crate) target: Inspector,
+    /// How much of the last wait was for replication.
+    pub(crate) behind_for: Duration,
 }
 
 /// What a wait demands.
@@ -52,7 +54,8 @@ impl Proof {
     pub(crate) async fn connect(migration: &Migration) -> Result<Self> {
         let validators = try_join_all(migration.sources.iter().map(Validator::connect)).await?;
         let sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
-        Ok(Self { validators, sources, target: migration.connect_target().await? })
+        let target = migration.connect_target().await?;
+        Ok(Self { validators, sources, target, behind_for: Duration::ZERO })
     }
 
     /// Where the sources' binlogs end now. A source without a binlog has the empty location.
@@ -83,6 +86,7 @@ impl Proof {
         let mut n_rows = 0;
         let mut undecided: Vec<lag::Undecided> =
             ends.iter().map(|_| lag::Undecided::default()).collect();
+        self.behind_for = Duration::ZERO;
 
         loop {
             // Under the write block, no prepared XA transaction may remain.
@@ -147,6 +151,7 @@ impl Proof {
                     return Ok(problems);
                 }
                 Some(ProofProblem::Behind { side, missing }) => {
+                    self.behind_for = began.elapsed();
                     migration.say_held_up(
                         format!("replication of {side} ({missing})"),
                         Blockers::Target,

@@ -14,10 +14,14 @@ use dm_validation::record::Replicated;
 
 use crate::{
     Source,
-    proof::{TaskStatus, problem::ProofProblem},
+    proof::{
+        TaskStatus,
+        problem::ProofProblem,
+        validator::{End, Validator},
+    },
 };
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The XA transactions that every look so far has found prepared. An application that uses XA may
 /// always have some prepared ones, so only those that last are a reason to wait while it writes.
@@ -35,8 +39,8 @@ impl Undecided {
 
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
 ///
-/// `replicated`: replication's progress according to a validator that has passed `end`. It is newer
-/// than `task`, which workers report only twice a second. With a new `undecided`, every prepared XA
+/// `replicated`: replication's progress past `end`, according to the validator. It is newer than
+/// `task`, which workers report only twice a second. With a new `undecided`, every prepared XA
 /// transaction counts as missing.
 pub(crate) fn of(
     source: &Source,
@@ -78,14 +82,19 @@ pub(crate) fn of(
 
 /// Waits, without a limit, until the target has the source's transactions up to `end`. False at
 /// once if the subtask does not replicate all its tables: it is copying, paused or finished, or has
-/// detached tables.
-pub async fn wait_until_applied(
-    source: &Source,
-    end: &Location,
-    cluster: &impl TaskStatus,
-) -> bool {
+/// detached tables. `end` includes the UUID of the source's server.
+pub async fn wait_until_applied(source: &Source, end: &End, cluster: &impl TaskStatus) -> bool {
+    // During a cutover the validator knows it first. Without it, the wait only takes longer.
+    let mut validator = Validator::connect(source).await.ok();
     let mut undecided = Undecided::default();
     loop {
+        if let Some(Validator { store, status, .. }) = &mut validator {
+            match store.status().await {
+                Ok(current) => *status = current,
+                Err(_) => validator = None,
+            }
+        }
+
         let task = cluster.status().await;
         let Some(Status::Sync(sync)) =
             task.subtask_on(source.id().as_str()).and_then(|it| it.status.as_ref())
@@ -93,7 +102,8 @@ pub async fn wait_until_applied(
             return false;
         };
 
-        let is_applied = of(source, end, &task, None, &mut undecided).is_none();
+        let replicated = validator.as_ref().and_then(|validator| validator.replicated_past(end));
+        let is_applied = of(source, &end.1, &task, replicated, &mut undecided).is_none();
         if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
             return is_applied;
         }

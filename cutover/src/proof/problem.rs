@@ -1,12 +1,12 @@
 //! Why the target's rows are not proven equal to the sources'; each with its code and fix.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Scope},
-    human::short_list,
+    human::{duration, short_list},
 };
 use jiff::SignedDuration;
 
@@ -24,6 +24,13 @@ pub(crate) enum ProofProblem {
     Paused { side: Side, missing: String },
     #[error("{side} is not validated: {missing}")]
     NotValidated { side: Side, missing: String },
+    #[error(
+        "the target comes no closer while the application writes: a change has waited {} for \
+         replication and {} for validation, which together exceed --max-downtime",
+        duration(*.behind),
+        duration(.took.saturating_sub(*.behind))
+    )]
+    NoCloser { took: Duration, behind: Duration },
     #[error("tables differ: {tables}")]
     Different { tables: String, is_cut_over: bool },
     #[error("tables were not compared: {tables}")]
@@ -75,7 +82,16 @@ impl ProofProblem {
     pub(crate) const PAUSED: u32 = 60543;
 
     pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
-        Finding::new(severity, self)
+        let mut finding = Finding::new(severity, self);
+
+        // The cutover has already waited for the comparison.
+        if severity == Severity::Fatal && matches!(self, Self::NotValidated { .. }) {
+            "Remove the cause, such as an open transaction. If `dmctl validation status TASK` \
+             shows progress, repeat the command with a higher `--timeout`."
+                .clone_into(&mut finding.fix);
+        }
+
+        finding
     }
 }
 
@@ -88,6 +104,12 @@ impl Coded for ProofProblem {
             Self::Paused { .. } => {
                 (60543, "Correct any error that `query-status` shows, and run `resume-task`.")
             }
+            Self::NoCloser { .. } => (
+                61533,
+                "Repeat the command when the application writes less, or with a higher \
+                 `--max-downtime`. `dmctl explain TASK` shows what limits replication. Validation \
+                 waits for open transactions, and scans changed tables that have no usable index.",
+            ),
             Self::Different { is_cut_over: true, .. } => (
                 60544,
                 "After a completed cutover, the application's writes to the target are \

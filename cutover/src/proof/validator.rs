@@ -93,7 +93,11 @@ impl Validator {
 
     /// Replication's progress at some time after it had applied everything up to `end`.
     pub(crate) fn replicated_past(&self, end: &End) -> Option<&Replicated> {
-        self.status.replicated.as_ref().filter(|_| has_validated(&self.status, end))
+        let (server, location) = end;
+        self.status.replicated.as_ref().filter(|replicated| {
+            has_validated(&self.status, end)
+                || (self.status.source_uuid == *server && replicated.location.has_reached(location))
+        })
     }
 
     /// Which tables lack a current result, as a clause. Changed rows are left to

@@ -28,7 +28,7 @@ use dm_state::{
 use dm_statement_check::Throttles;
 use tokio::sync::watch;
 
-use super::run;
+use super::{revocable, run};
 use crate::{
     api::{self, StateView},
     context::Context,
@@ -289,19 +289,14 @@ pub(super) async fn known_findings(
     record: &CutoverRecord,
     strangers: Vec<String>,
 ) -> Result<String> {
-    let files = [Box::pin(comparison::swapped_files(context, record)).await?];
+    let forward = revocable::migration(context, record)?;
+    let files = [Box::pin(comparison::swap(context, &forward, &[])).await?];
     let options = Options { rollback: Some(Method::Reverse), ..Options::default() };
     let mut back =
         run::migration(context, &record.opposite, &files, options, watch::Sender::default())?;
     back.sources[0].strangers = strangers;
 
-    let inventory = Box::pin(Inventory::read(&back)).await?;
-    let own_locks = [];
-    let recorded = checklist::Recorded::default();
-    let covers_writes_to = |_: &str| true;
-    let review = checklist::review(&back, &inventory, &own_locks, &recorded, &covers_writes_to);
-
-    Ok(checklist::list_known(&Box::pin(review).await?.items))
+    Box::pin(checklist::list_known(&back)).await
 }
 
 /// Names the transactions that hold up `work`. The driver does that only for the waits of its own

@@ -2,7 +2,10 @@
 //! their connections and observations on in memory. Any of them may be dropped at any time; the
 //! undo needs only the record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use dm_cutover::{
     Inventory, Migration, Result,
@@ -22,6 +25,7 @@ use dm_mysql::inspector::Inspector;
 use dm_state::record::{CutoverRecord, SubtaskFiles};
 use dm_store::cutover_id;
 use futures::future::try_join_all;
+use tokio::time::timeout;
 use tracing::info;
 
 use super::{
@@ -36,6 +40,8 @@ use crate::{api, context::task_lock::Latch};
 
 /// Every master keeps the programs and scripts of a cutover in memory.
 const MAX_STORED_BYTES: usize = 32 << 20;
+/// How long the checklist waits for validation before it looks at the other items.
+const VALIDATION_HEAD_START: Duration = Duration::from_secs(10);
 
 /// What the check has seen.
 pub(super) struct Checked {
@@ -313,8 +319,14 @@ async fn create_all(
     Ok(())
 }
 
-/// Validation can take hours, so the other items get the chance to block first.
+/// The verdict needs the other items as they are after validation. But that can take hours. If it
+/// fails or does not end soon, they are also evaluated before it, so that they can block early.
 async fn evaluate_task(status: &LocalStatus<'_>, migration: &Migration) -> Result<Evaluation> {
+    let limit = VALIDATION_HEAD_START.min(Duration::from_millis(migration.options.timeout_ms));
+    if let Ok(Ok(data)) = timeout(limit, Box::pin(data(status, migration, Effort::Compare))).await {
+        return Box::pin(evaluate(status, migration, data)).await;
+    }
+
     let evaluation =
         Box::pin(evaluate(status, migration, data(status, migration, Effort::Stored).await?))
             .await?;

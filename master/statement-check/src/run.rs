@@ -274,12 +274,13 @@ impl<S: TaskStatus> Run<'_, S> {
 
         let end = if source.is_replicated() { self.server.binlog_end().await? } else { None };
         let Some(end) = end else { return Ok(None) };
+        let end = (self.server.facts().server_uuid.clone(), end);
         let waited = timeout(
             MAX_LAG.min(self.remaining() / 2),
-            wait_until_applied(source, &end, self.cluster),
+            Box::pin(wait_until_applied(source, &end, self.cluster)),
         )
         .await;
-        Ok((waited == Ok(true)).then_some(end))
+        Ok((waited == Ok(true)).then_some(end.1))
     }
 
     fn remaining(&self) -> Duration {

@@ -82,8 +82,8 @@ async fn from_mysql_8_0_to_8_4_a_script_can_replace_the_administrator() -> Resul
     let unconfirmed = env.cluster.dmctl().run(&["prepare", "desk", "--admin", "root"]).await?;
     ensure!(unconfirmed.stderr.contains("add --yes") && env.target.number(n_accounts).await? == 0);
 
-    // Only a dry run compares the rows while another item blocks. A cutover would report them as
-    // pending.
+    // While another item blocks, a cutover waits only briefly for the comparison, so it may also
+    // report rows as pending.
     env.cutover("desk --accounts app --dry-run", &[61555]).await?;
     let refused = env.json("cutover desk --accounts app --quiet-time 200ms").await?;
     ensure!(

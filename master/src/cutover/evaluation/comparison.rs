@@ -19,7 +19,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
 };
 use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
-use dm_model::{TaskName, human};
+use dm_model::{TableName, TaskName, human};
 use dm_mysql::{addresses::locate, inspector::Inspector};
 use dm_proto::pb;
 use dm_state::{
@@ -74,8 +74,17 @@ pub(in crate::cutover) async fn swapped_files(
     let forward = revocable::migration(context, record)?;
     let baseline = record.cutover.files.get(repair::BASELINE).map_or("", String::as_str);
     let created = Box::pin(repair::created_tables(&forward, baseline)).await?;
+    Box::pin(swap(context, &forward, &created)).await
+}
+
+/// As [`swapped_files`], if the target has got exactly the tables `created` since the cutover.
+pub(super) async fn swap(
+    context: &Context,
+    forward: &Migration,
+    created: &[TableName],
+) -> Result<SubtaskFiles> {
     let task =
-        Box::pin(reverse::swap_sides(&forward, &created, context.secret_key.as_ref())).await??;
+        Box::pin(reverse::swap_sides(forward, created, context.secret_key.as_ref())).await??;
 
     Ok(SubtaskFiles {
         source: task.source_id,

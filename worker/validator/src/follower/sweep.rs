@@ -46,7 +46,9 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// The steps of [`crate::compare::glance`], each for all tables at once.
+/// The steps of [`crate::compare::glance`], each for all tables at once. The target is read at the
+/// same time as the source: it has applied the pending changes already, and a later change of a row
+/// makes its key pending again.
 async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Result<()> {
     let keys: Vec<Vec<Key>> =
         tables.iter().map(|table| table.pending.keys().cloned().collect()).collect();
@@ -56,13 +58,15 @@ async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Re
     let in_target: Vec<Lookup<'_>> =
         plans().map(|(plan, keys)| Lookup { reader: &plan.target, keys }).collect();
     let source = checkout.servers.sources.get(OWN).await?;
-    source.set_isolation(Isolation::Uncommitted).await?;
+    let of_source = async {
+        source.set_isolation(Isolation::Uncommitted).await?;
+        let uncommitted = source.look_up_all(&in_source).await?;
+        source.set_isolation(Isolation::Committed).await?;
+        Result::Ok((uncommitted, source.look_up_all(&in_source).await?))
+    };
 
-    let uncommitted = source.look_up_all(&in_source).await?;
-    source.set_isolation(Isolation::Committed).await?;
-
-    let committed = source.look_up_all(&in_source).await?;
-    let target = checkout.servers.target.look_up_all(&in_target).await?;
+    let ((uncommitted, committed), target) =
+        tokio::try_join!(of_source, checkout.servers.target.look_up_all(&in_target))?;
     let reads = uncommitted.into_iter().zip(committed).zip(target);
     for ((table, keys), reads) in tables.iter_mut().zip(keys).zip(reads) {
         let ((Some(uncommitted), Some(committed)), Some(target)) = reads else { continue };

@@ -34,6 +34,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How many queued tables are considered for a bundle, so that the cost per table does not grow
 /// with their number.
 const BUNDLE_LOOKAHEAD: usize = 300;
+/// A smaller backlog is not worth a restart of the follower. A cutover has to wait for a larger
+/// one, at a few MB per second.
+const MIN_SKIPPED_BYTES: u64 = 1 << 20;
 
 impl Session<'_> {
     /// The follower comes first: a scan only counts if all changes after its start are followed.
@@ -170,11 +173,9 @@ impl Session<'_> {
 
         let has_covered_all = self.ledger.tables().all(|table| table.pass >= self.status.pass);
 
-        // Within one binlog file, reading on is cheap.
-        if has_covered_all
-            && validated.position.is_before(&start.position)
-            && validated.position.file != start.position.file
-        {
+        let is_far = validated.position.file != start.position.file
+            || start.position.offset.saturating_sub(validated.position.offset) > MIN_SKIPPED_BYTES;
+        if has_covered_all && validated.position.is_before(&start.position) && is_far {
             self.status.validated = Some(start);
             self.jobs.retain(|kind| *kind != JobKind::Follower);
         }
