@@ -1,7 +1,7 @@
 //! `explain`, the timeline and the webhook, with real servers and processes.
 
 mod explain;
-mod migration;
+pub(crate) mod migration;
 mod progress;
 mod receiver;
 mod slow_link;

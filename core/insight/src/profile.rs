@@ -5,6 +5,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
+    mem::discriminant,
     time::Duration,
 };
 
@@ -17,6 +18,8 @@ const BACKLOG_MS: u64 = 1_000;
 const MIN_WAIT_MS: u64 = 2_000;
 /// Binlog timestamps have whole seconds, so smaller changes of the lag are noise.
 const LAG_NOISE: Duration = Duration::from_secs(2);
+/// A single sample of the target may be chance.
+const MIN_SAMPLES: usize = 2;
 const MAX_TABLES: usize = 3;
 /// From this rate on, a table whose inserts all go to one region is reported. It is a rule of
 /// thumb.
@@ -48,6 +51,23 @@ pub struct Probe {
     /// The rows that were inserted into TiDB at a rising key since the previous probe, by source
     /// table.
     pub rising_inserts: BTreeMap<TableName, u64>,
+    /// A new sample, if the target was executing a statement of the oldest transaction.
+    pub statement: Option<StatementSample>,
+}
+
+/// What the target has reported about an applier's statement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StatementSample {
+    /// The sessions that may hold the lock, as in `connection 7 (app@host)`. Empty if unknown.
+    LockWait {
+        holders: Vec<String>,
+    },
+    /// It searches a table that has no index for the search. The statement `add_index` creates one.
+    Scan {
+        table: TableName,
+        add_index: String,
+    },
+    Executing,
 }
 
 /// What the binlog reader is doing.
@@ -110,6 +130,8 @@ pub struct Profile {
     pub oldest_batch_age: Duration,
     /// The tables with the most rows in the oldest target transactions.
     pub tables: Vec<TableName>,
+    /// The newest sample of the kind that more than half of the samples have.
+    pub statement: Option<StatementSample>,
     pub times: TargetTimes,
     pub trend: Trend,
     /// The source tables with many inserts at a rising key, with their inserts per second; the
@@ -184,6 +206,7 @@ impl Profiler {
             has_spare_appliers: last.probe.has_spare_appliers,
             oldest_batch_age: last.probe.oldest_batch_age,
             tables: busiest_tables(&at_target),
+            statement: usual_statement(&at_target),
             times: self
                 .window
                 .iter()
@@ -246,6 +269,17 @@ impl TargetTimes {
             n_rows: self.n_rows + other.n_rows,
         }
     }
+}
+
+fn usual_statement(probes: &[&Probe]) -> Option<StatementSample> {
+    let samples = Vec::from_iter(probes.iter().filter_map(|probe| probe.statement.as_ref()));
+    let is_usual = |sample: &&StatementSample| {
+        let kind = discriminant(*sample);
+        let n_alike = samples.iter().filter(|other| discriminant(**other) == kind).count();
+        n_alike >= MIN_SAMPLES && n_alike * 2 > samples.len()
+    };
+
+    samples.iter().copied().rfind(is_usual).cloned()
 }
 
 fn busiest_tables(probes: &[&Probe]) -> Vec<TableName> {

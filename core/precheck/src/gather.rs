@@ -30,7 +30,7 @@ use crate::progress::Steps;
 /// The limit for one server.
 pub const LIMIT: Duration = Duration::from_secs(300);
 
-/// How many tables share their round trips to the target. Progress is reported in between.
+/// How many tables share their round trips to a server. Progress is reported in between.
 pub(super) const TABLES_PER_STEP: usize = 100;
 
 /// What a server has answered, or why it has not.
@@ -243,10 +243,9 @@ async fn look_at_source(
             entry.is_table()
                 && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
         });
-        steps.expect_more(entries.len());
 
+        let mut wanted = Vec::new();
         for entry in entries {
-            steps.advance();
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
             let extracted =
                 target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
@@ -262,27 +261,36 @@ async fn look_at_source(
                 continue;
             }
 
-            let Some(create) = schema::create_table(&mut conn, &entry.name).await? else {
-                continue;
-            };
+            wanted.push((entry.name, target, extracted));
+        }
 
-            let table_def = table_def(&create, &facts);
-            let shard_column = rules.router.shard_column(&entry.name).map(|it| it.name.clone());
-            tables.push(SourceTable {
-                name: entry.name,
-                target,
-                extracted,
-                shard_column,
-                create_sql: create,
-                table_def,
-            });
+        steps.expect_more(wanted.len());
+        for part in wanted.chunks(TABLES_PER_STEP) {
+            let names = Vec::from_iter(part.iter().map(|(name, ..)| name));
+            let texts = schema::create_tables(&mut conn, &names).await?;
 
-            if tables.len() % 500 == 0 {
-                tracing::info!(
-                    subtask = %subtask.id,
-                    n_tables = tables.len(),
-                    "the precheck reads definitions"
-                );
+            for ((name, target, extracted), text) in part.iter().cloned().zip(texts) {
+                steps.advance();
+                let Some(create_sql) = text else { continue };
+                tables.push(SourceTable {
+                    table_def: table_def(&create_sql, &facts),
+                    shard_column: rules
+                        .router
+                        .shard_column(&name)
+                        .map(|column| column.name.clone()),
+                    name,
+                    target,
+                    extracted,
+                    create_sql,
+                });
+
+                if tables.len() % 500 == 0 {
+                    tracing::info!(
+                        subtask = %subtask.id,
+                        n_tables = tables.len(),
+                        "the precheck reads definitions"
+                    );
+                }
             }
         }
 

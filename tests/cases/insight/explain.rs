@@ -74,8 +74,8 @@ async fn a_blocking_ddl() -> Result<()> {
 
 #[tokio::test]
 async fn a_hot_row() -> Result<()> {
-    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 3}}").await?;
-    migration.target_link.set_delay_ms(40);
+    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 1}}").await?;
+    migration.target_link.set_delay_ms(110);
     expect(&migration, migration.repeat(15_000, UPDATE), "hot-rows", "`shop`.`orders`").await
 }
 
@@ -84,7 +84,8 @@ async fn a_locked_row_is_not_a_hot_row() -> Result<()> {
     let migration = Migration::running("", "").await?;
     let mut locker = migration.target.connect().await?;
     locker.query_drop("BEGIN; SELECT * FROM shop.orders FOR UPDATE").await?;
-    expect(&migration, migration.repeat(500, UPDATE), "target-stalled", "`shop`.`orders`").await
+    let holder = format!("connection {} (", locker.id());
+    expect(&migration, migration.repeat(500, UPDATE), "target-lock", &holder).await
 }
 
 /// The filter is expensive and skips every row, so the target is idle.

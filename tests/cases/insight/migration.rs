@@ -7,7 +7,7 @@ use dm_proto::pb::{self, master_client::MasterClient};
 use dm_tests::{
     cluster::{Cluster, Options},
     config_text,
-    server::{MariaDb, Server},
+    server::{MariaDb, Server, ServerKind, ServerOptions, Version},
     wait,
 };
 use serde_json::Value;
@@ -16,26 +16,31 @@ use tonic::transport::Channel;
 
 use super::slow_link::SlowLink;
 
-pub(super) const LIMIT: Duration = Duration::from_secs(150);
+pub(crate) const LIMIT: Duration = Duration::from_secs(150);
 
-pub(super) struct Migration {
+pub(crate) struct Migration {
     pub(super) cluster: Cluster,
-    pub(super) source: Server,
-    pub(super) target: Server,
+    pub(crate) source: Server,
+    pub(crate) target: Server,
     pub(super) source_link: SlowLink,
     pub(super) target_link: SlowLink,
     folder: TempDir,
 }
 
-pub(super) fn small_cluster() -> Options {
+pub(crate) fn small_cluster() -> Options {
     Options { n_masters: 1, n_workers: 1, ..Options::default() }
 }
 
 impl Migration {
     /// The source has `shop.orders` with one row. The task is not started yet.
     pub(super) async fn prepare(options: Options) -> Result<Self> {
+        Box::pin(Self::prepare_into(ServerKind::MariaDb.into(), options)).await
+    }
+
+    pub(crate) async fn prepare_into(target: Version, options: Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let (source, target) = tokio::try_join!(MariaDb::start(), MariaDb::start())?;
+        let (source, target) =
+            tokio::try_join!(MariaDb::start(), Server::start(target, ServerOptions::default()))?;
         let create =
             "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, n INT, note TEXT)";
         source
@@ -57,7 +62,7 @@ impl Migration {
     }
 
     /// `instance` has further keys of the task's only instance.
-    pub(super) async fn start_task(&self, instance: &str, sections: &str) -> Result<()> {
+    pub(crate) async fn start_task(&self, instance: &str, sections: &str) -> Result<()> {
         let source =
             config_text::source("s1", &config_text::database(self.source_link.port), false);
         let head =
@@ -74,7 +79,7 @@ impl Migration {
         self.dmctl(&["start-task", "task.yaml"]).await.map(drop)
     }
 
-    pub(super) async fn dmctl(&self, args: &[&str]) -> Result<Value> {
+    pub(crate) async fn dmctl(&self, args: &[&str]) -> Result<Value> {
         self.cluster.dmctl().ok(args).await
     }
 
@@ -88,7 +93,7 @@ impl Migration {
     }
 
     /// Waits until `dmctl explain` reports this cause, and returns the explanation.
-    pub(super) async fn wait_cause(&self, cause: &str) -> Result<Value> {
+    pub(crate) async fn wait_cause(&self, cause: &str) -> Result<Value> {
         let found = wait::until_every(Duration::from_millis(500), cause, LIMIT, || async {
             let explanation =
                 self.dmctl(&["explain", "shop"]).await?["subtasks"][0]["explanation"].take();

@@ -273,3 +273,29 @@ async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result
 
     Ok(())
 }
+
+/// The table map logs such a DATETIME(6) as a DATETIME, whose encoding differs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fractional_seconds_in_the_old_format_are_refused() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    let schema = [
+        "CREATE DATABASE app",
+        "CREATE TABLE app.old (id INT PRIMARY KEY, at DATETIME(6))",
+        "CREATE TABLE app.rebuilt (id INT PRIMARY KEY, at DATETIME(6))",
+    ];
+    bench.on_target(&schema).await?;
+    bench.source.execute_as_root(&["SET GLOBAL mysql56_temporal_format = OFF"]).await?;
+    bench.on_source(&schema).await?;
+    bench.source.execute_as_root(&["SET GLOBAL mysql56_temporal_format = ON"]).await?;
+    bench.on_source(&["ALTER TABLE app.rebuilt FORCE"]).await?;
+
+    let run = bench.begin().await?;
+    bench.on_source(&["INSERT INTO app.rebuilt VALUES (1, '2020-01-02 03:04:05.678')"]).await?;
+    bench.settle(&run).await?;
+
+    bench.on_source(&["INSERT INTO app.old VALUES (1, '2020-01-02 03:04:05.678')"]).await?;
+    let report = run.failure().await?.report;
+    ensure!(report.message.contains("column 2 `at`"), "{report}");
+
+    Ok(())
+}

@@ -1,5 +1,5 @@
 //! Each rule that is broken on purpose must be detected. The tests state by which checker, and
-//! within how many seeds. docs/development/proofs.md has the table.
+//! within how many seeds.
 
 use dm_sim::{
     campaign::{self, Campaign},

@@ -10,6 +10,8 @@ mod divergence;
 mod duplicate_key;
 mod left_ddl;
 mod row_by_row;
+mod scan;
+mod turns;
 mod undecided;
 
 use std::{
@@ -35,7 +37,7 @@ use dm_replication::{
     source::xa::StoredEvents,
     table_check::TablesToCheck,
 };
-use dm_row::sqlgen::{Affected, Dml, spare_children};
+use dm_row::sqlgen::{Affected, Dml, KeyReuse, spare_children};
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 use dm_store::fence::{
     Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart,
@@ -54,7 +56,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::divergence::Diverged;
-pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
+pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl, turns::Turns};
 use crate::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 
 /// The maximum number of attempts for one transaction. With the pauses below that takes about two
@@ -145,6 +147,8 @@ pub(super) struct Shared {
     /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not
     /// checked.
     pub(super) foreign_key_checks: Option<String>,
+    pub(super) max_allowed_packet: u64,
+    pub(super) turns: Turns,
     pub(super) kill: CancellationToken,
     /// Receives the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
@@ -303,7 +307,16 @@ impl ApplierTask {
         self.spent.writing = Some(since.elapsed());
         self.spent.n_statements = written.len();
 
-        match self.write(&batch, written).await {
+        let mut result = self.write(&batch, written).await;
+
+        // A row may have taken its key before the cascade that frees it (ADR 157).
+        if matches!(result, Err(NotCommitted::Refused { .. }))
+            && batch.changes().any(|change| change.children().is_some())
+        {
+            result = Box::pin(self.write(&batch, batch.statements_for(KeyReuse::Expected))).await;
+        }
+
+        match result {
             // Fewer and larger statements write the same rows faster. But they may fail where the
             // source's own statements did not, because the source changed the rows one after the
             // other. So an error counts only if the rows are also refused when each change is a
@@ -351,7 +364,13 @@ impl ApplierTask {
         };
         let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
         let cascades = cascade::BatchCascades::new(target, batch);
-        statements.extend(written.into_iter().map(|dml| cascades.statement(dml)));
+        statements.extend(written.into_iter().map(|dml| match dml.scan {
+            Some(scan) => {
+                let script = scan::ScanScript::new(*scan, self.shared.max_allowed_packet);
+                SqlWrite { sql: dml.sql, script: Some(Arc::new(script)) }
+            }
+            None => cascades.statement(dml),
+        }));
 
         let affected =
             self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
@@ -403,8 +422,11 @@ impl ApplierTask {
         let update = self.update(batch, progress)?;
 
         let mut retry = TransactionRetries::new(batch);
+        let mut attempts = self.shared.turns.attempts();
         loop {
+            attempts.begin(&mut self.applier).await;
             let outcome = self.applier.execute(&update, statements).await;
+            attempts.end(&outcome);
             self.spent.parts.append(&mut self.applier.take_spent());
 
             match outcome {

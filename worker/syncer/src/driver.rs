@@ -15,6 +15,7 @@ mod lookups;
 mod meter;
 mod prepare_search;
 mod rate_limit;
+mod sampler;
 mod xa_archive;
 
 use std::{
@@ -27,7 +28,7 @@ use std::{
 
 use dm_feed::log_error;
 use dm_fence::{Intent, StreamId};
-use dm_insight::profile::Probe;
+use dm_insight::profile::{Probe, Wait};
 use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
@@ -54,9 +55,12 @@ use self::{
     lookups::{Answer, Lookup, Lookups},
     meter::Meter,
     rate_limit::RateLimit,
+    sampler::Sampler,
 };
 use crate::{
-    applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
+    applier::{
+        ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared, Turns,
+    },
     ddl_log::DdlLog,
     running_ddls::DdlStatuses,
 };
@@ -146,6 +150,8 @@ impl Driver {
             running_ddls: DdlStatuses::default(),
             source_zone,
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
+            max_allowed_packet: ownership.takeover.facts.max_allowed_packet,
+            turns: Turns::new(),
             kill: stop.kill.clone(),
             left_ddls,
             ddl_log,
@@ -211,6 +217,7 @@ impl Driver {
             .for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
 
         let mut activity = Activity::new();
+        let mut sampler = Sampler::default();
         self.execute()?;
 
         loop {
@@ -238,7 +245,13 @@ impl Driver {
                 }
                 DriverEvent::Tick => {
                     self.feed(Input::Tick)?;
-                    let probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
+                    let mut probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
+                    probe.statement = sampler.take();
+                    if let Some(batch) = self.meter.oldest_batch().filter(|_| self.awaits_target())
+                    {
+                        sampler.request(batch, &self.ownership, &self.tasks);
+                    }
+
                     activity.observe(&probe, &self.engine.counters());
 
                     if activity.is_idle() && self.stream == StreamId::MAIN {
@@ -491,6 +504,13 @@ impl Driver {
             probe,
         };
         self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
+    }
+
+    /// Whether this is the main stream, and the target is its bottleneck.
+    fn awaits_target(&self) -> bool {
+        let view = self.ownership.context.cell.read();
+        let wait = view.replication().and_then(|sync| sync.profile.wait);
+        self.stream == StreamId::MAIN && matches!(wait, Some((Wait::Target, _)))
     }
 
     /// Writes to the status directly: the receiver of stream events may be waiting for the target,

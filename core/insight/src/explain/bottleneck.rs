@@ -27,6 +27,8 @@ pub enum Cause {
     TargetCommit,
     TargetStatements,
     TargetStalled,
+    TargetLock,
+    MissingIndex,
     HotRows,
     WorkerCpu,
     Source,
@@ -67,7 +69,9 @@ impl Bottleneck {
     /// Who must act, if anybody.
     pub fn actor(&self) -> Option<&'static str> {
         self.needs_action.then_some(match (self.cause, self.cause.component()) {
-            (Cause::HotRows, _) | (_, Some(Component::Worker) | None) => "operator",
+            (Cause::HotRows | Cause::MissingIndex, _) | (_, Some(Component::Worker) | None) => {
+                "operator"
+            }
             (_, Some(Component::Source)) => "source's DBA",
             (_, Some(Component::Target)) => "target's DBA",
         })
@@ -122,9 +126,9 @@ impl Cause {
             Self::TargetStatements => {
                 ("target-statements", "slow statements in the target", Some(Target))
             }
-            Self::TargetStalled => {
-                ("target-stalled", "blocked transaction in the target", Some(Target))
-            }
+            Self::TargetStalled => ("target-stalled", "no answer from the target", Some(Target)),
+            Self::TargetLock => ("target-lock", "lock wait in the target", Some(Target)),
+            Self::MissingIndex => ("missing-index", "table without a usable index", Some(Target)),
             Self::HotRows => ("hot-rows", "hot rows", Some(Target)),
             Self::WorkerCpu => ("worker-cpu", "busy worker", Some(Worker)),
             Self::Source => ("source", "slow source or network", Some(Source)),

@@ -12,7 +12,7 @@ use super::{
     throttled,
 };
 use crate::{
-    profile::{Profile, Trend, Wait},
+    profile::{Profile, StatementSample, Trend, Wait},
     throttle::{Gauge, Work},
 };
 
@@ -21,7 +21,7 @@ pub(super) const NORMAL_LAG: Duration = Duration::from_secs(3);
 /// A stream never blocks on I/O, so it misses its probes for this long only while it computes or
 /// waits for a CPU.
 const PROBE_OVERDUE: Duration = Duration::from_secs(3);
-/// A target transaction of this age is blocked rather than slow.
+/// A target transaction of this age is reported before it ends.
 const STALL: Duration = Duration::from_secs(5);
 /// Above these averages the target is the cause even if transactions also wait for each other.
 const SLOW_COMMIT: Duration = Duration::from_millis(200);
@@ -29,6 +29,9 @@ const SLOW_ROW: Duration = Duration::from_millis(10);
 
 const DDL_ADVICE: &str = "Wait for it, or end the transaction that blocks it. SHOW PROCESSLIST in \
                           the target, or ADMIN SHOW DDL JOBS in TiDB, shows its progress.";
+
+const STATEMENT_ADVICE: &str = "Check the target's CPU and disk load. DM sees waits for row locks \
+                                only if it has the PROCESS privilege there.";
 
 const CHANGE_BUFFER_ADVICE: &str = " If these tables have secondary indexes and exceed the \
                                     target's buffer pool, set `innodb_change_buffering` \
@@ -216,15 +219,25 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     // far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
     let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;
-    if is_outlier || times.n_rows == 0 {
-        let summary = format!(
-            "A transaction on {tables} has been running in the target for {}.",
-            duration(oldest_batch_age)
-        );
-        Bottleneck::new(Cause::TargetStalled, summary).advise(
-            "Check that the target is reachable, and look for lock waits and table scans in its \
-             process list.",
-        )
+    let is_unfinished = is_outlier || times.n_rows == 0;
+    let age = duration(oldest_batch_age);
+
+    if let Some(StatementSample::LockWait { holders }) = &profile.statement {
+        explain_lock(&tables, holders)
+    } else if let Some(StatementSample::Scan { table, add_index }) = &profile.statement {
+        let summary = format!("The target scans {table} to find the rows that DM changes.");
+
+        // The appliers read the target's indexes when they start.
+        Bottleneck::new(Cause::MissingIndex, summary).advise(format!(
+            "Add this index in the target, then pause and resume the task: {add_index};"
+        ))
+    } else if is_unfinished && profile.statement.is_some() {
+        let summary = format!("The target has been executing a transaction on {tables} for {age}.");
+        Bottleneck::new(Cause::TargetStatements, summary).advise(STATEMENT_ADVICE)
+    } else if is_unfinished {
+        let summary = format!("A transaction on {tables} has not finished after {age}.");
+        Bottleneck::new(Cause::TargetStalled, summary)
+            .advise("Check that the target is reachable, and look at its process list.")
     } else if profile.is_serialized && !is_slow {
         let summary = format!(
             "Transactions change the same rows of {tables}, so they are applied in order, {busy}."
@@ -245,11 +258,20 @@ fn explain_target(profile: &Profile) -> Bottleneck {
             "Statements take {row_ms:.2} ms per row in the target, mostly on {tables}, {busy}."
         );
 
-        Bottleneck::new(Cause::TargetStatements, summary).advise(format!(
-            "Check that these tables have a primary key in the target, and look for lock waits and \
-             CPU load there.{scale}"
-        ))
+        Bottleneck::new(Cause::TargetStatements, summary)
+            .advise(format!("{STATEMENT_ADVICE}{scale}"))
     }
+}
+
+fn explain_lock(tables: &str, holders: &[String]) -> Bottleneck {
+    let summary = format!("A transaction on {tables} waits for a lock in the target.");
+    let advice = if holders.is_empty() {
+        "Find the lock's holder in the target's process list, and end it.".to_owned()
+    } else {
+        format!("End the transaction that holds it, probably that of {}.", holders.join(" or "))
+    };
+
+    Bottleneck::new(Cause::TargetLock, summary).advise(advice)
 }
 
 fn with_trend(mut bottleneck: Bottleneck, lag: Duration, trend: Trend) -> Bottleneck {

@@ -32,7 +32,10 @@ pub(super) fn between(replication: &Replication<'_>) -> Bottleneck {
     }
 
     let is_stuck = replication.profile.trend == Trend::Growing
-        || matches!(found.cause, Cause::SuspendedTables | Cause::ShardLock | Cause::TargetStalled);
+        || matches!(
+            found.cause,
+            Cause::SuspendedTables | Cause::ShardLock | Cause::TargetStalled | Cause::TargetLock
+        );
 
     Bottleneck {
         summary: format!("{PHASE} {}", found.summary),

@@ -3,7 +3,7 @@
 use dm_model::TableName;
 
 use super::*;
-use crate::profile::{Binlog, Probe, Profile, Profiler, ReaderState, TargetTimes};
+use crate::profile::{Binlog, Probe, Profile, Profiler, ReaderState, StatementSample, TargetTimes};
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -96,6 +96,30 @@ fn the_last_stage_with_a_queue_is_the_cause() {
         (reading(ReaderState::Blocked), Cause::Waiting),
     ] {
         assert_eq!(cause(&[(12, probe.clone(), Binlog::HasMore)]), expected, "{probe:?}");
+    }
+}
+
+#[test]
+fn a_lock_or_an_index_is_blamed_only_if_most_samples_show_it() {
+    let lock = Some(StatementSample::LockWait { holders: Vec::new() });
+    let table = TableName::new("s", "t");
+    let scan = Some(StatementSample::Scan { table, add_index: String::new() });
+    let busy = Some(StatementSample::Executing);
+
+    for (mostly, lately, expected) in [
+        (&busy, &lock, Cause::TargetStatements),
+        (&busy, &scan, Cause::TargetStatements),
+        (&scan, &busy, Cause::MissingIndex),
+        (&lock, &scan, Cause::TargetLock),
+        // An applier pauses after each lock wait timeout.
+        (&None, &lock, Cause::TargetLock),
+        (&None, &None, Cause::TargetStalled),
+    ] {
+        let phases = [(9, mostly.clone()), (3, lately.clone())].map(|(seconds, statement)| {
+            let probe = Probe { oldest_batch_age: secs(8), statement, ..serial(backlog(5, 1)) };
+            (seconds, probe, Binlog::HasMore)
+        });
+        assert_eq!(cause(&phases), expected, "{mostly:?}, {lately:?}");
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{io, time::Duration};
 
-use mysql_async::{Conn, Error, IoError, prelude::Queryable};
+use mysql_async::{Conn, Error, IoError, Row, prelude::Queryable};
 use tokio::time::timeout;
 
 /// The results of a packet's statements.
@@ -30,6 +30,16 @@ impl Results {
 /// sending. The whole packet may take much longer. After a timeout the connection cannot be used
 /// any more.
 pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results {
+    run_with(conn, packet, silence, drop).await
+}
+
+/// As [`run`], and passes the rows of all result sets to `on_row`.
+pub(crate) async fn run_with(
+    conn: &mut Conn,
+    packet: Vec<u8>,
+    silence: Duration,
+    mut on_row: impl FnMut(Row) + Send,
+) -> Results {
     let mut affected = Vec::new();
     let mut result = match answer(silence, conn.query_iter(packet)).await {
         Ok(result) => result,
@@ -46,7 +56,7 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
         // belongs to the next statement.
         loop {
             match answer(silence, result.next()).await {
-                Ok(Some(_)) => {}
+                Ok(Some(row)) => on_row(row),
                 Ok(None) => break,
                 Err(error) => return Results { affected, error: Some(error) },
             }

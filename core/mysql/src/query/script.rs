@@ -5,7 +5,7 @@
 use std::{fmt::Debug, time::Duration};
 
 use dm_model::quoting;
-use mysql_async::{Column, Conn, Row, Value, consts::ColumnType, prelude::Queryable};
+use mysql_async::{Column, Conn, Row, Value, consts::ColumnType};
 
 use super::packet;
 
@@ -22,24 +22,78 @@ pub trait Script: Debug + Send + Sync {
 
     /// The next statement, or `None` at the end. `rows` is the result of the statement before.
     fn next_statement(&mut self, rows: LiteralRows) -> Option<Vec<u8>>;
+
+    /// False if the latest statement returns no rows. It then shares a packet with the next one.
+    fn awaits_rows(&self) -> bool {
+        true
+    }
+
+    /// The statements after the end. They return no rows, so they share packets.
+    fn final_writes(&mut self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    /// How many rows were not as expected, given the affected rows of each final write.
+    fn n_unexpected_rows(&self, _affected: &[u64]) -> u64 {
+        0
+    }
 }
 
 /// Runs a script to its end or to the first error. `silence` is how long the server may take for
-/// each statement.
+/// each statement. Returns [`Script::n_unexpected_rows`].
 pub async fn run(
     conn: &mut Conn,
     script: &dyn Script,
     silence: Duration,
-) -> mysql_async::Result<()> {
+    max_packet_bytes: usize,
+) -> mysql_async::Result<u64> {
     let mut script = script.copy();
     let mut rows = Vec::new();
-    while let Some(sql) = script.next_statement(rows) {
-        rows = packet::answer(silence, conn.query_map(sql, literals)).await?;
+    let mut unsent = Vec::new();
+    let mut n_unsent_bytes = 0;
+
+    while let Some(sql) = script.next_statement(std::mem::take(&mut rows)) {
+        n_unsent_bytes += sql.len();
+        unsent.push(sql);
+
+        if script.awaits_rows() || n_unsent_bytes >= max_packet_bytes {
+            (rows, _) = send(conn, &unsent, silence, max_packet_bytes).await?;
+            unsent.clear();
+            n_unsent_bytes = 0;
+        }
     }
-    Ok(())
+
+    let n_before = unsent.len();
+    unsent.extend(script.final_writes());
+    let (_, affected) = send(conn, &unsent, silence, max_packet_bytes).await?;
+
+    Ok(script.n_unexpected_rows(affected.get(n_before..).unwrap_or_default()))
 }
 
-fn literals(row: Row) -> Vec<Option<Vec<u8>>> {
+/// Returns the rows of all statements, and the affected rows of each.
+async fn send(
+    conn: &mut Conn,
+    statements: &[Vec<u8>],
+    silence: Duration,
+    max_packet_bytes: usize,
+) -> mysql_async::Result<(LiteralRows, Vec<u64>)> {
+    let packets = packet::pack(statements.iter().map(Vec::as_slice), max_packet_bytes);
+    let mut rows = Vec::new();
+    let mut affected = Vec::new();
+
+    for (packet, _) in packets {
+        let results =
+            packet::run_with(conn, packet, silence, |row| rows.push(literals(&row))).await;
+        if let Some(error) = results.error {
+            return Err(error);
+        }
+        affected.extend(results.affected);
+    }
+
+    Ok((rows, affected))
+}
+
+fn literals(row: &Row) -> Vec<Option<Vec<u8>>> {
     let columns = row.columns_ref().iter().enumerate();
     columns.map(|(index, column)| literal(column, row.as_ref(index)?)).collect()
 }

@@ -79,10 +79,22 @@ impl Agreement {
         Self::of(&collation(source)?, &collation(target)?)
     }
 
+    /// Whether a literal certainly has only characters on which the collations agree.
+    pub(crate) fn covers(self, literal: &[u8]) -> bool {
+        let is_agreed = |letter| match letter {
+            // An escape may stand for a control character.
+            '\\' => false,
+            ' '..='~' => self != Self::Identical,
+            '\u{c0}'..='\u{17f}' => self == Self::Latin,
+            _ => false,
+        };
+
+        literal.starts_with(b"'") && String::from_utf8_lossy(literal).chars().all(is_agreed)
+    }
+
     /// SQL to append to a comparison of `column` and `value` with BETWEEN, so that it holds only if
     /// the source would agree.
     pub fn condition(self, column: &str, value: &[u8]) -> Vec<u8> {
-        let hex = |sql: &[u8]| [b"HEX(CONVERT(", sql, b" USING utf8mb4))"].concat();
         let both = [hex(column.as_bytes()), hex(value)];
         let identical = both.join(&b'=');
         let letters = match self {
@@ -94,6 +106,11 @@ impl Agreement {
 
         [&b" AND ("[..], &identical, b" OR CONCAT(", &both.join(&b','), pattern.as_bytes()].concat()
     }
+}
+
+/// An expression that is equal only for identical strings, whatever their charsets.
+pub(crate) fn hex(sql: &[u8]) -> Vec<u8> {
+    [b"HEX(CONVERT(", sql, b" USING utf8mb4))"].concat()
 }
 
 /// `column = value` for a WHERE clause that also examines the column's bytes. After `=`, TiDB (8.5)

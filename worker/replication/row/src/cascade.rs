@@ -9,6 +9,7 @@
 //!
 //! An *action* is the DELETE or UPDATE that a cascade passes down.
 
+mod effects;
 mod replay;
 mod sql;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use std::{
 pub use dm_ddl::copy_order::link::{CascadeAction, ChildRows, Link, Literal};
 use dm_model::TableName;
 
+pub(crate) use self::effects::{Effect, Effects};
 pub use self::{
     replay::{CascadeReplay, CascadeRequest},
     walk::{CascadeStep, Walk, WalkPurpose},
@@ -66,6 +68,10 @@ impl Cascades {
         }
 
         Self(by_parent)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.0.values().flatten()
     }
 
     /// The cascading foreign keys that reference `parent`.
@@ -182,5 +188,13 @@ impl Cascades {
         }
 
         Ok(reach)
+    }
+}
+
+/// The columns and values that `action` sets.
+pub(crate) fn assignments(action: &CascadeAction) -> &[(String, Literal)] {
+    match action {
+        CascadeAction::Delete => &[],
+        CascadeAction::Set(values) => values,
     }
 }

@@ -4,6 +4,7 @@
 //! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
 pub mod kinship;
+pub mod lineage;
 pub mod transient;
 pub mod undecided;
 
@@ -13,7 +14,7 @@ use dm_binlog::Value;
 use dm_model::TableName;
 use smallvec::SmallVec;
 
-use self::{kinship::Kinship, undecided::Undecided};
+use self::{kinship::Kinship, lineage::Lineage, undecided::Undecided};
 pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
 use crate::{
     cascade::Walk,
@@ -38,12 +39,13 @@ pub struct RowChange {
     pub(crate) children: Option<Box<Children>>,
     pub(crate) undecided: Option<Box<Undecided>>,
     kinship: Option<Box<Kinship>>,
+    pub(crate) lineage: Option<Box<Lineage>>,
 }
 
 /// The foreign key cascade that a parent row's change triggers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children {
-    /// Runs right after the parent's change.
+    /// Runs after the parent's change.
     pub walk: Walk,
     /// The copy has not reached the parent's row: only the children change.
     pub only: bool,
@@ -66,6 +68,7 @@ impl Mapping {
             children: None,
             undecided: None,
             kinship: None,
+            lineage: None,
         })
     }
 }
@@ -84,6 +87,12 @@ impl RowChange {
     /// Attaches what cascades into unmarked shards demand of this change.
     pub fn with_kinship(self, kinship: Option<Box<Kinship>>) -> Self {
         Self { kinship, ..self }
+    }
+
+    /// Allows the change to be reordered with cascades. The source must have checked its foreign
+    /// keys, and the target must get all rows of its table and of the tables below it.
+    pub fn with_lineage(self, lineage: Option<Box<Lineage>>) -> Self {
+        Self { lineage, ..self }
     }
 
     pub fn kinship(&self) -> Option<&Kinship> {
@@ -136,8 +145,9 @@ impl RowChange {
         let children = self.children().map_or(0, |children| children.walk.n_bytes());
         let conditions: usize =
             self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();
-        let kinship = self.kinship().map_or(0, Kinship::n_bytes);
+        let links = self.kinship().map_or(0, Kinship::n_bytes)
+            + self.lineage.as_deref().map_or(0, Lineage::n_bytes);
 
-        size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions + kinship
+        size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions + links
     }
 }

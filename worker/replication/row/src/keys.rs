@@ -124,6 +124,28 @@ impl RowKeys {
         Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: true }
     }
 
+    /// The key of one link, as its child compares it. `columns` locate its values in a row.
+    pub(crate) fn of_reference(
+        spec: &Spec<'_>,
+        link: &Link,
+        columns: &[(usize, LiteralPlan)],
+    ) -> Option<Self> {
+        let child = &*link.table_def;
+        let spec =
+            Spec { source_table_def: child, target_table_def: child, extracted: &[], ..*spec };
+        let parts = link.key.columns.iter().zip(columns).map(|(name, (column, plan))| {
+            let from = KeyOrigin::Row { column: *column, plan: plan.clone() };
+            Some(KeyComponent { from, ..part(&spec, name, None)? })
+        });
+
+        let parent = link.parent.to_string();
+        let names = link.key.columns.iter().chain([&parent]).chain(&link.key.parent_columns);
+        let seed = seed(&link.child, &Vec::from_iter(names.map(String::as_str)));
+        let keys = vec![Key { seed, parts: parts.collect::<Option<_>>()? }];
+
+        Some(Self { keys, table: seed.finish(), spans_tables: true })
+    }
+
     pub(crate) fn scope(&self) -> Option<u64> {
         (!self.spans_tables).then_some(self.table)
     }

@@ -42,6 +42,7 @@ pub mod literal;
 mod literal_row;
 pub mod mapping;
 mod mapping_spec;
+pub mod search;
 pub mod sqlgen;
 
 pub use change::undecided;

@@ -518,6 +518,23 @@ fn json_text(binary: &[u8]) -> Result<String, Error> {
     dm_binlog::json::to_text(binary).map_err(|error| Error::Json(Box::new(error)))
 }
 
+/// The bytes of a string literal that this module has written: `'…'`, `_binary'…'` or `x'…'`.
+pub(crate) fn bytes_of(literal: &[u8]) -> Option<Vec<u8>> {
+    let open = literal.strip_prefix(b"_binary").unwrap_or(literal).strip_suffix(b"'")?;
+    if let Some(digits) = open.strip_prefix(b"x'") {
+        return hex::decode(digits).ok();
+    }
+
+    let unescape = |byte| if byte == b'0' { 0 } else { byte };
+    let mut rest = open.strip_prefix(b"'")?.iter().copied();
+    let mut bytes = Vec::with_capacity(rest.len());
+    while let Some(byte) = rest.next() {
+        bytes.push(if byte == b'\\' { unescape(rest.next()?) } else { byte });
+    }
+
+    Some(bytes)
+}
+
 pub fn write_to(out: &mut Vec<u8>, arguments: std::fmt::Arguments<'_>) {
     // Writing to memory cannot fail.
     let _infallible = out.write_fmt(arguments);

@@ -9,6 +9,7 @@
 //! (`Strictness`), because the source can hold values that it rejects.
 
 mod error;
+pub(crate) mod fingerprint;
 mod non_strict;
 mod plan;
 mod room;
@@ -26,6 +27,7 @@ use dm_model::{
 pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
 pub(crate) use self::non_strict::from_verb;
+pub(crate) use self::plan::Upsert;
 pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
 use crate::{
@@ -48,6 +50,8 @@ pub struct MappedColumn {
     pub(crate) equality: ColumnComparison,
     /// Set if the target's collation may merge values of the source.
     pub(crate) agreement: Option<Agreement>,
+    /// It is an ENUM or a SET in the target, and its value varies.
+    pub(crate) has_members: bool,
 }
 
 /// How a value is compared when a row is found by all its columns.
@@ -127,8 +131,9 @@ pub struct Mapping {
     key_columns: Option<Vec<usize>>,
     /// The columns of unique keys whose collation in the target may merge values of the source.
     merging_columns: Vec<String>,
-    upsertable: bool,
-    replaceable: bool,
+    upsert: Upsert,
+    /// The target's number of visible columns, if rows are [`reinsertable`](Self::reinsertable).
+    pub(crate) n_reinserted_columns: Option<usize>,
     strictness: Strictness,
     /// The number of trailing `columns` that the shard lacks, written only because the target
     /// requires a value.
@@ -136,6 +141,8 @@ pub struct Mapping {
     /// Other source tables may write to the same target.
     is_shard: bool,
     has_rising_key: bool,
+    /// Set if rows may lack a usable key, and can be found by their fingerprints.
+    pub(crate) scan_plan: Option<Arc<fingerprint::ScanPlan>>,
 }
 
 impl Mapping {
@@ -175,6 +182,10 @@ impl Mapping {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
                 equality: ColumnComparison::of(spec, Some(&source.data_type), target),
+                has_members: matches!(
+                    target.data_type,
+                    DataType::Enum { .. } | DataType::Set { .. }
+                ),
                 agreement: Agreement::of_column(
                     spec.source_table_def,
                     spec.target_table_def,
@@ -199,6 +210,7 @@ impl Mapping {
                 from: ValueOrigin::Constant { literal },
                 equality: ColumnComparison::of(spec, None, target),
                 agreement: None,
+                has_members: false,
             });
         }
 
@@ -212,8 +224,9 @@ impl Mapping {
         let unique_keys = plan::unique_keys(spec.target_table_def, &columns);
         let keys = RowKeys::new(spec);
         let merging_columns = plan::merging_columns(spec);
-        let upsertable = merging_columns.is_empty()
-            && plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
+        let is_reinsertable =
+            !spec.parent_keys && plan::writes_all(spec.target_table_def, &columns);
+        let visible = spec.target_table_def.columns.iter().filter(|column| !column.invisible);
 
         Ok(Arc::new(Self {
             source: spec.source.clone(),
@@ -232,16 +245,18 @@ impl Mapping {
                 .map(|column| is_spare(spec, column))
                 .collect(),
             key_columns: plan::key_columns(spec),
-            replaceable: upsertable
-                && !spec.parent_keys
-                && plan::writes_all(spec.target_table_def, &columns),
+            n_reinserted_columns: is_reinsertable.then(|| visible.count()),
             strictness: Strictness::of(spec, &columns),
+            scan_plan: match unique_keys.first() {
+                Some(key) if key.not_null => None,
+                Some(_) | None => fingerprint::ScanPlan::new(spec, &columns).map(Arc::new),
+            },
             n_filled: 0,
             is_shard: false,
             has_rising_key: spec.dialect == Dialect::TiDb
                 && plan::has_rising_key(spec.target_table_def),
             merging_columns,
-            upsertable,
+            upsert: Upsert::of(spec, &columns, &unique_keys),
             columns,
             unique_keys,
             keys,
@@ -252,7 +267,7 @@ impl Mapping {
     pub fn without_upserts(self: Arc<Self>) -> Arc<Self> {
         let built =
             Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
-        Arc::new(Self { upsertable: false, replaceable: false, ..built })
+        Arc::new(Self { upsert: Upsert::Never, n_reinserted_columns: None, ..built })
     }
 
     pub fn source(&self) -> &TableName {
@@ -334,17 +349,20 @@ impl Mapping {
         }
     }
 
-    /// True when `INSERT … ON DUPLICATE KEY UPDATE` of an existing row can only find that row:
-    /// there is one unique key, and no column that an INSERT needs and this mapping does not write.
-    pub(crate) fn upsertable(&self) -> bool {
-        self.upsertable
+    pub(crate) fn upsert(&self) -> Upsert {
+        self.upsert
+    }
+
+    /// True when deleting a row and inserting its new image has the same result as updating it: no
+    /// column of the target gets its default, no foreign key acts, and no filter omits the row.
+    pub(crate) fn reinsertable(&self) -> bool {
+        self.n_reinserted_columns.is_some()
     }
 
     /// True when deleting a row and inserting one with its key has the same result as an upsert of
-    /// the new row: [`upsertable`](Self::upsertable), no column of the target gets its default, and
-    /// no foreign key acts on a delete.
+    /// the new row.
     pub(crate) fn replaceable(&self) -> bool {
-        self.replaceable
+        self.reinsertable() && self.upsert == Upsert::Plain
     }
 
     /// Identifies the target table: changes with different scopes never conflict. `None` if the

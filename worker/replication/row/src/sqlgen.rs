@@ -3,16 +3,21 @@
 //!
 //! Values are already rendered as literals. The caller adds BEGIN, COMMIT and the fence.
 
+mod case;
 mod children;
 mod collision;
 mod compact;
 mod group;
 mod locality;
+mod scan;
+mod stages;
 mod text;
 
 pub use self::{
-    children::{of_walk, spare_children},
+    children::{spare_children, with_cascades},
     collision::{Collision, collisions},
+    scan::Scan,
+    stages::KeyReuse,
     text::make_room,
 };
 use crate::{cascade::Walk, change::RowChange};
@@ -61,7 +66,7 @@ impl Affected {
 }
 
 /// One statement without a terminator.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Dml {
     pub sql: Vec<u8>,
     /// The number of row changes in it, including those that were combined.
@@ -70,18 +75,38 @@ pub struct Dml {
     /// A foreign key cascade that has to read rows first. If set, it runs instead of `sql`, which
     /// is only for messages.
     pub walk: Option<Box<Walk>>,
+    /// Changes of rows without a usable key, which also run instead of `sql`. The diverged rows
+    /// among them count as affected.
+    pub scan: Option<Box<Scan>>,
+}
+
+impl Dml {
+    fn new(sql: Vec<u8>, n_rows: usize, affected: Affected) -> Self {
+        Self { sql, n_rows, affected, walk: None, scan: None }
+    }
+
+    /// A statement that stands for no row change, and may affect any number of rows.
+    pub fn uncounted(sql: Vec<u8>) -> Self {
+        Self::new(sql, 0, Affected::ANY)
+    }
 }
 
 /// Converts changes, in the order in which they must take effect, to statements for one
 /// transaction. The effect equals that of one statement per change; changes without a common key
 /// may be reordered.
 pub fn statements(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
+    let (mut statements, others) = scan::split(changes, mode);
+    statements.extend(without_scans(&others, mode));
+    statements
+}
+
+fn without_scans(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
     let steps = compact::compact(changes, mode.compact && !mode.safe);
     let mut groups = group::group(&steps, mode);
     if mode.multi_row {
         locality::sort(&mut groups);
     }
-    groups.iter().flat_map(|group| text::write(group, mode)).collect()
+    groups.iter().flat_map(|group| group.write(mode)).collect()
 }
 
 #[cfg(test)]

@@ -168,9 +168,10 @@ fn type_fits(column: &Column, logged: ColumnType) -> bool {
         (DataType::Time { fsp }, ColumnType::Time { fsp: logged })
         | (DataType::DateTime { fsp }, ColumnType::DateTime { fsp: logged })
         | (DataType::Timestamp { fsp }, ColumnType::Timestamp { fsp: logged }) => *fsp == logged,
-        (DataType::Time { .. }, ColumnType::OldTime)
-        | (DataType::DateTime { .. }, ColumnType::OldDateTime)
-        | (DataType::Timestamp { .. }, ColumnType::OldTimestamp) => true,
+        // MariaDB 5.3's fractional seconds have these types, too, but another encoding.
+        (DataType::Time { fsp: 0 }, ColumnType::OldTime)
+        | (DataType::DateTime { fsp: 0 }, ColumnType::OldDateTime)
+        | (DataType::Timestamp { fsp: 0 }, ColumnType::OldTimestamp) => true,
         (DataType::Enum { members }, ColumnType::Enum { width }) => {
             width == member_width(members.len())
         }

@@ -9,13 +9,13 @@ use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
-    change::{RowChange, kinship::owner_walks, transient},
-    sqlgen::{self, Dml, WriteMode},
+    change::{RowChange, transient},
+    sqlgen::{self, Dml, KeyReuse, WriteMode},
     undecided,
 };
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 
-pub use self::pick::{Limit, MAX_GROWTH};
+pub use self::pick::Limit;
 pub use crate::source::ddl_session::DdlSession;
 use crate::{
     source::xa::{ArchivedEvents, StoredEvents},
@@ -69,36 +69,9 @@ pub struct Run {
 }
 
 impl Run {
-    /// Generates the SQL. A change that cascades to child rows is never combined or reordered; the
-    /// changes between two such changes are written according to `mode`.
-    fn statements(&self, mode: WriteMode) -> Vec<Dml> {
-        let stand_together =
-            |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
-        let mut statements = Vec::new();
-
-        for changes in self.changes.chunk_by(stand_together) {
-            let children = changes.first().and_then(RowChange::children);
-            let [before, after] = owner_walks(changes);
-            statements.extend(before.iter().flat_map(sqlgen::of_walk));
-
-            // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is
-            // written.
-            if !children.is_some_and(|children| children.only) {
-                statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
-            }
-
-            if let Some(children) = children {
-                let mut cascade = sqlgen::of_walk(&children.walk);
-                for walk in cascade.iter_mut().flat_map(|dml| &mut dml.walk) {
-                    walk.follows_parent = !children.only && !mode.safe;
-                }
-                statements.extend(cascade);
-            }
-
-            statements.extend(after.iter().flat_map(sqlgen::of_walk));
-        }
-
-        statements
+    fn single_statements(&self, changes: &[RowChange]) -> Vec<Dml> {
+        let mode = WriteMode { safe: self.mode.safe, ..WriteMode::SINGLE };
+        sqlgen::with_cascades(changes, mode, KeyReuse::Expected)
     }
 }
 
@@ -117,16 +90,21 @@ impl Batch {
     /// The statements after the fence, in order. This needs CPU time for each row: call it in the
     /// applier's task, not in the driver.
     pub fn statements(&self) -> Vec<Dml> {
-        self.runs.iter().flat_map(|run| run.statements(run.mode)).collect()
+        self.statements_for(KeyReuse::Unlikely)
+    }
+
+    /// As [`statements`](Self::statements), which assumes [`KeyReuse::Unlikely`].
+    pub fn statements_for(&self, reuse: KeyReuse) -> Vec<Dml> {
+        self.runs
+            .iter()
+            .flat_map(|run| sqlgen::with_cascades(&run.changes, run.mode, reuse))
+            .collect()
     }
 
     /// The same effect with one statement for each change, in the source's order, for a target that
     /// refused the combined statements.
     pub fn single_statements(&self) -> Vec<Dml> {
-        self.runs
-            .iter()
-            .flat_map(|run| run.statements(WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE }))
-            .collect()
+        self.runs.iter().flat_map(|run| run.single_statements(&run.changes)).collect()
     }
 
     /// Removes the [transient] rows of shards, whose keys another shard may hold.
@@ -144,15 +122,13 @@ impl Batch {
     /// The change that produced `sql`, one of the [single statements](Self::single_statements).
     pub fn change_of(&self, sql: &[u8]) -> Option<&RowChange> {
         self.runs.iter().find_map(|run| {
-            let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
-            let is_it = |change: &&RowChange| {
-                Run { mode, changes: vec![(*change).clone()] }
-                    .statements(mode)
+            let produces_sql = |change: &&RowChange| {
+                run.single_statements(std::slice::from_ref(*change))
                     .iter()
-                    .any(|it| it.sql == sql)
+                    .any(|dml| dml.sql == sql)
             };
 
-            run.changes.iter().find(is_it)
+            run.changes.iter().find(produces_sql)
         })
     }
 

@@ -42,6 +42,16 @@ pub enum TransactionLoad {
     Solo,
 }
 
+impl TransactionLoad {
+    /// The row changes that are computed.
+    pub(crate) fn n_rows(self) -> usize {
+        match self {
+            Self::Rows { n_rows, .. } => n_rows,
+            Self::Postponed | Self::Solo => 0,
+        }
+    }
+}
+
 /// Which transactions a transaction need not wait for, against the general rule.
 #[derive(Debug, Clone, Default)]
 pub struct Relaxed {
@@ -81,6 +91,8 @@ pub struct Graph {
     pub(crate) ready: BTreeSet<SequenceNumber>,
     ready_solo: BTreeSet<SequenceNumber>,
     n_ready_rows: usize,
+    /// The rows of all transactions, whether they wait or were sent.
+    pub(crate) n_rows: usize,
 }
 
 impl Graph {
@@ -143,6 +155,7 @@ impl Graph {
         before.dedup();
 
         let n_waiting = self.put_behind(transaction, before);
+        self.n_rows += load.n_rows();
         self.nodes.insert(
             transaction,
             GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses },
@@ -186,6 +199,7 @@ impl Graph {
         let n_more = self.put_behind(transaction, before);
         let Some(node) = self.nodes.get_mut(&transaction) else { return };
 
+        self.n_rows += load.n_rows();
         node.load = load;
         node.n_waiting += n_more;
         node.keys.extend(keys);
@@ -242,10 +256,8 @@ impl Graph {
     pub(crate) fn take(&mut self, transaction: SequenceNumber) {
         if let Some(node) = self.nodes.get_mut(&transaction) {
             node.taken = true;
-            if self.ready.remove(&transaction)
-                && let TransactionLoad::Rows { n_rows, .. } = node.load
-            {
-                self.n_ready_rows = self.n_ready_rows.saturating_sub(n_rows);
+            if self.ready.remove(&transaction) {
+                self.n_ready_rows = self.n_ready_rows.saturating_sub(node.load.n_rows());
             }
         }
     }
@@ -254,6 +266,7 @@ impl Graph {
     /// numbers are ignored.
     pub fn commit(&mut self, transaction: SequenceNumber) {
         let Some(node) = self.nodes.remove(&transaction) else { return };
+        self.n_rows -= node.load.n_rows();
         self.ready.remove(&transaction);
         self.ready_solo.remove(&transaction);
 

@@ -435,7 +435,7 @@ pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> 
         || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
-/// Builds the mapping from the source's definition to the target's. With an expression filter, the
+/// Builds the mapping from the source's definition to the target's. With a filter of rows, the
 /// target lacks some rows on purpose, so an UPDATE must not be written as an upsert.
 pub fn build(
     config: &Config,
@@ -443,7 +443,7 @@ pub fn build(
     source: &Table,
     target: &Table,
 ) -> Result<Arc<Mapping>, dm_row::mapping::Error> {
-    let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
+    let is_filtered = config.filters_rows_of(&routed.source);
     let build = if config.merges.is_sharded { Mapping::of_shard } else { Mapping::build };
     build(&spec(config, routed, source, target))
         .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })

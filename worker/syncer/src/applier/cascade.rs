@@ -71,6 +71,10 @@ impl Script for Cascade {
         Box::new(self.clone())
     }
 
+    fn awaits_rows(&self) -> bool {
+        self.replay.awaits_rows()
+    }
+
     fn next_statement(&mut self, rows: LiteralRows) -> Option<Vec<u8>> {
         let BatchCascades { target, transaction, doubts } = &*self.batch;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dm_model::shell_word;
 use dm_replication::apply::batch::Batch;
-use dm_row::sqlgen::{Affected, Dml};
+use dm_row::sqlgen::Dml;
 use dm_store::fence::ApplierOutcome;
 use dm_subtask::validation;
 use dm_validator::{Blocker, Replication};
@@ -33,16 +33,9 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
 
         tried.extend(requested.iter().map(|blocker| blocker.id));
 
-        // With `n_rows: 0`, a statement runs without foreign key checks, so the row's children
-        // stay.
-        let dml = |sql: String| Dml {
-            sql: sql.into_bytes(),
-            n_rows: 0,
-            affected: Affected::ANY,
-            walk: None,
-        };
+        // An uncounted statement runs without foreign key checks, so the row's children stay.
         let removals = requested.into_iter().flat_map(|blocker| blocker.removal);
-        written.splice(at..at, removals.map(dml));
+        written.splice(at..at, removals.map(|sql| Dml::uncounted(sql.into_bytes())));
     }
 }
 

@@ -12,11 +12,13 @@ use dm_replication::{apply::batch::Batch, engine::Counters};
 use dm_row::{
     change::{ChangeKind, RowChange},
     mapping::Mapping,
+    search::Search,
 };
 use dm_store::fence::TimedPart;
 use dm_subtask::counters::SubtaskMetrics;
 use prometheus_client::metrics::histogram::Histogram;
 
+use super::sampler::SampledBatch;
 use crate::applier::{ApplierAnswer, ApplierJob, Spent};
 
 /// One for each run of a stream. The counters belong to the subtask and outlive the meter.
@@ -66,6 +68,7 @@ struct Given {
     is_ddl: bool,
     n_rows: u64,
     counts: Vec<Count>,
+    searches: Vec<Search>,
 }
 
 /// Changes of one kind to one table.
@@ -207,7 +210,13 @@ impl Meter {
         }
 
         self.metrics.set("syncer_queue_size", &[&queue], 1.0);
-        self.jobs.insert(applier, Given { since: Instant::now(), queue, is_ddl, n_rows, counts });
+        let searches = if let ApplierJob::Run(batch) = job {
+            Search::all(batch.changes())
+        } else {
+            Vec::new()
+        };
+        let given = Given { since: Instant::now(), queue, is_ddl, n_rows, counts, searches };
+        self.jobs.insert(applier, given);
     }
 
     /// An applier has answered.
@@ -286,9 +295,7 @@ impl Meter {
             probe.reader = ReaderState::Decoding;
         }
 
-        if let Some(oldest) =
-            self.jobs.values().filter(|job| !job.is_ddl).min_by_key(|job| job.since)
-        {
+        if let Some((_, oldest)) = self.oldest() {
             let counts = oldest.counts.iter().filter(|count| !count.table.is_empty());
             probe.oldest_batch_rows =
                 counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
@@ -297,6 +304,16 @@ impl Meter {
 
         probe.rising_inserts = std::mem::take(&mut self.rising_inserts);
         Probe { times: std::mem::take(&mut self.target_times), ..probe }
+    }
+
+    /// The oldest target transaction in flight.
+    pub(super) fn oldest_batch(&self) -> Option<SampledBatch> {
+        let (&applier, job) = self.oldest()?;
+        Some(SampledBatch { applier, age: job.since.elapsed(), searches: job.searches.clone() })
+    }
+
+    fn oldest(&self) -> Option<(&u16, &Given)> {
+        self.jobs.iter().filter(|(_, job)| !job.is_ddl).min_by_key(|(_, job)| job.since)
     }
 
     /// BEGIN is sent together with the first statements, so it has no time of its own.

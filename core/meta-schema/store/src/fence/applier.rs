@@ -45,8 +45,8 @@ use crate::fail_point;
 #[derive(Debug, Clone)]
 pub struct SqlWrite {
     pub sql: Vec<u8>,
-    /// Runs instead of `sql`, which then only stands for it in messages. It counts as 0 affected
-    /// rows.
+    /// Runs instead of `sql`, which then only stands for it in messages. Its unexpected rows count
+    /// as affected.
     pub script: Option<Arc<dyn Script>>,
 }
 
@@ -541,15 +541,18 @@ impl Applier {
 
         let conn = &mut connected.conn;
         let silence = self.answer_timeout;
+        let max_bytes = self.max_packet_bytes;
         let results = async {
             match request {
                 RoundTrip::Packet(packet) => {
                     fail_point::sent("rows", packet::run(conn, packet, silence)).await
                 }
-                RoundTrip::Script(script) => match script::run(conn, script, silence).await {
-                    Ok(()) => packet::Results { affected: vec![0], error: None },
-                    Err(error) => packet::Results::failed(error),
-                },
+                RoundTrip::Script(script) => {
+                    match script::run(conn, script, silence, max_bytes).await {
+                        Ok(n_rows) => packet::Results { affected: vec![n_rows], error: None },
+                        Err(error) => packet::Results::failed(error),
+                    }
+                }
             }
         };
 

@@ -55,11 +55,8 @@ enum Awaited {
 
 impl CascadeReplay {
     pub fn new(walk: Walk) -> Self {
-        let cascades = walk.purpose == WalkPurpose::Cascade;
-        let needs_proof = cascades && walk.steps().any(|step| step.link.is_unmarked());
-
         let mut queue = VecDeque::new();
-        if needs_proof && walk.follows_parent {
+        if walk.needs_row_count() {
             queue.push_back((CascadeRequest::RowCount, Awaited::RowCount));
         }
 
@@ -72,6 +69,9 @@ impl CascadeReplay {
         match std::mem::replace(&mut self.awaited, Awaited::Nothing) {
             Awaited::Nothing => {}
             Awaited::RowCount => self.is_parent_changed = rows.iter().any(|row| last(row) == "1"),
+            Awaited::Children(step) if step.read_limit() == Some(rows.len()) => {
+                self.walk.split(step)
+            }
             Awaited::Children(step) => self.on_children(step, rows),
             Awaited::Owners(step, children) => self.on_owners(step, children, rows),
         }
@@ -88,6 +88,11 @@ impl CascadeReplay {
         self.awaited = awaited;
 
         Some(request)
+    }
+
+    /// Whether the latest request returns rows.
+    pub fn awaits_rows(&self) -> bool {
+        !matches!(self.awaited, Awaited::Nothing)
     }
 
     fn begin(&mut self, step: CascadeStep) {

@@ -6,15 +6,25 @@
 //! the foreign key, `parents` are its values in the rows to change, and `reads` are the columns
 //! that the next level of the cascade references.
 
+use std::collections::BTreeSet;
+
 use dm_ddl::table::{DataType, of_collation};
 use dm_model::quoting::{push_quoted, quote_identifier};
 
 use super::{CascadeAction, CascadeStep};
-use crate::agreement::{Agreement, between};
+use crate::{
+    agreement::{Agreement, between},
+    literal::Dialect,
+    mapping_spec::index_columns,
+};
+
+/// Bounds the worker's memory for the children of several parents, to about 5 MiB for each level.
+pub(super) const MAX_READ_ROWS: usize = 50_000;
 
 impl CascadeStep {
     /// The query for [`reads`](Self::reads). With FOR UPDATE it sees the same rows as the following
-    /// DELETE or UPDATE. For an unmarked child, the last column is the hash of the row's key.
+    /// DELETE or UPDATE. Further columns are the row's new values if the parents have different
+    /// ones, and for an unmarked child the hash of the row's key.
     pub fn read_sql(&self) -> Option<Vec<u8>> {
         if self.reads.is_empty() && !self.link.is_unmarked() {
             return None;
@@ -29,24 +39,42 @@ impl CascadeStep {
                 Some(_) | None => quoted,
             }
         };
-        let hash = self.link.is_unmarked().then(|| self.link.row_hash());
-        let columns = self.reads.iter().map(selected).chain(hash).collect::<Vec<_>>().join(", ");
-        let head = format!("SELECT {columns} FROM {}", self.link.target);
+        let hash = self.link.is_unmarked().then(|| self.link.row_hash().into_bytes());
+        let keys = self.reads.iter().map(|name| selected(name).into_bytes());
+        let columns =
+            Vec::from_iter(keys.chain((0..).map_while(|at| self.new_value(at))).chain(hash))
+                .join(&b", "[..]);
 
-        Some([head.as_bytes(), &self.condition(), b" FOR UPDATE"].concat())
+        let head = format!("SELECT {}", self.hint()).into_bytes();
+        let from = format!(" FROM {}", self.link.target).into_bytes();
+        let limit = self.read_limit().map(|n_rows| format!(" LIMIT {n_rows}")).unwrap_or_default();
+
+        Some([head, columns, from, self.condition(), (limit + " FOR UPDATE").into_bytes()].concat())
+    }
+
+    /// A read that returns this many rows is incomplete, and is repeated with fewer parents.
+    pub(super) fn read_limit(&self) -> Option<usize> {
+        (self.parents.len() > 1).then_some(MAX_READ_ROWS)
     }
 
     /// The DELETE or UPDATE.
     pub fn write_sql(&self) -> Vec<u8> {
         let target = &self.link.target;
+        let hint = self.hint();
         let CascadeAction::Set(values) = &self.action else {
-            return [format!("DELETE FROM {target}").into_bytes(), self.condition()].concat();
+            return [format!("DELETE {hint}FROM {target}").into_bytes(), self.condition()].concat();
         };
 
-        let mut set: Vec<_> = values
-            .iter()
-            .map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL")))
-            .collect();
+        // The selector must keep its old value until the last assignment.
+        let selector = self.selector().filter(|_| !self.new_values.is_empty());
+        let mut ordered = Vec::from_iter(values.iter().enumerate());
+        ordered.sort_by_key(|(_, (name, _))| {
+            selector.is_some_and(|at| self.link.key.columns[at] == *name)
+        });
+
+        let mut set = Vec::from_iter(ordered.into_iter().map(|(at, (name, new))| {
+            equal(name, self.new_value(at).as_deref().or(new.as_deref()).unwrap_or(b"NULL"))
+        }));
 
         // Assign ON UPDATE CURRENT_TIMESTAMP columns to themselves, because the source's cascade
         // did not change them.
@@ -58,7 +86,7 @@ impl CascadeStep {
             }
         }
 
-        [format!("UPDATE {target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()]
+        [format!("UPDATE {hint}{target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()]
             .concat()
     }
 
@@ -72,15 +100,17 @@ impl CascadeStep {
     /// if a child row matches there, but may belong to another parent in the source. A binary
     /// column has no such rows.
     pub fn check_sql(&self) -> Option<Vec<u8>> {
-        let certain = self.certain_match()?;
+        let certain = self.certain_match(&self.parents)?;
         let head = format!(
-            "SET @dm_doubtful_child = (SELECT 1 UNION ALL SELECT 1 FROM (SELECT 1 FROM {}",
+            "SET @dm_doubtful_child = (SELECT 1 UNION ALL SELECT 1 FROM (SELECT {}1 FROM {}",
+            self.hint(),
             self.link.target
         );
 
         Some(
             [
                 head.as_bytes(),
+                b" WHERE ",
                 &self.matching(&self.parents),
                 b" AND NOT ",
                 &certain,
@@ -90,13 +120,54 @@ impl CascadeStep {
         )
     }
 
+    /// Without statistics, TiDB scans the table for a hundred keys. It ignores an unknown index.
+    fn hint(&self) -> String {
+        if self.dialect != Dialect::TiDb || self.parents.len() < 2 {
+            return String::new();
+        }
+
+        let key = &self.link.key.columns;
+        let begins_with_key = |columns: Vec<&str>| {
+            columns.len() >= key.len()
+                && key.iter().zip(columns).all(|(a, b)| a.eq_ignore_ascii_case(b))
+        };
+        let mut indexes = self.link.table_def.indexes.iter();
+
+        indexes
+            .find(|index| index_columns(index).is_some_and(begins_with_key))
+            .map(|index| format!("{}, {}", self.link.target, quote_identifier(&index.name)))
+            .filter(|names| !names.contains("*/"))
+            .map(|names| format!("/*+ USE_INDEX({names}) */ "))
+            .unwrap_or_default()
+    }
+
+    /// The expression for the action's assignment `at`, if it depends on the parent.
+    fn new_value(&self, at: usize) -> Option<Vec<u8>> {
+        self.new_values.first()?.get(at)?;
+        let selector = self.selector();
+        let branches = self.parents.iter().zip(&self.new_values).flat_map(|(parent, values)| {
+            let condition = match selector {
+                Some(column) => equal(&self.link.key.columns[column], &parent[column]),
+                None => self.references(std::slice::from_ref(parent)),
+            };
+            [b" WHEN ", &condition[..], b" THEN ", &values[at]].concat()
+        });
+
+        Some([b"CASE", &Vec::from_iter(branches)[..], b" END"].concat())
+    }
+
     /// The WHERE clause that matches the child rows.
     fn condition(&self) -> Vec<u8> {
+        [b" WHERE ", &self.references(&self.parents)[..]].concat()
+    }
+
+    /// The condition that a row references one of `parents`.
+    fn references(&self, parents: &[Vec<Vec<u8>>]) -> Vec<u8> {
         let collated = |key: &Vec<Vec<u8>>| {
             key.iter().enumerate().map(|(at, value)| self.collated(at, value)).collect()
         };
-        let keys: Vec<Vec<Vec<u8>>> = self.parents.iter().map(collated).collect();
-        Vec::from_iter(std::iter::once(self.matching(&keys)).chain(self.certain_match()))
+        let keys: Vec<Vec<Vec<u8>>> = parents.iter().map(collated).collect();
+        Vec::from_iter(std::iter::once(self.matching(&keys)).chain(self.certain_match(parents)))
             .join(&b" AND "[..])
     }
 
@@ -113,9 +184,9 @@ impl CascadeStep {
 
     /// The condition that a row references one of the parents in the source, too. `None` if every
     /// match does.
-    fn certain_match(&self) -> Option<Vec<u8>> {
-        let of_column = |it: &Option<(String, String)>| {
-            it.as_ref().and_then(|(own, there)| Agreement::of(own, there))
+    fn certain_match(&self, parents: &[Vec<Vec<u8>>]) -> Option<Vec<u8>> {
+        let of_column = |collations: &Option<(String, String)>| {
+            collations.as_ref().and_then(|(own, there)| Agreement::of(own, there))
         };
         let agreements: Vec<_> = self.link.comparisons.iter().map(of_column).collect();
         agreements.iter().flatten().next()?;
@@ -137,26 +208,43 @@ impl CascadeStep {
         };
 
         Some(
-            [
-                &b"("[..],
-                &Vec::from_iter(self.parents.iter().map(of_parent)).join(&b" OR "[..]),
-                b")",
-            ]
-            .concat(),
+            [&b"("[..], &Vec::from_iter(parents.iter().map(of_parent)).join(&b" OR "[..]), b")"]
+                .concat(),
         )
     }
 
-    /// The WHERE clause for the child rows that have one of `keys`.
+    /// If the server prefers a scan, it tests each row against all alternatives of an OR. This
+    /// binary search rejects most rows first. IF hides it from the range optimizer.
+    fn prefilter(&self, keys: &[Vec<Vec<u8>>]) -> Option<Vec<u8>> {
+        let columns = &self.link.key.columns;
+        if columns.len() < 2 || keys.len() < 2 || self.dialect == Dialect::TiDb {
+            return None;
+        }
+
+        let distinct = |at: usize| BTreeSet::from_iter(keys.iter().map(|key| key[at].as_slice()));
+        let by_column = columns.iter().zip((0..).map(distinct));
+        let (name, values) = by_column.max_by_key(|(_, values)| values.len())?;
+
+        let head = format!("IF({} IN (", quote_identifier(name));
+        Some([head.as_bytes(), &Vec::from_iter(values).join(&b','), b"), 1, 0) AND "].concat())
+    }
+
+    /// The condition for the child rows that have one of `keys`.
     fn matching(&self, keys: &[Vec<Vec<u8>>]) -> Vec<u8> {
         let is_plain = self.link.comparisons.iter().all(Option::is_none);
         let compare = |name: &str, value: &[u8]| {
             if is_plain { equal(name, value) } else { between(&quote_identifier(name), value) }
         };
         let (head, parents) = match self.link.key.columns.as_slice() {
-            [column] if is_plain => (
-                format!(" WHERE {} IN (", quote_identifier(column)),
-                keys.concat().join(&b", "[..]),
-            ),
+            [column] if is_plain => {
+                (format!("{} IN (", quote_identifier(column)), keys.concat().join(&b", "[..]))
+            }
+            // TiDB plans this form faster than OR, for which the others always use the index.
+            columns if is_plain && keys.len() > 1 && self.dialect == Dialect::TiDb => {
+                let names = Vec::from_iter(columns.iter().map(|name| quote_identifier(name)));
+                let rows = keys.iter().map(|key| [b"(", &key.join(&b',')[..], b")"].concat());
+                (format!("({}) IN (", names.join(",")), Vec::from_iter(rows).join(&b','))
+            }
             columns => {
                 let all_equal = |values: &Vec<Vec<u8>>| {
                     let each: Vec<_> = columns
@@ -167,14 +255,12 @@ impl CascadeStep {
                     each.join(&b" AND "[..])
                 };
 
-                (
-                    " WHERE (".to_owned(),
-                    keys.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]),
-                )
+                ("(".to_owned(), keys.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]))
             }
         };
 
-        let mut sql = [head.as_bytes(), &parents, b")"].concat();
+        let prefilter = self.prefilter(keys).filter(|_| is_plain).unwrap_or_default();
+        let mut sql = [&prefilter, head.as_bytes(), &parents, b")"].concat();
 
         // If several source tables feed the target table, these columns identify the rows of this
         // one.

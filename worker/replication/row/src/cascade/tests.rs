@@ -82,3 +82,30 @@ fn nothing_follows_a_null_key_or_a_filtered_kind_of_change() {
         assert_eq!(statements(child, &CascadeAction::Delete, &[]).len(), n_statements, "{rule}");
     }
 }
+
+#[test]
+fn a_full_read_is_repeated_with_fewer_parents_and_their_own_values() {
+    let child = links("c", "p INT KEY, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE");
+    let grandchild = links("g", "c INT, FOREIGN KEY (c) REFERENCES c (p) ON UPDATE CASCADE");
+    let cascades = Arc::new(Cascades::new([child, grandchild].concat()));
+    let walks = [("1", "7"), ("2", "8"), ("3", "9")].map(|(old, new)| {
+        let id = |value: &str| vec![("id".to_owned(), Some(value.into()))];
+        let action = CascadeAction::Set(id(new));
+        Walk::new(Arc::clone(&cascades), [].into(), &TableName::new("s", "p"), &action, id(old))
+    });
+
+    let mut replay = CascadeReplay::new(Walk::merged(walks.iter()).unwrap());
+    let reads = [0, sql::MAX_READ_ROWS, 0].map(|n_found| {
+        let request = replay.next_request(&vec![Vec::new(); n_found]);
+        let Some(CascadeRequest::Read(step)) = request else { panic!("{request:?}") };
+        String::from_utf8(step.read_sql().unwrap()).unwrap().replace('`', "")
+    });
+    assert_eq!(
+        reads[1..],
+        [
+            "SELECT p, CASE WHEN p = 1 THEN 7 END FROM s.c WHERE p IN (1) FOR UPDATE",
+            "SELECT p, CASE WHEN p = 2 THEN 8 WHEN p = 3 THEN 9 END FROM s.c \
+             WHERE p IN (2, 3) LIMIT 50000 FOR UPDATE"
+        ]
+    );
+}

@@ -1,4 +1,4 @@
-//! A walk propagates one change of a parent row through its cascading foreign keys, depth first, as
+//! A walk propagates changes of parent rows through their cascading foreign keys, depth first, as
 //! InnoDB does.
 //!
 //! Before child rows change, the values that their own children reference are read in the same
@@ -9,14 +9,25 @@
 //! `take_step`, executes the step, and passes the rows that it read to `found`, until no step is
 //! left.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use dm_ddl::table::DataType;
 use dm_model::TableName;
 
-use super::{CascadeAction, Cascades, Link, Literal};
+use super::{CascadeAction, Cascades, Link, Literal, assignments};
+use crate::literal::Dialect;
 
-/// The maximum number of parent keys in one statement.
+/// The maximum number of parent keys in one statement, if the key has several columns.
 const MAX_PARENTS: usize = 500;
+/// The same for one column. MariaDB turns a longer IN list into a subquery, and may then scan.
+const MAX_LISTED: usize = 999;
+/// The same if the server compares each child row with every key, as in a CASE.
+const MAX_COMPARED: usize = 100;
+/// The maximum size of the keys in one statement, which may repeat each of them several times.
+const MAX_KEY_BYTES: usize = 128 << 10;
 /// InnoDB refuses deeper cascades. Deletes need no limit, because each one leaves fewer rows.
 const MAX_UPDATE_LEVELS: usize = 15;
 
@@ -30,11 +41,16 @@ pub struct CascadeStep {
     /// Columns to read before the change and pass to [`Walk::found`]. Empty if the cascade cannot
     /// continue further.
     pub reads: Vec<String>,
+    /// If not empty, each parent's own values for the columns that `action` sets.
+    pub(super) new_values: Vec<Vec<Vec<u8>>>,
+    /// The key columns in which parents with different new values are equal.
+    ambiguous: BTreeSet<usize>,
+    pub(super) dialect: Dialect,
     n_update_levels: usize,
 }
 
 /// What happens to the rows that a walk finds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WalkPurpose {
     Cascade,
     /// The source has written the rows, or removed their parent, without foreign key checks. This
@@ -48,8 +64,8 @@ pub enum WalkPurpose {
 /// repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Walk {
-    cascades: Arc<Cascades>,
-    left_alone: BTreeSet<TableName>,
+    pub(crate) cascades: Arc<Cascades>,
+    pub(crate) left_alone: BTreeSet<TableName>,
     /// The next step is the last one.
     stack: Vec<CascadeStep>,
     pub purpose: WalkPurpose,
@@ -57,6 +73,8 @@ pub struct Walk {
     pub doubts: BTreeSet<TableName>,
     /// The statement before the walk changes the parent row, and not in safe mode.
     pub follows_parent: bool,
+    /// The transaction fails before the walk unless all its parent rows were changed.
+    pub(crate) is_counted: bool,
 }
 
 impl Walk {
@@ -71,8 +89,32 @@ impl Walk {
     ) -> Self {
         let (columns, values): (Vec<String>, Vec<Literal>) = row.into_iter().unzip();
         let mut walk = Self { cascades, left_alone, ..Self::in_doubt(BTreeSet::new()) };
-        walk.follow(parent, action, &columns, &[values], 0);
+        walk.stack = walk.follow(parent, action, &columns, &[values]);
+        walk.stack.reverse();
         walk
+    }
+
+    /// One walk for several that differ only in their values, and whose steps commute.
+    pub(crate) fn merged<'a>(walks: impl Iterator<Item = &'a Self> + Clone) -> Option<Self> {
+        let mut merged = walks.clone().next()?.clone();
+        merged.doubts.extend(walks.clone().flat_map(|walk| &walk.doubts).cloned());
+        merged.stack = combine(walks.flat_map(Self::steps).cloned());
+        merged.stack.reverse();
+        Some(merged)
+    }
+
+    pub(crate) fn set_dialect(&mut self, dialect: Dialect) {
+        for step in &mut self.stack {
+            step.dialect = dialect;
+        }
+    }
+
+    /// Whether the number of changed parent rows has yet to prove the shard of the children.
+    pub(crate) fn needs_row_count(&self) -> bool {
+        self.purpose == WalkPurpose::Cascade
+            && self.follows_parent
+            && !self.is_counted
+            && self.steps().any(|step| step.link.is_unmarked())
     }
 
     /// A walk that changes nothing, and only has these tables compared.
@@ -84,6 +126,7 @@ impl Walk {
             purpose: WalkPurpose::Cascade,
             doubts,
             follows_parent: true,
+            is_counted: false,
         }
     }
 
@@ -94,13 +137,10 @@ impl Walk {
         link.comparisons.clear();
 
         let link = Arc::new(link);
-        let stack = Vec::from_iter(keys.chunks(MAX_PARENTS).map(|keys| CascadeStep {
-            link: Arc::clone(&link),
-            parents: keys.to_vec(),
-            action: CascadeAction::Delete,
-            reads: Vec::new(),
-            n_update_levels: 0,
-        }));
+        let stack = Vec::from_iter(
+            keys.chunks(MAX_PARENTS)
+                .map(|keys| CascadeStep::new(&link, keys.to_vec(), CascadeAction::Delete)),
+        );
 
         Self { stack, purpose, ..Self::in_doubt(BTreeSet::new()) }
     }
@@ -110,6 +150,13 @@ impl Walk {
         let links = self.cascades.reached(&step.link.child, &step.action);
         let tables = links.into_iter().chain([&step.link]).map(|link| &link.child);
         tables.filter(|table| !self.left_alone.contains(*table)).cloned().collect()
+    }
+
+    /// The foreign keys that the remaining steps may follow.
+    pub fn links(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.stack.iter().flat_map(|step| {
+            self.cascades.reached(&step.link.child, &step.action).into_iter().chain([&step.link])
+        })
     }
 
     /// The steps that are known now, in order.
@@ -127,9 +174,30 @@ impl Walk {
     pub fn found(&mut self, step: &CascadeStep, rows: &[Vec<Literal>]) {
         let n_update_levels =
             step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
-        if n_update_levels < MAX_UPDATE_LEVELS {
-            self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
+        if n_update_levels >= MAX_UPDATE_LEVELS || step.reads.is_empty() {
+            return;
         }
+
+        let child = &step.link.child;
+        let steps = if step.new_values.is_empty() {
+            self.follow(child, &step.action, &step.reads, rows)
+        } else {
+            combine(rows.iter().flat_map(|row| {
+                let columns = assignments(&step.action).iter().map(|(name, _)| name.clone());
+                let set = columns.zip(row.iter().skip(step.reads.len()).cloned()).collect();
+                self.follow(child, &CascadeAction::Set(set), &step.reads, std::slice::from_ref(row))
+            }))
+        };
+
+        let inherit = |below| CascadeStep { dialect: step.dialect, n_update_levels, ..below };
+        self.stack.extend(steps.into_iter().rev().map(inherit));
+    }
+
+    /// Queues `step` again as two steps, each for half of its parents.
+    pub(super) fn split(&mut self, mut step: CascadeStep) {
+        let parents = step.parents.split_off(step.parents.len() / 2);
+        let new_values = step.new_values.split_off(step.new_values.len() / 2);
+        self.stack.extend([CascadeStep { parents, new_values, ..step.clone() }, step]);
     }
 
     /// Approximate memory use in bytes.
@@ -140,16 +208,15 @@ impl Walk {
             + values.map(Vec::len).sum::<usize>()
     }
 
-    /// Queues the steps for each foreign key that `action` on `rows` of `parent` triggers.
+    /// The steps for each foreign key that `action` on `rows` of `parent` triggers.
     /// `columns` names their values.
     fn follow(
-        &mut self,
+        &self,
         parent: &TableName,
         action: &CascadeAction,
         columns: &[String],
         rows: &[Vec<Literal>],
-        n_update_levels: usize,
-    ) {
+    ) -> Vec<CascadeStep> {
         let is_followed =
             |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
         let mut steps = Vec::new();
@@ -171,22 +238,123 @@ impl Walk {
                     .collect()
             };
 
-            for rows in rows.chunks(MAX_PARENTS) {
-                let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
-                if !parents.is_empty() {
-                    let link = Arc::clone(link);
-                    let reads = reads.iter().copied().cloned().collect();
-                    steps.push(CascadeStep {
-                        link,
-                        parents,
-                        action: action.clone(),
-                        reads,
-                        n_update_levels,
-                    });
+            let keys: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
+            let n_keys = keys.iter().map(|key| capacity(link, key)).min().unwrap_or(1);
+            steps.extend(keys.chunks(n_keys).map(|keys| CascadeStep {
+                reads: reads.iter().copied().cloned().collect(),
+                ..CascadeStep::new(link, keys.to_vec(), action.clone())
+            }));
+        }
+
+        steps
+    }
+}
+
+impl CascadeStep {
+    fn new(link: &Arc<Link>, parents: Vec<Vec<Vec<u8>>>, action: CascadeAction) -> Self {
+        Self {
+            link: Arc::clone(link),
+            parents,
+            action,
+            reads: Vec::new(),
+            new_values: Vec::new(),
+            ambiguous: BTreeSet::new(),
+            dialect: Dialect::MySql,
+            n_update_levels: 0,
+        }
+    }
+
+    /// A key column that alone determines a child's new values. Strings do not qualify, because
+    /// different literals may be equal.
+    pub(super) fn selector(&self) -> Option<usize> {
+        use DataType::{BigInt, Date, DateTime, Int, MediumInt, SmallInt, Timestamp, TinyInt};
+
+        self.link.key.columns.iter().enumerate().position(|(at, name)| {
+            let kind = self.link.table_def.column(name).map(|(_, column)| &column.data_type);
+            let is_integer = matches!(kind, Some(TinyInt | SmallInt | MediumInt | Int | BigInt));
+            let is_date = matches!(kind, Some(Date | DateTime { .. } | Timestamp { .. }));
+            (is_integer || is_date) && !self.ambiguous.contains(&at)
+        })
+    }
+
+    /// Adds the parents of another step along the same link, if one statement can serve both.
+    fn absorb(&mut self, other: &Self) -> Option<()> {
+        if self.action != other.action || !self.new_values.is_empty() {
+            let values = |action| -> Option<Vec<Vec<u8>>> {
+                assignments(action).iter().map(|(_, value)| value.clone()).collect()
+            };
+            let own = values(&self.action)?;
+            let new = values(&other.action)?;
+
+            let n_parents = self.parents.len() + other.parents.len();
+            let is_alike = own.iter().zip(&new).all(|(own, new)| have_one_type(own, new));
+            if !is_alike || n_parents > MAX_COMPARED {
+                return None;
+            }
+
+            let before = self.ambiguous.clone();
+            for (idx, key) in self.parents.iter().enumerate() {
+                if *self.new_values.get(idx).unwrap_or(&own) != new {
+                    let is_equal =
+                        |at: &usize| other.parents.iter().any(|added| added[*at] == key[*at]);
+                    self.ambiguous.extend((0..key.len()).filter(is_equal));
                 }
+            }
+
+            // MySQL assigns from left to right, so a second CASE cannot compare the whole old key.
+            if own.len() > 1 && self.selector().is_none() {
+                self.ambiguous = before;
+                return None;
+            }
+
+            self.new_values.resize(self.parents.len(), own);
+            self.new_values.resize(n_parents, new);
+        }
+
+        self.parents.extend_from_slice(&other.parents);
+        Some(())
+    }
+}
+
+/// Combines the steps of each link, which all set the same columns.
+fn combine(steps: impl Iterator<Item = CascadeStep>) -> Vec<CascadeStep> {
+    let mut combined: Vec<CascadeStep> = Vec::new();
+    let mut latest = BTreeMap::<_, (usize, usize)>::new();
+
+    for step in steps {
+        let link = Arc::as_ptr(&step.link);
+        let n_keys = step.parents.iter().map(|key| capacity(&step.link, key)).min().unwrap_or(1);
+
+        if let Some((at, most)) = latest.get_mut(&link) {
+            *most = n_keys.min(*most);
+            let open = &mut combined[*at];
+            if open.parents.len() + step.parents.len() <= *most && open.absorb(&step).is_some() {
+                continue;
             }
         }
 
-        self.stack.extend(steps.into_iter().rev());
+        latest.insert(link, (combined.len(), n_keys));
+        combined.push(step);
     }
+
+    combined
+}
+
+/// How many keys of this size one statement may have.
+fn capacity(link: &Link, key: &[Vec<u8>]) -> usize {
+    let most = match key {
+        _ if link.comparisons.iter().any(Option::is_some) => MAX_COMPARED,
+        [_] => MAX_LISTED,
+        _ => MAX_PARENTS,
+    };
+    (MAX_KEY_BYTES / key.iter().map(Vec::len).sum::<usize>().max(1)).clamp(1, most)
+}
+
+/// Whether a CASE returns both literals unconverted: integers, or strings with one introducer.
+fn have_one_type(a: &[u8], b: &[u8]) -> bool {
+    let is_integer = |text| str::from_utf8(text).is_ok_and(|text| text.parse::<i64>().is_ok());
+    let introducer = a.iter().position(|byte| *byte == b'\'').map(|quote| &a[..=quote]);
+
+    (is_integer(a) && is_integer(b))
+        || introducer.is_some_and(|introducer| a.ends_with(b"'") && b.starts_with(introducer))
 }

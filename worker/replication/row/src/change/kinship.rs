@@ -141,7 +141,7 @@ impl Kinship {
 }
 
 /// The walks that keep the records current: those to run before `changes`, and those to run after.
-pub fn owner_walks(changes: &[RowChange]) -> [Vec<Walk>; 2] {
+pub(crate) fn owner_walks(changes: &[&RowChange]) -> [Vec<Walk>; 2] {
     let mut by_link = BTreeMap::new();
     for change in changes.iter().filter(|change| !change.children().is_some_and(|it| it.only)) {
         let Some(kinship) = change.kinship() else { continue };

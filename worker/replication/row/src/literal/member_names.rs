@@ -37,6 +37,16 @@ impl LiteralPlan {
 
         self
     }
+
+    /// Whether an ENUM or SET of the target gets names rather than numbers.
+    pub(crate) fn writes_names(&self) -> bool {
+        if let LiteralKind::Enum { literals, .. } = &self.kind {
+            return literals.get(1).is_some_and(|literal| literal.starts_with(b"'"));
+        }
+
+        matches!(&self.kind, LiteralKind::Set { members } if !members.is_empty())
+            || self.charset().is_some()
+    }
 }
 
 /// A list of names cannot show an empty one, and SHOW CREATE TABLE prints `?` for some characters.

@@ -110,14 +110,35 @@ pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
         .collect()
 }
 
-/// Whether an upsert can stand in for an UPDATE. The target must have exactly one unique key, NOT
-/// NULL, so that no other row can match, and the INSERT must not lack a required column.
-pub(super) fn upsertable(
-    target: &Table,
-    columns: &[MappedColumn],
-    unique_keys: &[UniqueKey],
-    dialect: Dialect,
-) -> bool {
+/// Whether an upsert can stand in for an UPDATE that keeps the first unique key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Upsert {
+    Never,
+    /// If the row is missing, another one may match: by a second unique key, or by the target's
+    /// collation. The statement must check which row it has found.
+    Guarded,
+    Plain,
+}
+
+impl Upsert {
+    pub(super) fn of(spec: &Spec<'_>, columns: &[MappedColumn], keys: &[UniqueKey]) -> Self {
+        let target = spec.target_table_def;
+
+        // With a nullable key, InnoDB inserts the row into its hidden clustered index before it
+        // finds the duplicate, and keeps gap locks that block the other appliers.
+        let has_row_key = keys.first().is_some_and(|key| key.not_null);
+        if !has_row_key || !values_suffice(target, columns, spec.dialect) {
+            Self::Never
+        } else if target.unique_keys().count() == 1 && merging_columns(spec).is_empty() {
+            Self::Plain
+        } else {
+            Self::Guarded
+        }
+    }
+}
+
+/// Whether `VALUES(column)` keeps every value, and an INSERT needs no other column.
+fn values_suffice(target: &Table, columns: &[MappedColumn], dialect: Dialect) -> bool {
     let is_changed_by_values = |column: &TableColumn| match &column.data_type {
         // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
         DataType::Bit { n_bits: 57.. } => dialect == Dialect::TiDb,
@@ -131,21 +152,18 @@ pub(super) fn upsertable(
         return false;
     }
 
-    let one_key =
-        target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
     let given = |column: &TableColumn| {
         let quoted = quote_identifier(&column.name);
         columns.iter().any(|known| known.quoted == quoted)
     };
 
+    // Each upserted row would use up a value of an AUTO_INCREMENT column that is not written.
     let not_needed = |column: &TableColumn| {
-        column.generated.is_some()
-            || column.nullable
-            || column.default.is_some()
-            || column.auto_increment
+        !column.auto_increment
+            && (column.generated.is_some() || column.nullable || column.default.is_some())
     };
 
-    one_key && target.columns.iter().all(|column| given(column) || not_needed(column))
+    target.columns.iter().all(|column| given(column) || not_needed(column))
 }
 
 /// Whether `columns` include every non-generated column of the target.

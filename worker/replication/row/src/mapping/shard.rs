@@ -3,9 +3,6 @@
 //! While a DDL is rolled out across the shards, the target may be ahead of a shard or behind it.
 //! After another shard's `ADD c INT NOT NULL`, for example, this shard's rows are written with the
 //! implicit default 0 for `c`.
-//!
-//! `upsertable` allows an UPDATE to be written as `INSERT … ON DUPLICATE KEY UPDATE`; `replaceable`
-//! allows it for a DELETE followed by an INSERT. Other shards may be in other streams.
 
 use std::sync::Arc;
 
@@ -50,9 +47,7 @@ impl Mapping {
         mapping.keys = RowKeys::new(spec);
         mapping.key_columns = plan::key_columns(spec);
         mapping.merging_columns = plan::merging_columns(spec);
-        mapping.upsertable = !mapping.may_merge_keys()
-            && plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
-        mapping.replaceable &= mapping.upsertable;
+        mapping.upsert = plan::Upsert::of(spec, &mapping.columns, &mapping.unique_keys);
 
         Ok(Arc::new(mapping))
     }
@@ -120,6 +115,7 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
         from,
         equality: super::ColumnComparison::Plain,
         agreement: None,
+        has_members: false,
     })
 }
 

@@ -4,25 +4,75 @@
 //!
 //! A step of a `Walk` has `reads` if it must select the keys for the next level first.
 
-use super::{Affected, Dml};
-use crate::cascade::{Walk, WalkPurpose};
+use super::{Affected, Dml, KeyReuse, WriteMode, stages, statements};
+use crate::{
+    cascade::{Walk, WalkPurpose},
+    change::{RowChange, kinship::owner_walks},
+    literal::Dialect,
+};
+
+/// As [`statements`], and with the cascades of the changes. The effect equals that of running each
+/// cascade right after its parent's change, or else the target refuses a statement.
+pub fn with_cascades(changes: &[RowChange], mode: WriteMode, reuse: KeyReuse) -> Vec<Dml> {
+    stages::groups(changes, mode, reuse).iter().flat_map(|group| of_group(group, mode)).collect()
+}
+
+fn of_group(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
+    let Some(first) = changes.first() else { return Vec::new() };
+    let is_written = !first.children().is_some_and(|children| children.only);
+    let mut rows = if is_written { statements(changes, mode) } else { Vec::new() };
+
+    let children = changes.iter().filter_map(|change| change.children());
+    let mut cascade = Walk::merged(children.map(|children| &children.walk));
+    if let Some(walk) = &mut cascade {
+        walk.follows_parent = is_written && !mode.safe;
+
+        if changes.len() > 1 && walk.needs_row_count() {
+            let is_countable = |dml: &Dml| dml.affected.min >= dml.n_rows as u64;
+            if !first.mapping().has_row_key() || !rows.iter().all(is_countable) {
+                return changes.chunks(1).flat_map(|change| of_group(change, mode)).collect();
+            }
+
+            rows = rows.into_iter().flat_map(with_row_count_check).collect();
+            walk.is_counted = true;
+        }
+    }
+
+    let [before, after] = owner_walks(changes);
+    let of_walk = |walk| of_walk(walk, first.mapping().dialect());
+    let later = cascade.into_iter().chain(after).flat_map(of_walk);
+
+    before.into_iter().flat_map(of_walk).chain(rows).chain(later).collect()
+}
+
+/// Adds a statement that fails with error 1242 if a parent row was missing. The batch is then
+/// written row by row, which skips only that row's cascade (ADR 139).
+fn with_row_count_check(parents: Dml) -> impl Iterator<Item = Dml> {
+    let check = format!(
+        "SET @dm_missing_parent = (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT() < {})",
+        parents.affected.min
+    );
+    let check = (parents.affected.min > 0).then(|| Dml::uncounted(check.into_bytes()));
+    std::iter::once(parents).chain(check)
+}
 
 /// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet
 /// with other statements.
-pub fn of_walk(walk: &Walk) -> Vec<Dml> {
-    let write = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
-    match walk.steps().find(|step| !step.reads.is_empty() || step.link.is_unmarked()) {
-        Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step.write_sql()) }],
-        None if walk.purpose != WalkPurpose::Cascade => Vec::new(),
-        None if !walk.doubts.is_empty() => {
-            vec![Dml { walk: Some(Box::new(walk.clone())), ..write(b"/* cascade */".to_vec()) }]
+fn of_walk(mut walk: Walk, dialect: Dialect) -> Vec<Dml> {
+    walk.set_dialect(dialect);
+    let reading = walk.steps().find(|step| !step.reads.is_empty() || step.link.is_unmarked());
+
+    let sql = match reading {
+        Some(step) => step.write_sql(),
+        None if walk.purpose != WalkPurpose::Cascade => return Vec::new(),
+        None if !walk.doubts.is_empty() => b"/* cascade */".to_vec(),
+        None => {
+            let texts = walk.steps().flat_map(|step| [step.check_sql(), Some(step.write_sql())]);
+            return texts.flatten().map(Dml::uncounted).collect();
         }
-        None => walk
-            .steps()
-            .flat_map(|step| step.check_sql().into_iter().chain([step.write_sql()]))
-            .map(write)
-            .collect(),
-    }
+    };
+
+    vec![Dml { walk: Some(Box::new(walk)), ..Dml::uncounted(sql) }]
 }
 
 /// Disables foreign key checks around the statements with which safe mode deletes and reinserts a
@@ -38,11 +88,9 @@ pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
         return statements;
     }
 
-    let set = |value: &str| Dml {
-        sql: format!("SET SESSION foreign_key_checks = {value}").into_bytes(),
-        n_rows: 0,
-        affected: Affected { min: 0, max: 0 },
-        walk: None,
+    let set = |value: &str| {
+        let sql = format!("SET SESSION foreign_key_checks = {value}");
+        Dml::new(sql.into_bytes(), 0, Affected { min: 0, max: 0 })
     };
 
     let mut all = vec![set(on)];
@@ -63,12 +111,7 @@ mod tests {
 
     #[test]
     fn only_rows_that_come_back_go_without_checks() {
-        let statement = |n_rows, sql: &str| Dml {
-            sql: sql.into(),
-            n_rows,
-            affected: Affected { min: 1, max: 1 },
-            walk: None,
-        };
+        let statement = |n_rows, sql: &str| Dml::new(sql.into(), n_rows, Affected::ANY);
 
         let texts = |statements: Vec<Dml>| -> Vec<String> {
             let text = |statement: Dml| String::from_utf8(statement.sql).unwrap();

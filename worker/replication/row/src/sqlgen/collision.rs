@@ -8,6 +8,7 @@ use dm_model::quoting::push_hex;
 use super::text::{push_condition, push_identical};
 use crate::{
     change::{Edit, LiteralRow, RowChange, RowKey},
+    literal::bytes_of,
     mapping::UniqueKey,
 };
 
@@ -62,24 +63,14 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
 
 /// Rewrites `_binary'…'` literals, which need not be UTF-8, as hexadecimal ones.
 fn as_text(row: &LiteralRow) -> LiteralRow {
-    let unescape = |byte| if byte == b'0' { 0 } else { byte };
     let mut text = LiteralRow::with_capacity(row.len(), row.n_bytes());
     for literal in row.iter() {
-        let Some(escaped) =
-            literal.strip_prefix(b"_binary'").and_then(|rest| rest.strip_suffix(b"'"))
-        else {
+        let Some(bytes) = bytes_of(literal).filter(|_| literal.starts_with(b"_binary")) else {
             text.push_literal(literal);
             continue;
         };
 
-        let mut rest = escaped.iter().copied();
-        let mut bytes = Vec::new();
         let mut hex = Vec::new();
-
-        while let Some(byte) = rest.next() {
-            bytes.extend(if byte == b'\\' { rest.next().map(unescape) } else { Some(byte) });
-        }
-
         push_hex(&mut hex, &bytes, 0);
         text.push_literal(&hex);
     }

@@ -55,6 +55,33 @@ pub(super) enum StepEdit<'a> {
     },
 }
 
+impl<'a> RowOperation<'a> {
+    pub(super) fn before(&self) -> Option<&'a RowKey> {
+        match self.edit {
+            StepEdit::Update { before, .. }
+            | StepEdit::Replace { before, .. }
+            | StepEdit::Delete { before, .. } => Some(before),
+            StepEdit::Insert { .. } => None,
+        }
+    }
+
+    pub(super) fn after(&self) -> Option<&'a LiteralRow> {
+        match self.edit {
+            StepEdit::Insert { after }
+            | StepEdit::Update { after, .. }
+            | StepEdit::Replace { after, .. } => Some(after),
+            StepEdit::Delete { .. } => None,
+        }
+    }
+
+    /// Whether the row that it writes has this unique key, byte by byte.
+    pub(super) fn writes(&self, key: &RowKey) -> bool {
+        self.after().zip(self.mapping.unique_key(key.identity)).is_some_and(|(row, unique)| {
+            key.literals.iter().eq(unique.columns.iter().map(|column| row.get(*column)))
+        })
+    }
+}
+
 pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOperation<'a>> {
     let mut steps: Vec<RowOperation<'a>> = Vec::with_capacity(changes.len());
 
@@ -82,10 +109,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             step.changes_row = false;
 
             if *step.keys != *change.keys {
-                let keys = step.keys.to_mut();
-                keys.extend_from_slice(&change.keys);
-                keys.sort_unstable();
-                keys.dedup();
+                step.keys.to_mut().extend_from_slice(&change.keys);
             }
 
             at

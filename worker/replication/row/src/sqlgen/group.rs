@@ -1,20 +1,21 @@
 //! Groups steps into multi-row statements such as `DELETE … WHERE id IN (1,2)`.
 //!
 //! Steps conflict if they share the hash of a unique key value, and must then keep their order. So
-//! a step joins the latest group of its table and statement type only if it conflicts with neither
-//! that group nor a later one; otherwise it starts a new group. Conflicts within a plain INSERT are
-//! allowed, because its rows are inserted in order.
+//! a step joins the latest group of its table and statement type only if it conflicts with no later
+//! group, and if that statement keeps the order of its conflicts within the group. Otherwise it
+//! starts a new group.
 
 use std::collections::BTreeMap;
 
 use super::{
-    MAX_BYTES, MAX_ROWS, WriteMode,
+    Dml, MAX_BYTES, MAX_ROWS, WriteMode, case,
     compact::{RowOperation, StepEdit},
+    text,
 };
 use crate::{
     change::{Identity, LiteralRow},
     keys::KeyMap,
-    mapping::Mapping,
+    mapping::Upsert,
 };
 
 /// The statement for a group.
@@ -23,9 +24,11 @@ pub(super) enum StatementShape {
     /// INSERT, or REPLACE in safe mode.
     Insert,
     /// `INSERT … ON DUPLICATE KEY UPDATE` of rows that exist, or did at the beginning of the batch.
-    /// Requires an `upsertable()` table: with only one unique key, the statement cannot match
-    /// another row.
     Upsert,
+    /// UPDATE with a CASE for each column, where an upsert is not possible.
+    Case,
+    /// A DELETE of the old rows and an INSERT of the new ones, for updates that move the key.
+    Reinsert,
     /// `DELETE … WHERE key IN (…)`.
     DeleteByKey,
     /// Statements of one row.
@@ -36,7 +39,59 @@ pub(super) enum StatementShape {
 pub(super) struct StatementGroup<'a, 's> {
     pub(super) shape: StatementShape,
     pub(super) steps: Vec<&'s RowOperation<'a>>,
+    /// Some of its steps conflict, so their order matters.
+    pub(super) has_conflicts: bool,
     n_bytes: usize,
+}
+
+impl StatementGroup<'_, '_> {
+    pub(super) fn write(&self, mode: WriteMode) -> Vec<Dml> {
+        let steps = self.steps.as_slice();
+        let Some(mapping) = steps.first().map(|step| step.mapping) else { return Vec::new() };
+        let n_rows = steps.iter().map(|step| step.n_changes).sum();
+        let put = || text::put(mapping, steps.iter().filter_map(|step| step.after()), n_rows, mode);
+
+        match if steps.len() == 1 { StatementShape::Single } else { self.shape } {
+            StatementShape::Insert => put(),
+            StatementShape::Upsert => vec![text::upsert(mapping, steps, n_rows)],
+            StatementShape::Case => case::write(mapping, steps),
+            StatementShape::Reinsert => {
+                let check = text::column_check(mapping).filter(|_| !mode.safe);
+                let delete = text::delete(mapping, steps, 0, mode);
+                check.into_iter().chain([delete]).chain(put()).collect()
+            }
+            StatementShape::DeleteByKey => vec![text::delete(mapping, steps, n_rows, mode)],
+            StatementShape::Single => {
+                steps.iter().flat_map(|step| text::single(step, mode)).collect()
+            }
+        }
+    }
+
+    fn has_room_for(&self, step: &RowOperation<'_>) -> bool {
+        let max_rows = match self.shape {
+            StatementShape::Insert | StatementShape::Upsert => MAX_ROWS,
+            StatementShape::Case => case::MAX_ROWS,
+            StatementShape::Reinsert | StatementShape::DeleteByKey => {
+                step.before().map_or(1, |key| text::max_keys(step.mapping, key))
+            }
+            StatementShape::Single => 1,
+        };
+
+        self.steps.len() < max_rows && self.n_bytes.saturating_add(n_bytes(step)) <= MAX_BYTES
+    }
+
+    /// Whether a step that conflicts with the group's steps may follow them in their statement.
+    fn keeps_order_of(&self, step: &RowOperation<'_>) -> bool {
+        match self.shape {
+            // A server writes the rows of VALUES in their order, and deletes commute.
+            StatementShape::Insert | StatementShape::Upsert | StatementShape::DeleteByKey => true,
+            // The DELETE comes first, so it would miss a row that the group itself writes.
+            StatementShape::Reinsert => {
+                step.before().is_some_and(|key| !self.steps.iter().any(|own| own.writes(key)))
+            }
+            StatementShape::Case | StatementShape::Single => false,
+        }
+    }
 }
 
 pub(super) fn group<'a, 's>(
@@ -47,38 +102,43 @@ pub(super) fn group<'a, 's>(
 
     // Indexes into `groups`: the latest group of each table and shape (`open`), and of each key
     // hash (`last`).
-    let mut open: BTreeMap<(*const Mapping, StatementShape), usize> = BTreeMap::new();
+    let mut open = BTreeMap::new();
     let mut last = KeyMap::<usize>::with_capacity(steps.len());
     for step in steps {
         let shape = shape(step, mode);
-        let n_bytes = n_bytes(step);
-        let slot = (std::ptr::from_ref(step.mapping), shape);
+        let identity = step.before().filter(|_| shape != StatementShape::Insert);
+        let identity = identity.map(|key| key.identity);
+
+        // Updates that may keep their row's values would hide a missing row in the affected-row
+        // count of the others. A plain upsert accepts this, to write a table in one pass.
+        let is_exact = step.changes_row
+            && (shape == StatementShape::Case
+                || (shape == StatementShape::Upsert && step.mapping.upsert() == Upsert::Guarded));
+        let slot = (std::ptr::from_ref(step.mapping), shape, identity, is_exact);
         let floor = step.keys.iter().filter_map(|key| last.get(*key)).max();
 
-        // A server inserts the rows of an INSERT in their order, so these may have common keys (a
-        // table without a key).
-        let keeps_order = shape == StatementShape::Insert && !mode.safe;
         let fits = |at: &usize| {
-            // Other rows of one statement must not depend on each other, so the group must be later
-            // than the last conflict.
-            floor.is_none_or(|floor| floor < *at || (keeps_order && floor == *at))
-                && groups.get(*at).is_some_and(|group| {
-                    group.steps.len() < MAX_ROWS
-                        && group.n_bytes.saturating_add(n_bytes) <= MAX_BYTES
-                })
+            groups.get(*at).is_some_and(|group| {
+                group.has_room_for(step)
+                    && floor.is_none_or(|floor| {
+                        floor < *at || (floor == *at && !mode.safe && group.keeps_order_of(step))
+                    })
+            })
         };
 
-        let at = match open.get(&slot).copied().filter(fits) {
-            Some(at) if shape != StatementShape::Single => at,
-            Some(_) | None => {
-                groups.push(StatementGroup { shape, steps: Vec::new(), n_bytes: 0 });
-                groups.len() - 1
+        let at = open.get(&slot).copied().filter(fits).unwrap_or(groups.len());
+        match groups.get_mut(at) {
+            Some(group) => {
+                group.steps.push(step);
+                group.has_conflicts |= floor == Some(at);
+                group.n_bytes += n_bytes(step);
             }
-        };
-
-        if let Some(group) = groups.get_mut(at) {
-            group.steps.push(step);
-            group.n_bytes += n_bytes;
+            None => groups.push(StatementGroup {
+                shape,
+                steps: vec![step],
+                has_conflicts: false,
+                n_bytes: n_bytes(step),
+            }),
         }
 
         open.insert(slot, at);
@@ -94,42 +154,37 @@ pub(super) fn group<'a, 's>(
 /// the table's first unique key, which is NOT NULL if `has_row_key()`; `AllColumns` by all columns,
 /// for lack of a usable key. `moves_key` means that the UPDATE changes the value of a unique key.
 fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
-    if !mode.multi_row {
+    if !mode.multi_row || step.before().is_some_and(|key| key.identity == Identity::AllColumns) {
         return StatementShape::Single;
     }
 
     match step.edit {
         StepEdit::Insert { .. } => StatementShape::Insert,
         // The key is unchanged, so REPLACE alone overwrites the old row.
-        StepEdit::Update { moves_key: false, before, .. }
-            if mode.safe && before.identity != Identity::AllColumns =>
-        {
-            StatementShape::Insert
-        }
-        // REPLACE might not find the old row, which therefore needs a DELETE of its own.
-        StepEdit::Update { .. } if mode.safe => StatementShape::Single,
-        StepEdit::Update { moves_key: false, before, .. }
-            if step.mapping.upsertable() && before.identity == Identity::Key(0) =>
+        StepEdit::Update { moves_key: false, .. } if mode.safe => StatementShape::Insert,
+        StepEdit::Update { before, .. }
+            if !mode.safe
+                && step.mapping.upsert() != Upsert::Never
+                && before.identity == Identity::Key(0)
+                && step.writes(before) =>
         {
             StatementShape::Upsert
         }
-        StepEdit::Update { .. } => StatementShape::Single,
         // A DELETE and an INSERT of the same key, which are only combined if an upsert has the same
         // result.
         StepEdit::Replace { .. } => StatementShape::Upsert,
-        StepEdit::Delete { before, .. } => {
-            let by_key = step.mapping.has_row_key() && before.identity == Identity::Key(0);
-
-            // `IN` would also find another row whose key is equal only in the target.
-            let merges =
-                |at: &usize| step.mapping.column(*at).is_some_and(|it| it.agreement.is_some());
-            let may_merge = step
-                .mapping
-                .unique_key(before.identity)
-                .is_some_and(|key| key.columns.iter().any(merges));
-
-            if by_key && !may_merge { StatementShape::DeleteByKey } else { StatementShape::Single }
+        StepEdit::Update { before, .. } | StepEdit::Delete { before, .. }
+            if !text::can_share(step.mapping, before) =>
+        {
+            StatementShape::Single
         }
+        // REPLACE might not find the old row, which therefore needs a DELETE.
+        StepEdit::Update { .. } if mode.safe => StatementShape::Reinsert,
+        StepEdit::Update { before, .. } if step.writes(before) => StatementShape::Case,
+        StepEdit::Update { .. } if step.mapping.reinsertable() => StatementShape::Reinsert,
+        StepEdit::Update { before, .. } if before.literals.len() == 1 => StatementShape::Case,
+        StepEdit::Update { .. } => StatementShape::Single,
+        StepEdit::Delete { .. } => StatementShape::DeleteByKey,
     }
 }
 

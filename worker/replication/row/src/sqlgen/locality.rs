@@ -5,7 +5,7 @@
 //! conflict key keep their order.
 
 use super::{
-    compact::{RowOperation, StepEdit},
+    compact::RowOperation,
     group::{StatementGroup, StatementShape},
 };
 
@@ -18,21 +18,17 @@ pub(super) fn sort(groups: &mut [StatementGroup<'_, '_>]) {
         groups.sort_by_key(scope);
     }
 
-    // The rows of an upsert never conflict. Those of an INSERT may, and the server sorts the keys
-    // of a DELETE itself.
-    for group in groups.iter_mut().filter(|group| group.shape == StatementShape::Upsert) {
-        group.steps.sort_by_cached_key(|step| rank(step));
+    // The server sorts the keys of a DELETE or an UPDATE itself.
+    for group in groups {
+        if group.shape == StatementShape::Upsert && !group.has_conflicts {
+            group.steps.sort_by_cached_key(|step| rank(step));
+        }
     }
 }
 
 /// Approximates the index order by the literal of the first key column: a longer number is a larger
 /// one.
 fn rank<'a>(step: &RowOperation<'a>) -> (usize, &'a [u8]) {
-    let literal = match step.edit {
-        StepEdit::Update { before, .. } | StepEdit::Replace { before, .. } => {
-            before.literals.get(0)
-        }
-        StepEdit::Insert { .. } | StepEdit::Delete { .. } => &[],
-    };
+    let literal = step.before().map(|key| key.literals.get(0)).unwrap_or_default();
     (if literal.ends_with(b"'") { 0 } else { literal.len() }, literal)
 }

@@ -86,18 +86,17 @@ fn rows_of_one_kind_share_a_statement() {
         (Some([6, 6, 5]), Some([6, 6, 6])),
     ];
 
-    expect![[r"
+    expect![[r#"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(2,2,2)  -- 2 rows, affects 2..=2
-        DELETE FROM `dst`.`t` WHERE `id` IN (7,8)  -- 2 rows, affects 2..=2
+        DELETE FROM `dst`.`t` WHERE `id` IN (7,8) LIMIT 2  -- 2 rows, affects 2..=2
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (5,5,6),(6,6,6) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 2 rows, affects 4..=4
-    "]]
+    "#]]
     .assert_eq(&written(ONE_KEY, WriteMode::NORMAL, &changes));
-    expect![[r"
+    expect![[r#"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(2,2,2)  -- 2 rows, affects 2..=2
-        DELETE FROM `dst`.`t` WHERE `id` IN (7,8)  -- 2 rows, affects 2..=2
-        UPDATE `dst`.`t` SET `id`=5,`u`=5,`v`=6 WHERE `id`=5 LIMIT 1  -- 1 rows, affects 1..=1
-        UPDATE `dst`.`t` SET `id`=6,`u`=6,`v`=6 WHERE `id`=6 LIMIT 1  -- 1 rows, affects 1..=1
-    "]]
+        DELETE FROM `dst`.`t` WHERE `id` IN (7,8) LIMIT 2  -- 2 rows, affects 2..=2
+        INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (5,5,6),(6,6,6) ON DUPLICATE KEY UPDATE `id`=IF(~0+((`id`=VALUES(`id`)) IS NOT TRUE),`id`,NULL),`id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 2 rows, affects 4..=4
+    "#]]
     .assert_eq(&written(TWO_KEYS, WriteMode::NORMAL, &changes));
 }
 
@@ -106,7 +105,8 @@ fn tables_are_written_in_a_fixed_order_unless_their_rows_may_conflict() {
     let is_reordered = |targets: [&str; 2], parent_keys| {
         let [a, b] = targets
             .map(|target| change(&routed(ONE_KEY, target, parent_keys), None, Some([1, 1, 1])));
-        statements(&[&a, &b], WriteMode::NORMAL) == statements(&[&b, &a], WriteMode::NORMAL)
+        let first = |changes: [&RowChange; 2]| statements(&changes, WriteMode::NORMAL).remove(0);
+        first([&a, &b]).sql == first([&b, &a]).sql
     };
     assert!(is_reordered(["t", "u"], false));
     assert!(!is_reordered(["t", "u"], true));
@@ -170,6 +170,45 @@ fn a_row_that_is_deleted_and_comes_back_is_upserted_with_the_updated_ones() {
 }
 
 #[test]
+fn keys_move_together_until_a_row_moves_again() {
+    let mapping = unchecked(ONE_KEY);
+    let changes = [(3, 4), (2, 3), (1, 2), (4, 1)]
+        .map(|(from, to)| change(&mapping, Some([from, 0, 0]), Some([to, 0, 0])));
+    expect![[r#"
+        DO (SELECT 1 FROM (SELECT * FROM `dst`.`t` WHERE FALSE UNION ALL SELECT NULL,NULL,NULL) t)  -- 0 rows, affects 0..=18446744073709551615
+        DELETE FROM `dst`.`t` WHERE `id` IN (3,2,1) LIMIT 3  -- 0 rows, affects 3..=3
+        INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (4,0,0),(3,0,0),(2,0,0)  -- 3 rows, affects 3..=3
+        UPDATE `dst`.`t` SET `id`=1,`u`=0,`v`=0 WHERE `id`=4 LIMIT 1  -- 1 rows, affects 1..=1
+    "#]].assert_eq(&print(&changes, WriteMode::NORMAL));
+}
+
+#[test]
+fn filtered_rows_share_an_update_if_their_literals_have_one_type() {
+    let mapping = unchecked("CREATE TABLE t (id INT PRIMARY KEY, u INT, v BIGINT UNSIGNED)");
+    let mapping = mapping.without_upserts();
+    let changes = [(1, 5), (2, -1), (3, 6)].map(|(id, value)| {
+        let after = [int(id), int(0), Value::Int { value, width: 8 }];
+        mapping.change(Some(&[id, 0, 0].map(int)), Some(&after)).expect("change")
+    });
+    expect![[r#"
+        UPDATE `dst`.`t` SET `u`=0,`v`=CASE WHEN `id`=1 THEN 5 WHEN `id`=3 THEN 6 END,`id`=CASE WHEN `id`=1 THEN 1 WHEN `id`=3 THEN 3 END WHERE `id` IN (1,3) LIMIT 2  -- 2 rows, affects 2..=2
+        UPDATE `dst`.`t` SET `id`=2,`u`=0,`v`=18446744073709551615 WHERE `id`=2 LIMIT 1  -- 1 rows, affects 1..=1
+    "#]].assert_eq(&print(&changes, WriteMode::NORMAL));
+}
+
+#[test]
+fn members_never_pass_through_a_case() {
+    let mapping = unchecked("CREATE TABLE t (id INT PRIMARY KEY, e ENUM('2', '1', ''))");
+    let changes = [(1, 1), (2, 2), (3, 1)].map(|(id, member)| {
+        let after = [int(id), Value::Enum(member)];
+        mapping.change(Some(&[int(id), Value::Null]), Some(&after)).expect("change")
+    });
+
+    let sql = print(&changes, WriteMode::NORMAL);
+    assert!(sql.contains("SET `e`=1,`id`=CASE") && !sql.contains("`e`=CASE"), "{sql}");
+}
+
+#[test]
 fn safe_mode_replaces_and_deletes_first_when_a_key_moves() {
     expect![[r"
         REPLACE INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1)  -- 1 rows, affects 1..=18446744073709551615
@@ -207,9 +246,9 @@ fn keyless_rows_are_found_by_all_columns_and_by_their_bytes() {
 
 #[test]
 fn composite_keys_are_deleted_together() {
-    expect![[r"
-        DELETE FROM `dst`.`t` WHERE (`id`=1 AND `u`=2) OR (`id`=3 AND `u`=4)  -- 2 rows, affects 2..=2
-    "]]
+    expect![[r#"
+        DELETE FROM `dst`.`t` WHERE (`id`=1 AND `u`=2) OR (`id`=3 AND `u`=4) LIMIT 2  -- 2 rows, affects 2..=2
+    "#]]
     .assert_eq(&written(
         "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))",
         WriteMode::NORMAL,
@@ -298,9 +337,19 @@ fn image(row: &LiteralRow) -> Image {
 fn execute(model: &mut Model, changes: &[&RowChange], mode: WriteMode) -> Result<(), String> {
     let steps = compact(changes, mode.compact);
     for group in group(&steps, mode) {
-        for step in &group.steps {
+        let mut steps = group.steps;
+        if group.shape == StatementShape::Reinsert {
+            for key in steps.iter().filter_map(|step| step.before()) {
+                model.delete(number(key.literals.get(0))).ok_or("no row to reinsert")?;
+            }
+        } else if group.shape == StatementShape::Case || !group.has_conflicts {
+            steps.reverse();
+        }
+
+        for step in steps {
             match (group.shape, step.edit) {
-                (StatementShape::Insert | StatementShape::Single, StepEdit::Insert { after }) => {
+                (StatementShape::Insert | StatementShape::Single, StepEdit::Insert { after })
+                | (StatementShape::Reinsert, StepEdit::Update { after, .. }) => {
                     model.insert(image(after))?
                 }
                 (
@@ -309,7 +358,10 @@ fn execute(model: &mut Model, changes: &[&RowChange], mode: WriteMode) -> Result
                 ) => {
                     model.update(image(after)[0], image(after))?;
                 }
-                (StatementShape::Single, StepEdit::Update { before, after, .. }) => {
+                (
+                    StatementShape::Single | StatementShape::Case,
+                    StepEdit::Update { before, after, .. },
+                ) => {
                     model.update(number(before.literals.get(0)), image(after))?;
                 }
                 (
@@ -338,11 +390,13 @@ proptest! {
         draws in proptest::collection::vec((0u8..8, 0i64..5, 0i64..5, 0i64..6, 0i64..3), 1..25),
         compacted: bool,
         checked: bool,
+        filtered: bool,
         shards in 1usize..3,
     ) {
         let sql = if unique { TWO_KEYS } else { ONE_KEY };
         let mappings: Vec<_> = (0..shards)
             .map(|_| if checked { mapping(Dialect::MySql, sql) } else { unchecked(sql) })
+            .map(|mapping| if filtered { mapping.without_upserts() } else { mapping })
             .collect();
 
         let mut model = Model { unique, ..Model::default() };

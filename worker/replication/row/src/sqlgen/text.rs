@@ -6,33 +6,21 @@
 //! and `guard_row` restores it if a value might be truncated.
 
 use super::{
-    Affected, Dml, WriteMode,
+    Affected, Dml, MAX_ROWS, WriteMode,
     compact::{RowOperation, StepEdit},
-    group::{StatementGroup, StatementShape},
 };
 use crate::{
-    agreement::between,
+    agreement::{Agreement, between, hex},
     change::{Identity, LiteralRow, RowKey},
     literal::{Dialect, write_to},
-    mapping::{ColumnComparison, MappedColumn, Mapping, UniqueKey},
+    mapping::{ColumnComparison, MappedColumn, Mapping, UniqueKey, Upsert},
 };
 
-pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
-    let Some(first) = group.steps.first() else { return Vec::new() };
-    let mapping = first.mapping;
-    let n_rows = group.steps.iter().map(|step| step.n_changes).sum();
-    match group.shape {
-        StatementShape::Insert => {
-            put(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode)
-        }
-        StatementShape::Upsert => vec![upsert(mapping, &group.steps, n_rows)],
-        StatementShape::DeleteByKey => vec![delete_by_key(mapping, &group.steps, n_rows, mode)],
-        StatementShape::Single => group.steps.iter().flat_map(|step| single(step, mode)).collect(),
-    }
-}
+/// A server tests each row against the conditions of an OR one by one, so the cost is quadratic.
+const MAX_ALTERNATIVES: usize = 100;
 
 /// Inserts the rows. In safe mode they replace those with the same keys.
-fn put<'a>(
+pub(super) fn put<'a>(
     mapping: &Mapping,
     rows: impl Iterator<Item = &'a LiteralRow> + Clone,
     n_changes: usize,
@@ -42,12 +30,11 @@ fn put<'a>(
         return vec![insert(mapping, rows, n_changes, mode.safe)];
     }
 
-    // With `n_rows: 0` the statements run without foreign key checks, as REPLACE does.
-    let delete = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
+    // Uncounted statements run without foreign key checks, as REPLACE does.
     let literals: Vec<Vec<&[u8]>> = rows.clone().map(|row| row.iter().collect()).collect();
     make_room(mapping, &literals)
         .into_iter()
-        .map(delete)
+        .map(Dml::uncounted)
         .chain([insert(mapping, rows, 0, false)])
         .collect()
 }
@@ -94,18 +81,16 @@ pub(super) fn insert<'a>(
     }
 
     let max = if replace { u64::MAX } else { n_written };
-    Dml { sql, n_rows: n_changes, affected: Affected { min: n_written, max }, walk: None }
+    Dml::new(sql, n_changes, Affected { min: n_written, max })
 }
 
-fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml {
-    if let [step] = steps
-        && let StepEdit::Update { before, after, .. } = step.edit
-    {
-        return update(step, before, after);
-    }
-
-    let mut statement = insert(mapping, steps.iter().filter_map(|step| after(step)), n_rows, false);
+pub(super) fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml {
+    let mut statement =
+        insert(mapping, steps.iter().filter_map(|step| step.after()), n_rows, false);
     statement.sql.extend_from_slice(b" ON DUPLICATE KEY UPDATE ");
+    if mapping.upsert() == Upsert::Guarded {
+        push_guard(&mut statement.sql, mapping);
+    }
 
     for (index, column) in mapping.columns().enumerate() {
         let comma = if index == 0 { "" } else { "," };
@@ -118,54 +103,43 @@ fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml 
     statement
 }
 
-fn delete_by_key(
+/// An assignment that changes nothing, but fails if the upsert has found a row with another key.
+/// The caller then writes row by row. `~0+1` overflows in every SQL mode.
+fn push_guard(sql: &mut Vec<u8>, mapping: &Mapping) {
+    let columns = || key_columns(mapping, Identity::Key(0));
+    let Some(MappedColumn { quoted: first, .. }) = columns().next() else { return };
+
+    write_to(sql, format_args!("{first}=IF(~0+(("));
+    for (index, MappedColumn { quoted, agreement, .. }) in columns().enumerate() {
+        let and = if index == 0 { "" } else { " AND " };
+        let value = format!("VALUES({quoted})");
+        write_to(sql, format_args!("{and}{quoted}={value}"));
+
+        if let Some(agreement) = agreement {
+            sql.extend(agreement.condition(quoted, value.as_bytes()));
+        }
+    }
+    write_to(sql, format_args!(") IS NOT TRUE),{first},NULL),"));
+}
+
+/// A statement that fails if someone has added a column to the target, whose values a DELETE and
+/// an INSERT would lose.
+pub(super) fn column_check(mapping: &Mapping) -> Option<Dml> {
+    let nulls = vec!["NULL"; mapping.n_reinserted_columns?].join(",");
+    let union = format!("SELECT * FROM {} WHERE FALSE UNION ALL SELECT {nulls}", mapping.target());
+    Some(Dml::uncounted(format!("DO (SELECT 1 FROM ({union}) t)").into_bytes()))
+}
+
+/// Deletes the rows that the steps find: one row, or several by the same unique key.
+pub(super) fn delete(
     mapping: &Mapping,
     steps: &[&RowOperation<'_>],
     n_rows: usize,
     mode: WriteMode,
 ) -> Dml {
-    let mut sql = Vec::with_capacity(64 + steps.len() * 12);
+    let mut sql = Vec::with_capacity(128 + steps.len() * 12);
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", mapping.target()));
-
-    let keys = || {
-        steps.iter().filter_map(|step| match step.edit {
-            StepEdit::Delete { before, .. } => Some(before),
-            StepEdit::Insert { .. } | StepEdit::Update { .. } | StepEdit::Replace { .. } => None,
-        })
-    };
-
-    let columns: Vec<&str> = key_columns(mapping, Identity::Key(0));
-    match columns.as_slice() {
-        [column] if steps.len() > 1 => {
-            write_to(&mut sql, format_args!("{column} IN ("));
-            push_joined(&mut sql, keys().map(|key| key.literals.get(0)));
-            sql.push(b')');
-        }
-        _ if steps.len() > 1 && mapping.dialect() == Dialect::TiDb => {
-            // TiDB plans this form several times faster than OR.
-            write_to(&mut sql, format_args!("({}) IN (", columns.join(",")));
-            for (index, key) in keys().enumerate() {
-                sql.extend_from_slice(if index == 0 { b"(" } else { b",(" });
-                push_joined(&mut sql, key.literals.iter());
-                sql.push(b')');
-            }
-            sql.push(b')');
-        }
-        _ if steps.len() > 1 => {
-            // All servers use the index for OR, but MariaDB does not for `(a,b) IN (…)`.
-            for (index, key) in keys().enumerate() {
-                sql.extend_from_slice(if index == 0 { b"(" } else { b" OR (" });
-                push_condition(&mut sql, mapping, key);
-                sql.push(b')');
-            }
-        }
-        _ => {
-            if let Some(key) = keys().next() {
-                push_condition(&mut sql, mapping, key);
-            }
-            sql.extend_from_slice(b" LIMIT 1");
-        }
-    }
+    push_any_key(&mut sql, mapping, &Vec::from_iter(steps.iter().filter_map(|step| step.before())));
 
     let n_existed = steps.iter().filter(|step| existed(step)).count() as u64;
     let affected = if mode.safe {
@@ -174,44 +148,28 @@ fn delete_by_key(
         Affected { min: n_existed, max: n_existed }
     };
 
-    Dml { sql, n_rows, affected, walk: None }
+    Dml::new(sql, n_rows, affected)
 }
 
-fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
+pub(super) fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
     let replace = |after| put(step.mapping, std::iter::once(after), step.n_changes, mode);
     match step.edit {
         StepEdit::Insert { after } => replace(after),
         // An upsert works whether or not the row exists.
         StepEdit::Replace { .. } => vec![upsert(step.mapping, &[step], step.n_changes)],
-        StepEdit::Delete { before, .. } => vec![delete(step, before, step.n_changes, mode)],
+        StepEdit::Delete { .. } => vec![delete(step.mapping, &[step], step.n_changes, mode)],
         StepEdit::Update { before, after, moves_key } => match (mode.safe, moves_key) {
             (false, _) => vec![update(step, before, after)],
             // Without a unique key, REPLACE cannot replace anything.
             (true, false) if before.identity != Identity::AllColumns => replace(after),
-            (true, false | true) => {
-                std::iter::once(delete(step, before, 0, mode)).chain(replace(after)).collect()
-            }
+            (true, false | true) => std::iter::once(delete(step.mapping, &[step], 0, mode))
+                .chain(replace(after))
+                .collect(),
         },
     }
 }
 
-fn delete(step: &RowOperation<'_>, before: &RowKey, n_rows: usize, mode: WriteMode) -> Dml {
-    let mut sql = Vec::with_capacity(128);
-    write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", step.mapping.target()));
-    push_condition(&mut sql, step.mapping, before);
-    sql.extend_from_slice(b" LIMIT 1");
-
-    let n_existed = u64::from(existed(step));
-    let affected = if mode.safe {
-        Affected { min: 0, max: 1 }
-    } else {
-        Affected { min: n_existed, max: n_existed }
-    };
-
-    Dml { sql, n_rows, affected, walk: None }
-}
-
-fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
+pub(super) fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     let mut sql = Vec::with_capacity(128 + after.n_bytes());
     write_to(
         &mut sql,
@@ -225,20 +183,25 @@ fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     }
 
     step.mapping.guard_row(&mut sql, after);
-    sql.extend_from_slice(b" WHERE ");
+    push_where(&mut sql, step.mapping, after);
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
 
     let affected = Affected { min: u64::from(step.changes_row), max: 1 };
-    Dml { sql, n_rows: step.n_changes, affected, walk: None }
+    Dml::new(sql, step.n_changes, affected)
 }
 
-fn after<'a>(step: &RowOperation<'a>) -> Option<&'a LiteralRow> {
-    match step.edit {
-        StepEdit::Insert { after }
-        | StepEdit::Update { after, .. }
-        | StepEdit::Replace { after, .. } => Some(after),
-        StepEdit::Delete { .. } => None,
+/// Appends the WHERE of an UPDATE that assigns `after`. TiDB's fast plan for a key (8.5) takes the
+/// bitmap of a SET for a name, so 3 would store `'3'` in `SET('1','2','3')`. TRUE rules it out.
+pub(super) fn push_where(sql: &mut Vec<u8>, mapping: &Mapping, after: &LiteralRow) {
+    let is_member_number = |(at, literal): (usize, &[u8])| {
+        mapping.column(at).is_some_and(|column| column.has_members)
+            && literal.first().is_some_and(u8::is_ascii_digit)
+    };
+
+    sql.extend_from_slice(b" WHERE ");
+    if mapping.dialect() == Dialect::TiDb && after.iter().enumerate().any(is_member_number) {
+        sql.extend_from_slice(b"TRUE AND ");
     }
 }
 
@@ -251,14 +214,97 @@ fn existed(step: &RowOperation<'_>) -> bool {
     }
 }
 
-fn key_columns(mapping: &Mapping, identity: Identity) -> Vec<&str> {
-    let indexes =
-        mapping.unique_key(identity).map(|key| key.columns.as_slice()).unwrap_or_default();
-    indexes
-        .iter()
-        .filter_map(|index| mapping.column(*index))
-        .map(|column| column.quoted.as_str())
-        .collect()
+fn key_columns(mapping: &Mapping, identity: Identity) -> impl Iterator<Item = &MappedColumn> {
+    let indexes = mapping.unique_key(identity).into_iter().flat_map(|key| &key.columns);
+    indexes.filter_map(|index| mapping.column(*index))
+}
+
+/// Whether [`push_any_key`] can find this row together with others.
+pub(super) fn can_share(mapping: &Mapping, key: &RowKey) -> bool {
+    let mut parts = key_columns(mapping, key.identity).zip(key.literals.iter());
+    !uses_in(mapping, key)
+        || parts.all(|(column, literal)| {
+            column.agreement.is_none_or(|rule| rule == Agreement::Identical || rule.covers(literal))
+        })
+}
+
+/// The maximum number of such keys for [`push_any_key`].
+pub(super) fn max_keys(mapping: &Mapping, key: &RowKey) -> usize {
+    if uses_in(mapping, key) { MAX_ROWS } else { MAX_ALTERNATIVES }
+}
+
+/// TiDB plans `(a,b) IN (…)` several times faster than OR, but MariaDB uses no index for it.
+fn uses_in(mapping: &Mapping, key: &RowKey) -> bool {
+    key.literals.len() == 1 || mapping.dialect() == Dialect::TiDb
+}
+
+/// Appends what follows WHERE to find one row for each of `keys`, which have the same identity.
+pub(super) fn push_any_key(sql: &mut Vec<u8>, mapping: &Mapping, keys: &[&RowKey]) {
+    match keys {
+        [key] => push_condition(sql, mapping, key),
+        [first, ..] if uses_in(mapping, first) => {
+            let columns = Vec::from_iter(key_columns(mapping, first.identity));
+            push_in(sql, &columns, keys, |_| false);
+
+            // That would also find another row whose key is equal only in the target.
+            let is_bytewise =
+                |column: &MappedColumn| column.agreement == Some(Agreement::Identical);
+            if columns.iter().copied().any(is_bytewise) {
+                sql.extend_from_slice(b" AND ");
+                push_in(sql, &columns, keys, is_bytewise);
+            }
+
+            // The agreement covers the keys, so it only remains to test the column.
+            for column in columns.iter().filter(|column| !is_bytewise(column)) {
+                if let Some(agreement) = column.agreement {
+                    sql.extend(agreement.condition(&column.quoted, b"''"));
+                }
+            }
+        }
+        _ => {
+            for (index, key) in keys.iter().enumerate() {
+                sql.extend_from_slice(if index == 0 { b"(" } else { b" OR (" });
+                push_condition(sql, mapping, key);
+                sql.push(b')');
+            }
+        }
+    }
+
+    // Without LIMIT, MySQL and MariaDB scan and lock the whole table if the keys seem to be a large
+    // part of it. In TiDB, it would rule out the fast plan for lists of keys.
+    if keys.len() == 1 || mapping.dialect() != Dialect::TiDb {
+        write_to(sql, format_args!(" LIMIT {}", keys.len()));
+    }
+}
+
+/// `a IN (1,2)` or `(a,b) IN ((1,2),(3,4))`.
+fn push_in(
+    sql: &mut Vec<u8>,
+    columns: &[&MappedColumn],
+    keys: &[&RowKey],
+    is_bytewise: impl Fn(&MappedColumn) -> bool,
+) {
+    let is_tuple = columns.len() > 1;
+    let push_operand = |sql: &mut Vec<u8>, key: Option<&RowKey>| {
+        for (at, column) in columns.iter().enumerate() {
+            let part = key.map_or(column.quoted.as_bytes(), |key| key.literals.get(at));
+            sql.extend(is_tuple.then_some(if at == 0 { b'(' } else { b',' }));
+
+            if is_bytewise(column) {
+                sql.extend(hex(part));
+            } else {
+                sql.extend_from_slice(part);
+            }
+        }
+        sql.extend(is_tuple.then_some(b')'));
+    };
+
+    push_operand(sql, None);
+    for (index, key) in keys.iter().enumerate() {
+        sql.extend_from_slice(if index == 0 { b" IN (" } else { b"," });
+        push_operand(sql, Some(key));
+    }
+    sql.push(b')');
 }
 
 fn push_key<'a>(

@@ -6,7 +6,8 @@
 //! batches grow: in a large commit, a row costs the target half as much as in a small one.
 //!
 //! If transactions 1 and 2 update the same row, only 1 is ready, but 2 may follow it in the same
-//! batch.
+//! batch. A *chain* of such transactions can use only one applier, so nothing hides the round
+//! trips and table scans of its batches. These grow much further (ADR 158).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,16 @@ use dm_fence::SequenceNumber;
 use crate::apply::graph::{Graph, TransactionLoad};
 
 /// With a backlog, a batch may grow to this multiple of the configured row count.
-pub const MAX_GROWTH: usize = 8;
+const MAX_GROWTH: usize = 8;
+/// The same for a chain. It bounds the work that a deadlock or a refused row rolls back.
+const MAX_CHAIN_GROWTH: usize = 64;
 /// A batch grows to at most 1/`SHARES` of the ready rows, so that the other appliers get work too.
 const SHARES: usize = 4;
 
 /// When a batch is full. The first transaction is always taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit {
-    /// Up to [`MAX_GROWTH`] times as many when many rows are ready.
+    /// Under a backlog, a batch grows to a multiple of this.
     pub n_rows: usize,
     pub n_bytes: usize,
 }
@@ -37,6 +40,7 @@ impl Graph {
         // it is a *follower*.
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
         let mut n_ahead: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
+        let mut n_follower_rows = 0;
         let mut n_rows = 0;
         let mut n_bytes = 0;
         let grown =
@@ -46,6 +50,9 @@ impl Graph {
         // No other applier could take a follower, so under a backlog they fill the batch beyond its
         // share.
         let most = enough.max(grown(self.len()));
+        let has_backlog = grown(self.n_rows) > limit.n_rows;
+        let most_of_chain = limit.n_rows.saturating_mul(MAX_CHAIN_GROWTH);
+
         while let Some(transaction) = if n_rows < enough {
             first_of(&self.ready, &followers)
         } else {
@@ -58,7 +65,15 @@ impl Graph {
                 break;
             };
 
-            let is_full = n_rows >= most || n_bytes + transaction_bytes > limit.n_bytes;
+            if followers.remove(&transaction) {
+                n_follower_rows -= transaction_rows;
+            }
+
+            // If the batch ended here, its other followers could run beside this transaction. In a
+            // chain they are too few for a batch of their own.
+            let is_chain = has_backlog && n_follower_rows < limit.n_rows;
+            let max_rows = if is_chain { most_of_chain } else { most };
+            let is_full = n_rows >= max_rows || n_bytes + transaction_bytes > limit.n_bytes;
             if is_full && !batch.is_empty() {
                 break;
             }
@@ -70,12 +85,12 @@ impl Graph {
 
                 if is_led(*ahead, next.n_waiting)
                     && matches!(next.load, TransactionLoad::Rows { .. })
+                    && followers.insert(*successor)
                 {
-                    followers.insert(*successor);
+                    n_follower_rows += next.load.n_rows();
                 }
             }
 
-            followers.remove(&transaction);
             self.take(transaction);
             n_rows += transaction_rows;
             n_bytes += transaction_bytes;
@@ -171,8 +186,32 @@ mod tests {
         for transaction in 1..=24 {
             add(&mut graph, transaction, 1, &[u64::from(transaction == 5)]);
         }
-        assert_eq!(numbers(graph.batch(LIMIT)), [1, 2, 3, 4, 6, 7]);
+        assert_eq!(numbers(graph.batch(LIMIT)), Vec::from_iter((1..=4).chain(6..=24)));
         assert_eq!(numbers(graph.batch(LIMIT)), [5]);
+    }
+
+    #[test]
+    fn a_chain_grows_to_its_limit_in_rows_or_bytes_whatever_the_size_of_its_transactions() {
+        for (n_rows, n_bytes, n_wanted) in [(1, 9000, 192), (32, 9000, 6), (1, 1000, 100)] {
+            let mut graph = Graph::default();
+            for transaction in 1..=256 / n_rows {
+                add(&mut graph, transaction as u64, n_rows, &[9]);
+            }
+            assert_eq!(graph.batch(Limit { n_bytes, ..LIMIT }).len(), n_wanted);
+        }
+    }
+
+    #[test]
+    fn a_chain_ends_where_its_followers_can_run_side_by_side() {
+        let mut graph = Graph::default();
+        for transaction in 1..=40 {
+            add(&mut graph, transaction, 1, &Vec::from_iter(41..=80));
+        }
+        for transaction in 41..=80 {
+            add(&mut graph, transaction, 1, &[transaction]);
+        }
+
+        assert_eq!(numbers(graph.batch(LIMIT)), Vec::from_iter(1..=40));
     }
 
     #[test]

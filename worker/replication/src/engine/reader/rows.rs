@@ -24,7 +24,7 @@ use dm_model::{TableName, UnixMillis};
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
     cascade::{HeldRows, WalkPurpose},
-    change::{Children, kinship::KinshipPlan},
+    change::{Children, kinship::KinshipPlan, lineage::LineagePlan},
     expression_filter::{RowFilter, RowFilters},
     undecided::Undecided,
 };
@@ -86,6 +86,7 @@ struct RowsPlan {
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
     kinship: Option<Arc<KinshipPlan>>,
+    lineage: Option<Arc<LineagePlan>>,
     /// Set if the target holds only some ranges of the table.
     locator: Option<Arc<Locator>>,
 }
@@ -333,6 +334,12 @@ impl RowsHandler<'_> {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
 
+        let is_complete = admitted.held == HeldRows::All
+            && parent.as_ref().is_none_or(|parent| self.cascades().holds_all_below(parent));
+        let lineage = (self.config.cascades && is_complete && is_checked(event.rows))
+            .then(|| self.foreign_keys.lineage(self.schemas, routed))
+            .flatten();
+
         let locator = self.unfinished.locator(&routed.source, &self.schemas.table_defs);
 
         Ok(RowsPlan {
@@ -341,6 +348,7 @@ impl RowsHandler<'_> {
             filter,
             parent,
             kinship,
+            lineage,
             locator: locator.map_err(|error| self.cursor.error(&error))?,
         })
     }
@@ -489,8 +497,10 @@ impl RowsHandler<'_> {
                     self.cursor.error(&Error::NoTableDef { table, why: cause.to_string() })
                 })?;
 
+                let lineage = plan.lineage.as_ref().and_then(|plan| plan.of(old, new));
                 self.cursor.intake.push(
                     change
+                        .with_lineage(lineage.map(Box::new))
                         .with_kinship(kinship.map(Box::new))
                         .with_children(children)
                         .with_conditions(undecided),

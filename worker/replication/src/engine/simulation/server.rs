@@ -56,6 +56,23 @@ impl ServerTable {
             .ok_or_else(|| format!("no column {name}"))
     }
 
+    fn meets(&self, row: &[Datum], tests: &[(usize, Test)]) -> bool {
+        tests.iter().all(|(column, test)| {
+            let value = &row[*column];
+            let kind = self.columns[*column].1;
+            match test {
+                Test::Null => *value == Datum::Null,
+                Test::Same(wanted) => value == wanted,
+                Test::Equal(list) => list.iter().any(|wanted| {
+                    matches!(
+                        (kind.compared(value, None), kind.compared(wanted, None)),
+                        (Some(a), Some(b)) if a == b
+                    )
+                }),
+            }
+        })
+    }
+
     /// Rows that conflict with this one, except the one that it replaces.
     fn in_way(&self, row: &[Datum], except: Option<usize>) -> Vec<usize> {
         let claim = |row: &[Datum], key: &[(usize, Option<usize>)]| -> Option<Vec<Datum>> {
@@ -142,7 +159,7 @@ impl Server {
                 loop {
                     let column = table.column(&parser.ident()?)?;
                     parser.expect("=")?;
-                    sets.push((column, parser.literal()?));
+                    sets.push((column, parser.branches(table)?));
                     if !parser.takes(",") {
                         break;
                     }
@@ -151,7 +168,11 @@ impl Server {
                 let found = parser.rows(table)?;
                 for idx in &found {
                     let mut row = table.rows[*idx].clone();
-                    sets.iter().for_each(|(column, value)| row[*column] = value.clone());
+                    for (column, branches) in &sets {
+                        let taken = branches.iter().find(|(when, _)| table.meets(&row, when));
+                        row[*column] = taken.map_or(Datum::Null, |(_, value)| value.clone());
+                    }
+
                     if let [other, ..] = table.in_way(&row, Some(*idx)).as_slice() {
                         return Err(format!("1062: {row:?} against {:?}", table.rows[*other]));
                     }
@@ -167,6 +188,8 @@ impl Server {
                 found.iter().rev().for_each(|idx| drop(table.rows.remove(*idx)));
                 Ok(found.len() as u64)
             }
+            // It checks for columns that others have added, which nobody does here.
+            "DO" => Ok(0),
             other => Err(format!("1064: {other}")),
         }
     }
@@ -297,7 +320,24 @@ impl Parser {
         Ok(all)
     }
 
-    /// `WHERE … [LIMIT 1]`: the rows it finds, ascending.
+    /// `CASE WHEN … THEN … END`, or a literal as its only branch.
+    fn branches(&mut self, table: &ServerTable) -> Result<Vec<(Conjunction, Datum)>, String> {
+        if !self.takes("CASE") {
+            return Ok(vec![(Vec::new(), self.literal()?)]);
+        }
+
+        let mut branches = Vec::new();
+        while self.takes("WHEN") {
+            let when = self.conjunction(table)?;
+            self.expect("THEN")?;
+            branches.push((when, self.literal()?));
+        }
+
+        self.expect("END")?;
+        Ok(branches)
+    }
+
+    /// `WHERE … [LIMIT n]`: the rows it finds, ascending.
     fn rows(&mut self, table: &ServerTable) -> Result<Vec<usize>, String> {
         self.expect("WHERE")?;
         let mut any = match self.rows_in_list(table)? {
@@ -308,27 +348,13 @@ impl Parser {
             any.push(self.conjunction(table)?);
         }
 
-        let is_met = |row: &[Datum], (column, test): &(usize, Test)| {
-            let value = &row[*column];
-            let kind = table.columns[*column].1;
-            match test {
-                Test::Null => *value == Datum::Null,
-                Test::Same(wanted) => value == wanted,
-                Test::Equal(list) => list.iter().any(|wanted| {
-                    matches!(
-                        (kind.compared(value, None), kind.compared(wanted, None)),
-                        (Some(a), Some(b)) if a == b
-                    )
-                }),
-            }
-        };
-
-        let is_found =
-            |row: &[Datum]| any.iter().any(|all| all.iter().all(|test| is_met(row, test)));
+        let is_found = |row: &[Datum]| any.iter().any(|all| table.meets(row, all));
         let mut found: Vec<usize> =
             (0..table.rows.len()).filter(|idx| is_found(&table.rows[*idx])).collect();
-        if self.takes("LIMIT") {
-            found.truncate(1);
+        if self.takes("LIMIT")
+            && let Datum::Int(limit) = self.literal()?
+        {
+            found.truncate(limit.unsigned_abs() as usize);
         }
 
         Ok(found)

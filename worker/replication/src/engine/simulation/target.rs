@@ -101,6 +101,11 @@ impl Target {
     /// The rows of a transaction: all of them, or an error.
     pub(super) fn write(&mut self, statements: &[Dml]) -> Result<(), String> {
         for statement in statements {
+            if let Some(scan) = &statement.scan {
+                self.write(&scan.writes())?;
+                continue;
+            }
+
             let sql = String::from_utf8_lossy(&statement.sql);
             let n_affected =
                 self.server.execute(&sql).map_err(|error| format!("{error}, for {sql}"))?;

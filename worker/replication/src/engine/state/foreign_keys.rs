@@ -17,7 +17,7 @@ use dm_ddl::{
 use dm_model::TableName;
 use dm_row::{
     cascade::{Cascades, ChildRows, Link},
-    change::kinship::KinshipPlan,
+    change::{kinship::KinshipPlan, lineage::LineagePlan},
 };
 use dm_rules::{
     EventName,
@@ -74,6 +74,8 @@ pub(in crate::engine) struct ForeignKeys {
     unmarked: BTreeMap<TableName, Vec<Arc<Link>>>,
     /// Compiled from `unmarked`, each for one version of the table definitions.
     kinships: BTreeMap<TableName, (u64, Arc<KinshipPlan>)>,
+    /// Compiled from `cascades`, in the same way.
+    lineages: BTreeMap<TableName, (u64, Option<Arc<LineagePlan>>)>,
 }
 
 impl ForeignKeys {
@@ -91,6 +93,7 @@ impl ForeignKeys {
             fk_groups: FkGroups::default(),
             unmarked: BTreeMap::new(),
             kinships: BTreeMap::new(),
+            lineages: BTreeMap::new(),
         }
     }
 
@@ -132,6 +135,30 @@ impl ForeignKeys {
         self.kinships.insert(routed.source.clone(), (version, Arc::clone(&plan)));
 
         Some(plan)
+    }
+
+    /// `None` if the table has no cascades, or if filters omit rows in or below it.
+    pub(in crate::engine) fn lineage(
+        &mut self,
+        schemas: &Schemas,
+        routed: &Routed,
+    ) -> Option<Arc<LineagePlan>> {
+        let table = &routed.source;
+        let version = schemas.table_defs.version();
+        if let Some((_, plan)) = self.lineages.get(table).filter(|(of, _)| *of == version) {
+            return plan.clone();
+        }
+
+        let table_def = schemas.table_defs.table(table)?;
+        let spec = spec(&self.config, routed, table_def, table_def);
+        let mut tables =
+            self.cascades.below(table).into_iter().map(|link| &link.child).chain([table]);
+        let plan = LineagePlan::new(&spec, &self.cascades)
+            .filter(|_| !tables.any(|table| self.config.filters_rows_of(table)))
+            .map(Arc::new);
+
+        self.lineages.insert(table.clone(), (version, plan.clone()));
+        plan
     }
 
     pub(in crate::engine) fn children(&self) -> impl Iterator<Item = &TableName> {
@@ -376,6 +403,7 @@ impl ForeignKeyResolver<'_> {
             return Ok(());
         }
 
+        self.foreign_keys.lineages.clear();
         let touched = self.schemas.table_defs.take_touched();
         if self.keeps_graph(&touched) {
             touched.iter().for_each(|table| self.update_links(table));

@@ -1,4 +1,4 @@
-//! What a running DDL is doing in the target, and what it waits for.
+//! What a running statement is doing in the target, and what it waits for.
 //!
 //! This is only shown to users; no decision depends on it. What the target does not report is left
 //! out.
@@ -7,7 +7,7 @@
 //! cluster-wide queue. A *step that writes rows* is an INSERT or DELETE that DM executes as part of
 //! a DDL.
 
-use dm_fence::{DdlJob, JobState};
+use dm_fence::{DdlJob, JobState, StreamId};
 use dm_model::{TableName, quoting::literal};
 use dm_mysql::Product;
 use mysql_async::{
@@ -15,7 +15,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
-use crate::fence::{session::cluster_prefix, tidb_server::Sender};
+use crate::fence::{FenceTarget, session::cluster_prefix, tables, tidb_server::Sender};
 
 /// The state of a running DDL, and the connections that may block it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,11 +61,34 @@ pub struct TargetClient {
 /// The status names at most this many connections.
 const MAX_CLIENTS: usize = 5;
 
-pub(in crate::fence) async fn of_connection(
+/// The connection of an applier and the first 64 KiB of the statement that it is executing. The
+/// statement has row values, so it must be neither shown nor logged.
+pub async fn statement_of(
     conn: &mut Conn,
     product: Product,
-    id: u64,
-) -> Activity {
+    target: &FenceTarget,
+    (stream, applier): (StreamId, u16),
+) -> Option<(u64, String)> {
+    let sql = format!(
+        "SELECT conn_id FROM {} WHERE {} AND stream = {stream} AND applier = {applier} \
+         ORDER BY opened_at DESC LIMIT 1",
+        target.table(tables::SESSION),
+        target.condition()
+    );
+    let id: u64 = first(conn, sql).await?;
+
+    let prefix = if product == Product::TiDb { cluster_prefix(conn).await } else { "" };
+    let sql = format!(
+        "SELECT LEFT(info, 65535) FROM information_schema.{prefix}processlist \
+         WHERE id = {id} AND command <> 'Sleep'"
+    );
+    let statement: Vec<u8> = first(conn, sql).await?;
+
+    Some((id, String::from_utf8_lossy(&statement).into_owned()))
+}
+
+/// What the connection `id` is doing. The state of a lock wait begins with "waiting for".
+pub async fn of_connection(conn: &mut Conn, product: Product, id: u64) -> Activity {
     if let Some(older) = row_lock_holders(conn, product, id).await {
         return Activity::Statement {
             state: "waiting for a row lock".to_owned(),

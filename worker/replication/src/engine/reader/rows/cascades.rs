@@ -79,6 +79,12 @@ impl CascadePlanner<'_> {
         self.foreign_keys.cascades().links(&routed.source).iter().any(may_act)
     }
 
+    /// Whether the copy of every table below `parent` is complete.
+    pub(super) fn holds_all_below(&self, parent: &Parent) -> bool {
+        let links = self.foreign_keys.cascades().below(&parent.table);
+        links.into_iter().all(|link| self.held(link) == HeldRows::All)
+    }
+
     /// Resolves the columns that foreign keys reference. The table's definition must be known.
     pub(super) fn parent(
         &mut self,

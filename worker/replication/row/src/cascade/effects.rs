@@ -1,0 +1,86 @@
+//! Determines from the foreign keys alone what a cascade may change, and whether its result depends
+//! on the order of its steps.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{CascadeAction, Link, Walk, assignments};
+
+/// What all walks that begin with the same links and the same kind of action may do.
+#[derive(Debug)]
+pub(crate) struct Effects {
+    pub(crate) links: Vec<Effect>,
+    /// The steps of such walks for different parents may run in any order.
+    pub(crate) commute: bool,
+    /// In the source, each row below the first level has only one parent for each link.
+    pub(crate) has_unique_parents: bool,
+}
+
+/// An action on the children of one link.
+#[derive(Debug)]
+pub(crate) struct Effect {
+    pub(crate) link: Arc<Link>,
+    pub(crate) action: CascadeAction,
+    /// The parents are children in this cascade too, so their keys are unknown.
+    pub(crate) is_indirect: bool,
+    /// The links that reference a column that it sets, even if they have no ON UPDATE action.
+    pub(crate) rekeyed: Vec<Arc<Link>>,
+}
+
+impl Effects {
+    pub(crate) fn of(walk: &Walk) -> Self {
+        let mut effects = Self { links: Vec::new(), commute: true, has_unique_parents: true };
+        let mut seen = BTreeSet::new();
+        let mut next =
+            Vec::from_iter(walk.steps().map(|step| (&step.link, step.action.clone(), false)));
+
+        while let Some((link, action, is_indirect)) = next.pop() {
+            let mut effect =
+                Effect { link: Arc::clone(link), action, is_indirect, rekeyed: Vec::new() };
+            effects.commute &= !effect.sets_shared_column();
+
+            for below in walk.cascades.links(&link.child) {
+                let is_referenced = |name: &String| contains(&below.key.parent_columns, name);
+                effects.has_unique_parents &= below.is_unique_in(&link.table_def);
+
+                if assignments(&effect.action).iter().any(|(name, _)| is_referenced(name)) {
+                    // If a key includes the key above it, different parents never share it.
+                    effects.commute &=
+                        link.key.columns.iter().all(is_referenced) && !effect.sets_null();
+                    effect.rekeyed.push(Arc::clone(below));
+                }
+
+                if let Some(action) = below.action(&effect.action)
+                    && seen.insert((Arc::as_ptr(below), action.clone()))
+                {
+                    next.push((below, action, true));
+                }
+            }
+
+            effects.links.push(effect);
+        }
+
+        effects
+    }
+}
+
+impl Effect {
+    pub(crate) fn sets_null(&self) -> bool {
+        assignments(&self.action).iter().any(|(_, value)| value.is_none())
+    }
+
+    pub(crate) fn sets_value(&self) -> bool {
+        assignments(&self.action).iter().any(|(_, value)| value.is_some())
+    }
+
+    /// Whether it changes which rows another foreign key of the child finds.
+    fn sets_shared_column(&self) -> bool {
+        let keys = || self.link.table_def.foreign_keys.iter().filter(|key| key.changes_rows());
+        assignments(&self.action)
+            .iter()
+            .any(|(name, _)| keys().filter(|key| contains(&key.columns, name)).count() > 1)
+    }
+}
+
+fn contains(columns: &[String], name: &str) -> bool {
+    columns.iter().any(|column| column.eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,140 @@
+//! Updates several rows with `UPDATE … SET c=CASE WHEN id=1 THEN … END WHERE id IN (…)`. Unlike an
+//! upsert, this never inserts a row.
+//!
+//! A server converts the results of a CASE to one type before it stores them. So rows share a
+//! statement only if their literals have the same types already.
+
+use super::{
+    Dml,
+    compact::{RowOperation, StepEdit},
+    text::{push_any_key, push_condition, push_where, update},
+};
+use crate::{
+    change::{LiteralRow, RowKey},
+    literal::write_to,
+    mapping::Mapping,
+};
+
+/// The server tries the conditions one by one, so a statement's cost is quadratic in its rows.
+pub(super) const MAX_ROWS: usize = 25;
+/// A row's condition is repeated for each column. With more bytes of conditions, parsing them costs
+/// more than a statement of its own.
+const MAX_CONDITION_BYTES: usize = 1024;
+
+/// The type that a server gives to a literal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LiteralType {
+    Signed,
+    Unsigned,
+    Decimal,
+    Double,
+    Text,
+    Binary,
+    /// An expression, or a string in another charset.
+    Other,
+}
+
+impl LiteralType {
+    /// `None` for NULL, which fits every type.
+    fn of(literal: &[u8]) -> Option<Self> {
+        Some(match literal {
+            b"NULL" => return None,
+            [b'\'', ..] => Self::Text,
+            [b'-' | b'0'..=b'9', ..] => match String::from_utf8_lossy(literal) {
+                number if number.parse::<i64>().is_ok() => Self::Signed,
+                number if number.parse::<u64>().is_ok() => Self::Unsigned,
+                number if number.contains('e') => Self::Double,
+                _ => Self::Decimal,
+            },
+            _ if literal.starts_with(b"x'") || literal.starts_with(b"_binary'") => Self::Binary,
+            _ => Self::Other,
+        })
+    }
+}
+
+struct Row<'a> {
+    step: &'a RowOperation<'a>,
+    before: &'a RowKey,
+    after: &'a LiteralRow,
+    condition: Vec<u8>,
+    types: Vec<Option<LiteralType>>,
+}
+
+impl Row<'_> {
+    fn can_share_with(&self, other: &Self) -> bool {
+        let agrees = |at: usize| {
+            // After a CASE, TiDB takes a member's number for its name, and MariaDB may clamp a SET.
+            let has_members = self.step.mapping.column(at).is_some_and(|column| column.has_members);
+            let types = [self.types[at], other.types[at]];
+
+            if has_members || types.contains(&Some(LiteralType::Other)) {
+                self.after.get(at) == other.after.get(at)
+            } else {
+                types[0] == types[1] || types.contains(&None)
+            }
+        };
+
+        self.condition.len() * self.after.len() <= MAX_CONDITION_BYTES
+            && (0..self.after.len()).all(agrees)
+    }
+}
+
+/// The statements for updates that do not conflict. Only a key of one column may change.
+pub(super) fn write(mapping: &Mapping, steps: &[&RowOperation<'_>]) -> Vec<Dml> {
+    let mut statements: Vec<Vec<Row<'_>>> = Vec::new();
+    for step in steps {
+        let StepEdit::Update { before, after, .. } = step.edit else { continue };
+        let types = after.iter().map(LiteralType::of).collect();
+        let mut row = Row { step, before, after, condition: Vec::new(), types };
+        push_condition(&mut row.condition, mapping, before);
+
+        match statements.iter_mut().find(|rows| rows.iter().all(|own| row.can_share_with(own))) {
+            Some(rows) => rows.push(row),
+            None => statements.push(vec![row]),
+        }
+    }
+
+    statements.iter().filter_map(|rows| statement(mapping, rows)).collect()
+}
+
+fn statement(mapping: &Mapping, rows: &[Row<'_>]) -> Option<Dml> {
+    let (first, others) = rows.split_first()?;
+    let mut dml = update(first.step, first.before, first.after);
+    if others.is_empty() {
+        return Some(dml);
+    }
+
+    // Later assignments see the values of earlier ones, so the key changes last.
+    let key = mapping.unique_key(first.before.identity);
+    let mut columns = Vec::from_iter(mapping.columns().enumerate());
+    columns.sort_by_key(|(at, _)| key.is_some_and(|key| key.columns.contains(at)));
+
+    let mut sql = format!("{} {} SET ", mapping.verb("UPDATE"), mapping.target()).into_bytes();
+    for (index, (at, column)) in columns.into_iter().enumerate() {
+        write_to(&mut sql, format_args!("{}{column}=", if index == 0 { "" } else { "," }));
+        if others.iter().all(|row| row.after.get(at) == first.after.get(at)) {
+            sql.extend_from_slice(first.after.get(at));
+            continue;
+        }
+
+        sql.extend_from_slice(b"CASE");
+        for row in rows {
+            for part in [&b" WHEN "[..], &row.condition, b" THEN ", row.after.get(at)] {
+                sql.extend_from_slice(part);
+            }
+        }
+        sql.extend_from_slice(b" END");
+    }
+
+    rows.iter().for_each(|row| mapping.guard_row(&mut sql, row.after));
+    push_where(&mut sql, mapping, first.after);
+    push_any_key(&mut sql, mapping, &Vec::from_iter(rows.iter().map(|row| row.before)));
+
+    for row in others {
+        dml.n_rows += row.step.n_changes;
+        dml.affected.min += u64::from(row.step.changes_row);
+        dml.affected.max += 1;
+    }
+
+    Some(Dml { sql, ..dml })
+}

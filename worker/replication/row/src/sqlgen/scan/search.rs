@@ -1,0 +1,382 @@
+//! The SQL that counts and deletes rows by their fingerprints.
+//!
+//! Only the fingerprint decides which rows match. The other conditions let the target use an index,
+//! and spare it the hashing of most rows.
+//!
+//! Purges remove the oldest rows. So a table without an index is first searched at its *head*, the
+//! first rows of its clustered index. If that has all before images, the rest is never read.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{keyless_before, write};
+use crate::{
+    agreement::between,
+    cascade::Literal,
+    change::{LiteralRow, RowChange},
+    literal::{Dialect, bytes_of},
+    mapping::{
+        Mapping,
+        fingerprint::{N_DIGITS, ScanPlan, fingerprint},
+    },
+    sqlgen::{Dml, MAX_BYTES},
+};
+
+/// Lifts MySQL's limits that a search exceeds: the time of a SELECT, and the memory for its ranges,
+/// each of which takes its column's maximum length. Without that memory, it would use no index.
+const LIFT_LIMITS: &str = "SET sql_safe_updates=0\
+                           /*!50709 ,max_execution_time=0,range_optimizer_max_mem_size=1<<27*/;";
+/// The index lookups of one statement.
+const MAX_RANGES: usize = 10_000;
+/// The limit for alternatives that the target tries one by one for each row: those of an OR, and
+/// in TiDB those of an IN.
+const MAX_ALTERNATIVES: usize = 500;
+/// How many columns without an index are compared before a row is hashed.
+const MAX_FILTERS: usize = 3;
+/// The rows that show whether a longer head is worth reading.
+const N_SAMPLED_ROWS: usize = 16;
+
+/// The part of the table in which copies are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Undecided,
+    Head { n_rows: usize },
+    Table,
+}
+
+/// A distinct before image.
+#[derive(Debug, Clone)]
+pub(super) struct Image {
+    /// The first change that has it.
+    pub(super) change_idx: usize,
+    /// Its locked copies in the target.
+    pub(super) n_stored: usize,
+    fingerprint: Vec<u8>,
+}
+
+/// Computes the fingerprints of the before images, and then counts their copies in the target.
+#[derive(Debug, Clone)]
+pub(super) struct Search {
+    pub(super) mapping: Arc<Mapping>,
+    pub(super) plan: Arc<ScanPlan>,
+    pub(super) images: Vec<Image>,
+    changes: Arc<[RowChange]>,
+    /// Positions in `images`: for each change so far, and for each fingerprint.
+    by_change: Vec<Option<usize>>,
+    by_fingerprint: BTreeMap<Vec<u8>, usize>,
+    /// The sorted expressions whose values are awaited, and the end of the changes that need them.
+    asked: Option<(Vec<Vec<u8>>, usize)>,
+    n_counted: usize,
+    extent: Extent,
+}
+
+impl Search {
+    pub(super) fn new(
+        mapping: Arc<Mapping>,
+        plan: Arc<ScanPlan>,
+        changes: Arc<[RowChange]>,
+    ) -> Self {
+        Self {
+            mapping,
+            plan,
+            images: Vec::new(),
+            changes,
+            by_change: Vec::new(),
+            by_fingerprint: BTreeMap::new(),
+            asked: None,
+            n_counted: 0,
+            extent: Extent::Undecided,
+        }
+    }
+
+    /// The position of a change's before image in `images`.
+    pub(super) fn image_of(&self, change_idx: usize) -> Option<usize> {
+        *self.by_change.get(change_idx)?
+    }
+
+    /// The next SELECT, or `None` after the last one. `rows` is the result of the one before.
+    pub(super) fn next_query(&mut self, rows: &[Vec<Literal>]) -> Option<Vec<u8>> {
+        if let Some((expressions, end)) = self.asked.take() {
+            let list = rows.first().and_then(|row| string(row.first()?)).unwrap_or_default();
+            let values = Vec::from_iter(list.split(|byte| *byte == b','));
+
+            // CONCAT_WS omits NULL, after which no value could be attributed.
+            let is_complete = values.len() == expressions.len();
+            self.add_images(
+                end,
+                &expressions.into_iter().zip(values).filter(|_| is_complete).collect(),
+            );
+        } else if let Extent::Head { n_rows } = self.extent {
+            self.count_head(rows, n_rows);
+        } else if rows.iter().try_for_each(|row| self.count(row)).is_none() {
+            // The target has matched a row that nobody asked for, so no count can be trusted.
+            self.by_change.clear();
+            return None;
+        }
+
+        let query = self.encodings_query().or_else(|| self.counts_query())?;
+        let settings = if self.mapping.dialect() == Dialect::TiDb { "" } else { LIFT_LIMITS };
+        Some([settings.as_bytes(), &query].concat())
+    }
+
+    /// Deletes the counted copies of the images. Without gap locks, another shard may have added
+    /// one meanwhile: then a statement fails, and the batch is repeated row by row.
+    pub(super) fn deletes(&self, mut images: &[&Image]) -> Vec<Dml> {
+        let mut deletes = Vec::new();
+        while !images.is_empty() {
+            let (now, later) = images.split_at(self.n_fitting(images));
+            let n_rows = now.iter().map(|image| image.n_stored).sum();
+            let check = format!(
+                "SET @dm_uncounted_row = \
+                 (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT()<>{n_rows})"
+            );
+
+            deletes.push(write(self.statement("DELETE", "", now), n_rows));
+            deletes.push(write(check.into_bytes(), 0));
+            images = later;
+        }
+
+        deletes
+    }
+
+    /// Selects the next encodings that only the target can compute. `None` once all images have
+    /// their fingerprints.
+    fn encodings_query(&mut self) -> Option<Vec<u8>> {
+        /// The length of one value in the result.
+        const VALUE_BYTES: usize = 65;
+
+        let mut expressions = BTreeSet::new();
+        let mut n_bytes = 0;
+        let mut end = self.by_change.len();
+        while end < self.changes.len() && n_bytes < MAX_BYTES {
+            let values =
+                self.plan.columns.iter().zip(self.row(end).into_iter().flat_map(LiteralRow::iter));
+            for sql in values.filter_map(|(column, literal)| column.encoding_sql(literal)) {
+                let size = sql.len().max(VALUE_BYTES);
+                n_bytes += if expressions.insert(sql) { size } else { 0 };
+            }
+            end += 1;
+        }
+
+        if expressions.is_empty() {
+            self.add_images(end, &BTreeMap::new());
+            return None;
+        }
+
+        let expressions = Vec::from_iter(expressions);
+        let sql =
+            [b"SELECT CONCAT_WS(',',", &expressions.join(&b',')[..], b") AS encoded"].concat();
+        self.asked = Some((expressions, end));
+        Some(sql)
+    }
+
+    fn add_images(&mut self, end: usize, computed: &BTreeMap<Vec<u8>, &[u8]>) {
+        for change_idx in self.by_change.len()..end {
+            let encoded: Option<Vec<_>> = self.row(change_idx).and_then(|row| {
+                let values = self.plan.columns.iter().zip(row.iter());
+                values
+                    .map(|(column, literal)| match column.encoding_sql(literal) {
+                        Some(sql) => computed.get(&sql).map(|value| value.to_vec()),
+                        None => column.encode(literal),
+                    })
+                    .collect()
+            });
+
+            self.by_change.push(encoded.map(|encoded| {
+                *self.by_fingerprint.entry(fingerprint(&encoded)).or_insert_with_key(|key| {
+                    self.images.push(Image { change_idx, n_stored: 0, fingerprint: key.clone() });
+                    self.images.len() - 1
+                })
+            }));
+        }
+    }
+
+    fn counts_query(&mut self) -> Option<Vec<u8>> {
+        let mut images = Vec::from_iter(self.images.iter().skip(self.n_counted).take(MAX_RANGES));
+        if images.is_empty() {
+            return None;
+        }
+
+        if self.extent == Extent::Undecided {
+            // TiDB reads its regions in no fixed order. Without gap locks, another shard may insert
+            // a copy into the head, which a DELETE with LIMIT would take unnoticed.
+            let has_head = self.plan.indexes.is_empty()
+                && !self.mapping.is_shard()
+                && self.mapping.dialect() != Dialect::TiDb;
+            self.extent =
+                if has_head { Extent::Head { n_rows: N_SAMPLED_ROWS } } else { Extent::Table };
+        }
+
+        if let Extent::Head { n_rows } = self.extent {
+            let from = format!("FROM {} USE INDEX () LIMIT {n_rows}", self.mapping.target());
+            return Some(
+                format!("SELECT {} {from} FOR UPDATE", self.plan.fingerprint_sql()).into(),
+            );
+        }
+
+        images.truncate(self.n_fitting(&images));
+        self.n_counted += images.len();
+
+        let columns = format!(" {},COUNT(*)", self.plan.fingerprint_sql());
+        let mut sql = self.statement("SELECT", &columns, &images);
+        sql.extend_from_slice(b" GROUP BY 1 FOR UPDATE");
+        Some(sql)
+    }
+
+    fn count(&mut self, row: &[Literal]) -> Option<()> {
+        let [fingerprint, Some(count)] = row else { return None };
+        let at = *self.by_fingerprint.get(&string(fingerprint)?)?;
+        self.images[at].n_stored = str::from_utf8(count).ok()?.parse().ok()?;
+        Some(())
+    }
+
+    /// Keeps the counts of the head if it has a copy for each change, or else widens the search.
+    fn count_head(&mut self, rows: &[Vec<Literal>], n_rows: usize) {
+        let image_of = |row: &Vec<Literal>| self.by_fingerprint.get(&string(row.first()?)?);
+        let mut found = Vec::from_iter(rows.iter().filter_map(image_of).copied());
+        let wanted = Vec::from_iter(self.by_change.iter().flatten().copied());
+
+        let mut n_spare = vec![0_isize; self.images.len()];
+        found.iter().for_each(|at| n_spare[*at] += 1);
+        wanted.iter().for_each(|at| n_spare[*at] -= 1);
+
+        if n_spare.iter().all(|n_copies| *n_copies >= 0) {
+            // A counted spare copy would be inserted again, beyond the head of the next batch.
+            while let Some(at) = found.pop_if(|at| n_spare[*at] > 0) {
+                n_spare[at] -= 1;
+            }
+
+            found.iter().for_each(|at| self.images[*at].n_stored += 1);
+            self.n_counted = self.images.len();
+        } else if 2 * found.len() >= n_rows && n_rows < 2 * wanted.len() {
+            self.extent = Extent::Head { n_rows: 2 * wanted.len() };
+        } else {
+            self.extent = Extent::Table;
+        }
+    }
+
+    /// How many of the images one statement can search for; at least one.
+    fn n_fitting(&self, images: &[&Image]) -> usize {
+        let mut prefixes = BTreeSet::new();
+        let mut n_bytes = 0;
+        let fits = |row: &&LiteralRow| {
+            n_bytes += N_DIGITS;
+            for (name, columns) in &self.plan.indexes {
+                let mut values = Vec::from_iter(columns.iter().map(|at| row.get(*at)));
+                n_bytes += values.iter().map(|value| value.len()).sum::<usize>();
+                values.pop();
+                prefixes.insert((name, values.join(&b',')));
+            }
+
+            n_bytes <= MAX_BYTES && prefixes.len() <= MAX_ALTERNATIVES
+        };
+
+        let rows = images.iter().filter_map(|image| self.row(image.change_idx));
+        rows.take(MAX_RANGES / self.plan.indexes.len().max(1)).take_while(fits).count().max(1)
+    }
+
+    fn statement(&self, verb: &str, columns: &str, images: &[&Image]) -> Vec<u8> {
+        let indexes = &self.plan.indexes;
+        let table = self.mapping.target();
+        let verb = match self.mapping.dialect() {
+            // MariaDB would turn a long list into a join.
+            Dialect::MariaDb => format!(
+                "/*M!100318 SET STATEMENT in_predicate_conversion_threshold=0 FOR */ {verb}"
+            ),
+            // In a table scan, TiDB would compare each row with each value of the index.
+            Dialect::TiDb if !indexes.is_empty() => {
+                let names = Vec::from_iter(indexes.iter().map(|(name, _)| name.as_str()));
+                let hint = format!("{table},{}", names.join(","));
+                format!("{verb} /*+ USE_INDEX({}) */", hint.replace("*/", ""))
+            }
+            Dialect::MySql | Dialect::TiDb => verb.to_owned(),
+        };
+
+        let rows = Vec::from_iter(images.iter().filter_map(|image| self.row(image.change_idx)));
+        let list =
+            Vec::from_iter(images.iter().map(|image| &image.fingerprint[..])).join(&b"','"[..]);
+        let stored = format!("CAST({} AS BINARY) IN ('", self.plan.fingerprint_sql());
+
+        // No index can serve this condition, so the first matches are those of the locked head.
+        if matches!(self.extent, Extent::Head { .. }) {
+            let n_rows: usize = images.iter().map(|image| image.n_stored).sum();
+            let start = format!("{verb}{columns} FROM {table} WHERE {stored}");
+            return [start.as_bytes(), &list, format!("') LIMIT {n_rows}").as_bytes()].concat();
+        }
+
+        // The target evaluates the conditions in this order.
+        let mut conditions = self.filters(&rows);
+        conditions.push([stored.as_bytes(), &list, b"')"].concat());
+        conditions.extend(indexes.iter().filter_map(|(_, columns)| self.ranges(columns, &rows)));
+
+        [
+            format!("{verb}{columns} FROM {table} WHERE ").into_bytes(),
+            conditions.join(&b" AND "[..]),
+        ]
+        .concat()
+    }
+
+    /// Conditions on the columns without an index that have the most distinct values.
+    fn filters(&self, rows: &[&LiteralRow]) -> Vec<Vec<u8>> {
+        let is_tidb = self.mapping.dialect() == Dialect::TiDb;
+        let is_candidate = |at: &usize| {
+            self.plan.columns[*at].is_comparable()
+                && self.plan.indexes.iter().all(|(_, columns)| !columns.contains(at))
+                && rows.iter().all(|row| row.get(*at).len() <= N_DIGITS)
+        };
+        let values = |at: usize| BTreeSet::from_iter(rows.iter().map(|row| row.get(at)));
+
+        let mut ranked: Vec<_> = (0..self.plan.columns.len())
+            .filter(is_candidate)
+            .map(|at| (Reverse(values(at).len()), at))
+            .filter(|(Reverse(n_values), _)| !is_tidb || *n_values <= MAX_ALTERNATIVES)
+            .collect();
+        ranked.sort_unstable();
+        ranked.iter().take(MAX_FILTERS).map(|(_, at)| self.one_of(*at, values(*at))).collect()
+    }
+
+    /// The rows' entries in an index, as `(a=1 AND b IN (2,3) OR …)`. A list for each column would
+    /// make the target look up every combination.
+    fn ranges(&self, columns: &[usize], rows: &[&LiteralRow]) -> Option<Vec<u8>> {
+        let (last, leading) = columns.split_last()?;
+        let mut groups = BTreeMap::<Vec<&[u8]>, BTreeSet<&[u8]>>::new();
+        for row in rows {
+            let prefix = leading.iter().map(|at| row.get(*at)).collect();
+            groups.entry(prefix).or_default().insert(row.get(*last));
+        }
+
+        let ranges = groups.into_iter().map(|(prefix, values)| {
+            let equal =
+                leading.iter().zip(prefix).map(|(at, value)| self.one_of(*at, [value].into()));
+            Vec::from_iter(equal.chain([self.one_of(*last, values)])).join(&b" AND "[..])
+        });
+        Some(any(&Vec::from_iter(ranges)))
+    }
+
+    fn one_of(&self, column_idx: usize, mut values: BTreeSet<&[u8]>) -> Vec<u8> {
+        let column = &self.plan.columns[column_idx].quoted;
+        let is_null = values.remove(&b"NULL"[..]).then(|| format!("{column} IS NULL").into_bytes());
+        let is_listed = match Vec::from_iter(values).as_slice() {
+            [] => None,
+            [string] if string.ends_with(b"'") => Some(between(column, string)),
+            values => Some([column.as_bytes(), b" IN (", &values.join(&b','), b")"].concat()),
+        };
+
+        any(&Vec::from_iter(is_listed.into_iter().chain(is_null)))
+    }
+
+    fn row(&self, change_idx: usize) -> Option<&LiteralRow> {
+        Some(&keyless_before(self.changes.get(change_idx)?)?.literals)
+    }
+}
+
+fn any(conditions: &[Vec<u8>]) -> Vec<u8> {
+    [b"(", &conditions.join(&b" OR "[..])[..], b")"].concat()
+}
+
+fn string(value: &Literal) -> Option<Vec<u8>> {
+    bytes_of(value.as_ref()?)
+}

@@ -1,0 +1,360 @@
+//! Reorders a batch into few groups, so that many parents share the statements of their cascades.
+//!
+//! A *stage* has a group for each *class* of cascading change, such as the DELETEs of one table,
+//! and then one for all other changes. A change joins the first group of its class that is not
+//! before any change on which it depends. exactly-once.md has the rules and their reasons.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_model::{TableName, quoting::quote_identifier};
+
+use super::WriteMode;
+use crate::{
+    cascade::{Cascades, Effect, Effects, Link, assignments},
+    change::{
+        ChangeKind, Edit, RowChange,
+        lineage::{Lineage, LinkValue, Reference},
+    },
+    keys::KeyMap,
+    mapping::{Mapping, ValueOrigin},
+};
+
+/// The class of the changes that do not cascade.
+const PLAIN: usize = usize::MAX;
+
+/// Whether a row may take a unique key value that an earlier cascade of its batch has freed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyReuse {
+    /// It may be written before that cascade. The target then reports a duplicate key.
+    Unlikely,
+    Expected,
+}
+
+/// Identifies a group. Groups run in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Slot {
+    stage: usize,
+    class: usize,
+}
+
+/// For each key, the last slot that concerns it.
+struct Latest<K>(BTreeMap<K, Slot>);
+
+/// The dependencies of the changes that are placed so far. Numbers are indexes into `changes`.
+#[derive(Default)]
+struct Stages<'a> {
+    changes: &'a [RowChange],
+    slots: Vec<Slot>,
+    /// The last change with each conflict key.
+    by_key: KeyMap<usize>,
+    /// By a link's value: the last change that has added, moved or removed its parent row.
+    parents: KeyMap<usize>,
+    /// By a link's value: changes of the rows that have it, and of their known descendants.
+    below: Latest<u64>,
+    /// Changes below a parent row that is not in the batch, so that any cascade may reach it.
+    below_unknown: Latest<*const Link>,
+    /// The slot that a change has passed on to its ancestors.
+    passed_up: Latest<usize>,
+    /// Cascades that set a link's columns to NULL.
+    nulled: Latest<*const Link>,
+    /// Cascades that update the keys of a link's parents.
+    rekeyed: Latest<*const Link>,
+    /// Cascades into each target table.
+    reached: Latest<&'a TableName>,
+    /// The last change whose cascade has outdated the row images of a source table.
+    outdated: BTreeMap<&'a TableName, usize>,
+    /// The last change that keeps its position among those of related tables.
+    barrier: Option<usize>,
+    cascades: Option<&'a Arc<Cascades>>,
+    end: Option<Slot>,
+    unique_links: BTreeMap<(*const Mapping, *const Link), bool>,
+}
+
+/// Splits `changes` into groups that run in order. Either no change of a group cascades, or all do,
+/// and their cascades may run together after all of them.
+pub(super) fn groups(
+    changes: &[RowChange],
+    mode: WriteMode,
+    reuse: KeyReuse,
+) -> Vec<Vec<&RowChange>> {
+    let is_plain = |change: &RowChange| change.children().is_none();
+    if !mode.multi_row || changes.iter().all(is_plain) {
+        return changes.chunk_by(|a, b| is_plain(a) && is_plain(b)).map(Vec::from_iter).collect();
+    }
+
+    let (classes, effects) = classify(changes);
+    let parents = changes.iter().filter(|change| !is_plain(change)).map(RowChange::target);
+    let children = effects.iter().flat_map(|class| &class.links).map(|effect| &effect.link.target);
+    let related = BTreeSet::from_iter(parents.chain(children));
+
+    let mut stages = Stages { changes, ..Stages::default() };
+    let mut groups = BTreeMap::<Slot, Vec<&RowChange>>::new();
+    for (idx, (change, class)) in changes.iter().zip(classes).enumerate() {
+        let conflict = change.keys().iter().filter_map(|key| stages.by_key.insert(*key, idx));
+        let conflict = conflict.filter_map(|earlier| stages.slots.get(earlier).copied()).max();
+
+        let slot = if related.contains(change.target()) {
+            stages.place(class, effects.get(class), conflict, mode, reuse)
+        } else {
+            Slot::first(conflict, PLAIN)
+        };
+
+        stages.slots.push(slot);
+        groups.entry(slot).or_default().push(change);
+    }
+
+    groups.into_values().collect()
+}
+
+/// The class of each change, and the effects of each class.
+fn classify(changes: &[RowChange]) -> (Vec<usize>, Vec<Effects>) {
+    let mut known = BTreeMap::new();
+    let mut effects = Vec::new();
+
+    let classes = Vec::from_iter(changes.iter().map(|change| {
+        let Some(children) = change.children() else { return PLAIN };
+        let walk = &children.walk;
+        let steps = Vec::from_iter(walk.steps().map(|step| {
+            let set = assignments(&step.action).iter().map(|(name, value)| (name, value.is_none()));
+            (Arc::as_ptr(&step.link), Vec::from_iter(set))
+        }));
+
+        let of_walk = (Arc::as_ptr(&walk.cascades), &walk.left_alone, walk.purpose, steps);
+        let class = (change.source(), change.kind(), children.only, of_walk);
+        *known.entry(class).or_insert_with(|| {
+            effects.push(Effects::of(walk));
+            effects.len() - 1
+        })
+    }));
+
+    (classes, effects)
+}
+
+impl<'a> Stages<'a> {
+    /// Places the next change. `conflict` is the last slot with one of its conflict keys.
+    fn place(
+        &mut self,
+        class: usize,
+        effects: Option<&'a Effects>,
+        conflict: Option<Slot>,
+        mode: WriteMode,
+        reuse: KeyReuse,
+    ) -> Slot {
+        let idx = self.slots.len();
+        let change = &self.changes[idx];
+        let links = effects.map_or(&[][..], |effects| &effects.links);
+        let lineage = self.lineage(change, effects).filter(|_| mode.compact && !mode.safe);
+        let reached = self.reached.get(&change.target());
+
+        let mut floor = conflict.max(self.barrier.map(|barrier| self.slots[barrier]));
+        match lineage {
+            Some(lineage) => {
+                floor = floor.max(self.last_dependency(change, lineage, links));
+                if floor < reached && !self.may_pass_cascades(change, lineage, reuse) {
+                    floor = reached;
+                }
+            }
+            None => floor = floor.max(self.end),
+        }
+
+        let mut slot = Slot::first(floor, class);
+        let needs_own_group = match effects {
+            Some(effects) => floor == Some(slot) && !may_join_dependencies(change, effects),
+            // Combined with its DELETE, an early INSERT would not report a duplicate key.
+            None => {
+                change.kind() == ChangeKind::Delete && conflict == Some(slot) && conflict < reached
+            }
+        };
+        slot.stage += usize::from(needs_own_group);
+
+        self.end = self.end.max(Some(slot));
+        match lineage {
+            Some(lineage) => self.note_row(lineage, slot),
+            None => self.barrier = Some(idx),
+        }
+        self.note_cascade(links, slot);
+
+        slot
+    }
+
+    /// `None` if the change must keep its position.
+    fn lineage(&mut self, change: &'a RowChange, effects: Option<&Effects>) -> Option<&'a Lineage> {
+        let lineage = change.lineage.as_deref()?;
+        let earlier = self.cascades.replace(&lineage.cascades);
+        let is_complete = change.children().is_none_or(|children| {
+            children.walk.left_alone.is_empty() && children.walk.doubts.is_empty()
+        });
+
+        (is_complete
+            && earlier.is_none_or(|earlier| Arc::ptr_eq(earlier, &lineage.cascades))
+            && effects.is_none_or(|effects| effects.commute && effects.has_unique_parents))
+        .then_some(lineage)
+    }
+
+    fn last_dependency(
+        &self,
+        change: &RowChange,
+        lineage: &Lineage,
+        effects: &[Effect],
+    ) -> Option<Slot> {
+        let of_parent = |value: &LinkValue| self.parents.get(value.hash).map(|idx| self.slots[idx]);
+        let mut last = None;
+
+        // The row exists in the source, so no earlier cascade has deleted it or its parents. But
+        // one may have updated them.
+        for reference in &lineage.parents {
+            let link = Arc::as_ptr(&reference.link);
+            if reference.old.is_none() && change.kind() != ChangeKind::Insert {
+                last = last.max(self.nulled.get(&link));
+            }
+            for value in reference.values() {
+                last = last.max(of_parent(value));
+                if self.known_parent(&reference.link, value).is_none() {
+                    last = last.max(self.rekeyed.get(&link));
+                }
+            }
+        }
+
+        for value in lineage.children.iter().flat_map(Reference::values) {
+            last = last.max(of_parent(value)).max(self.below.get(&value.hash));
+        }
+        for effect in effects {
+            for link in effect.rekeyed.iter().chain(effect.is_indirect.then_some(&effect.link)) {
+                last = last.max(self.below_unknown.get(&Arc::as_ptr(link)));
+            }
+        }
+
+        last
+    }
+
+    /// Whether the change may run while its table still has the rows that earlier cascades remove.
+    /// If it reuses the key of one, the target must refuse it, or both would lose their children.
+    fn may_pass_cascades(
+        &mut self,
+        change: &RowChange,
+        lineage: &Lineage,
+        reuse: KeyReuse,
+    ) -> bool {
+        let takes_key =
+            matches!(change.edit(), Edit::Insert { .. } | Edit::Update { moves_key: true, .. });
+        let mapping = change.mapping();
+
+        !(takes_key && reuse == KeyReuse::Expected)
+            && lineage.children.iter().all(|Reference { link, new, .. }| {
+                let known = self.unique_links.entry((Arc::as_ptr(mapping), Arc::as_ptr(link)));
+                new.is_none() || *known.or_insert_with(|| refuses_duplicates(mapping, link))
+            })
+    }
+
+    /// The change whose after image is the current state of the row that `value` references.
+    fn known_parent(&self, link: &Arc<Link>, value: &LinkValue) -> Option<(usize, &'a Lineage)> {
+        let idx = self.parents.get(value.hash)?;
+        let change = &self.changes[idx];
+        let lineage = change.lineage.as_deref()?;
+
+        let is_current = Some(idx) > self.barrier.max(self.outdated.get(change.source()).copied());
+        let has_value = lineage
+            .children
+            .iter()
+            .any(|own| Arc::ptr_eq(&own.link, link) && own.new.as_ref() == Some(value));
+        (is_current && has_value).then_some((idx, lineage))
+    }
+
+    /// Makes the later changes of the row's ancestors and children depend on `slot`.
+    fn note_row(&mut self, lineage: &'a Lineage, slot: Slot) {
+        let mut next = Vec::from_iter(&lineage.parents);
+        while let Some(reference) = next.pop() {
+            for value in reference.values() {
+                self.below.raise(value.hash, slot);
+                match self.known_parent(&reference.link, value) {
+                    Some((idx, _)) if self.passed_up.get(&idx) >= Some(slot) => {}
+                    Some((idx, parent)) => {
+                        self.passed_up.raise(idx, slot);
+                        next.extend(&parent.parents);
+                    }
+                    None => self.below_unknown.raise(Arc::as_ptr(&reference.link), slot),
+                }
+            }
+        }
+
+        for value in lineage.children.iter().flat_map(Reference::values) {
+            self.parents.insert(value.hash, self.slots.len());
+        }
+    }
+
+    fn note_cascade(&mut self, effects: &'a [Effect], slot: Slot) {
+        for effect in effects {
+            let link = &effect.link;
+            self.reached.raise(&link.target, slot);
+
+            if effect.sets_null() {
+                self.nulled.raise(Arc::as_ptr(link), slot);
+            }
+            if effect.sets_value() {
+                self.outdated.insert(&link.child, self.slots.len());
+            }
+            for below in &effect.rekeyed {
+                self.rekeyed.raise(Arc::as_ptr(below), slot);
+            }
+        }
+    }
+}
+
+/// Whether a parent may share a group with those on which it depends. Deletes reach the same rows
+/// in any order, unless a cascade alters the values by which a later parent row is found.
+fn may_join_dependencies(change: &RowChange, effects: &Effects) -> bool {
+    let alters_parents =
+        |effect: &Effect| effect.link.target == *change.target() && !change.mapping().has_row_key();
+
+    change.kind() == ChangeKind::Delete
+        && effects.commute
+        && !effects.links.iter().any(|effect| effect.sets_value() || alters_parents(effect))
+}
+
+/// Whether the target refuses a second parent row with the same value of `link`.
+fn refuses_duplicates(mapping: &Mapping, link: &Link) -> bool {
+    let referenced =
+        Vec::from_iter(link.key.parent_columns.iter().map(|name| quote_identifier(name)));
+    let is_fixed = |at: &usize| {
+        mapping.column(*at).is_some_and(|column| {
+            matches!(column.from, ValueOrigin::Constant { .. })
+                || referenced.iter().any(|name| name.eq_ignore_ascii_case(&column.quoted))
+        })
+    };
+
+    link.comparisons.iter().all(Option::is_none)
+        && mapping.unique_keys().iter().any(|key| key.columns.iter().all(is_fixed))
+}
+
+impl Slot {
+    /// The first slot of `class` that is not before `floor`.
+    fn first(floor: Option<Self>, class: usize) -> Self {
+        Self {
+            stage: floor.map_or(0, |floor| floor.stage + usize::from(class < floor.class)),
+            class,
+        }
+    }
+}
+
+impl<K: Ord> Latest<K> {
+    fn get(&self, key: &K) -> Option<Slot> {
+        self.0.get(key).copied()
+    }
+
+    fn raise(&mut self, key: K, slot: Slot) {
+        let latest = self.0.entry(key).or_insert(slot);
+        *latest = slot.max(*latest);
+    }
+}
+
+impl<K> Default for Latest<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+#[cfg(test)]
+mod tests;
