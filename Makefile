@@ -221,7 +221,7 @@ bench: setup
 	$(BUILD_OPTIMISED) -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
-# Draws the production profile's results of the last `make bench`, for the README and the manual.
+# Draws the production profile's results of the last `make bench`, for the manual.
 .PHONY: bench-chart
 ## Measure: Draw the results of the last `make bench`
 bench-chart:

@@ -50,6 +50,8 @@ struct Flags {
     /// servers of the part `proxy-cutover`
     #[arg(long, value_enum, value_delimiter = ',', default_value = "mysql,mariadb,mariadb-mysql")]
     proxy_servers: Vec<ratios::proxy::Pair>,
+    #[command(flatten)]
+    shapes: ratios::shapes::Options,
     #[command(subcommand)]
     inner: Option<Inner>,
 }
@@ -108,6 +110,7 @@ fn main() -> ExitCode {
                     n_validation_rows: flags.validation_rows,
                     cutover_rate: flags.cutover_rate,
                     proxy_servers: flags.proxy_servers,
+                    shapes: flags.shapes,
                 };
 
                 ratios::run(&options, &mut std::io::stdout()).await

@@ -5,7 +5,6 @@
 //! It fails when data cannot be created, or when a contender fails or ends with other rows than the
 //! source.
 
-pub mod cascades;
 pub mod cutover;
 pub mod data;
 pub mod decode;
@@ -14,7 +13,9 @@ pub mod machine;
 pub mod measurements;
 pub mod process;
 pub mod production;
+mod progress;
 pub mod proxy;
+pub mod shapes;
 pub mod snapshot;
 pub mod statements;
 pub mod subtask;
@@ -69,8 +70,8 @@ pub enum Part {
     Hot1,
     /// The same at 2.
     Hot2,
-    /// Catching up on tables with `ON DELETE CASCADE`.
-    Cascades,
+    /// Catching up on many shapes of workload, beside MySQL's replica.
+    Shapes,
     /// The full copy.
     Snapshot,
     /// The full copy into a target with slow statements: the default number of writers beside fixed
@@ -88,6 +89,9 @@ pub enum Part {
     Validation,
     /// The pause of a cutover with 10 and with 1,000 tables, there and back.
     Cutover,
+    /// The duration of a cutover and of a rollback by step, under a load like TPC-C's and with
+    /// 1,000 tables.
+    CutoverSteps,
     /// The pause of a rollback by comparison, for a million rows.
     Rollback,
     /// Errors and stalls of 200 connections during 20 cutovers through dm-proxy.
@@ -115,6 +119,7 @@ pub struct Options {
     pub n_validation_rows: Option<u64>,
     pub cutover_rate: Option<u32>,
     pub proxy_servers: Vec<proxy::Pair>,
+    pub shapes: shapes::Options,
 }
 
 impl Options {
@@ -206,11 +211,14 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Sync2 => sync::run(options, &data, Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, Load::Hot, 1, out, &mut verdicts).await?,
             Part::Hot2 => sync::run(options, &data, Load::Hot, 2, out, &mut verdicts).await?,
-            Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
+            Part::Shapes => {
+                shapes::run(&options.shapes, options.n_repetitions.unwrap_or(1), out).await?
+            }
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Writers => Box::pin(writers::run(options, out, &mut verdicts)).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
+            Part::CutoverSteps => Box::pin(proxy::commands::run(out, &mut verdicts)).await?,
             Part::Rollback => {
                 Box::pin(cutover::comparison::run(options, out, &mut verdicts)).await?
             }

@@ -7,6 +7,7 @@ mod access;
 mod addresses;
 mod applications;
 mod appliers;
+mod batching;
 mod browser;
 mod bundle;
 mod cluster;

@@ -12,6 +12,7 @@
 //! | a task in a cluster, and what its validator finds | [`validated_task`] |
 //! | source and task files | [`config_text`] |
 //! | clients that write in the background | [`writer`] |
+//! | backlogs with many kinds of keys and changes | [`shapes`] |
 //! | what the target says about a task's progress | [`progress_rows`] |
 //! | how long a cluster takes no writes | [`probe`] |
 //! | the same rows on both sides | [`contents`]; [`rows`] for tables larger than memory |
@@ -38,6 +39,7 @@ pub mod progress_rows;
 pub mod proxy;
 pub mod rows;
 pub mod server;
+pub mod shapes;
 pub mod shard_state;
 pub mod subtask;
 pub mod tool;

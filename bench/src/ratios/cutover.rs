@@ -193,14 +193,19 @@ async fn move_repeatedly(
 
 /// The downtime in the report of a cutover, with its steps.
 pub(super) fn outage_text(report: &Value) -> String {
-    let cutover = &report["cutover"];
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let in_outage =
-        cutover["steps"].as_array().into_iter().flatten().filter(|step| step["inOutage"] == true);
-    let steps: Vec<String> =
-        in_outage.map(|it| format!("{} {}", text(&it["name"]), text(&it["durationMs"]))).collect();
-    let downtime = text(&cutover["downtimeMs"]);
-    format!("DM reports {downtime} ms ({})", steps.join(", "))
+    let steps = steps_text(report, |step| step["inOutage"] == true);
+    format!("DM reports {} ms ({steps})", text(&report["cutover"]["downtimeMs"]))
+}
+
+/// The names of some steps in the report of a cutover, each with its milliseconds.
+pub(super) fn steps_text(report: &Value, is_wanted: fn(&&Value) -> bool) -> String {
+    let steps = report["cutover"]["steps"].as_array().into_iter().flatten().filter(is_wanted);
+    let describe = |step: &Value| format!("{} {}", text(&step["name"]), text(&step["durationMs"]));
+    Vec::from_iter(steps.map(describe)).join(", ")
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// `verb` is `cutover` or `rollback`. The comparison of all tables may take longer than the test

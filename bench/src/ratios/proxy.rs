@@ -1,8 +1,10 @@
 //! dm-proxy: what an application notices of cutovers through it, and what it costs in between.
 
+pub mod commands;
 pub mod cost;
 pub mod cutovers;
 mod mirror;
+mod workload;
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -37,6 +39,13 @@ struct Deployment {
 
 impl Deployment {
     async fn start(pair: Pair) -> Result<Self> {
+        let orders =
+            "CREATE TABLE orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT, n INT)";
+        Self::with_tables(pair, &[orders.to_owned()]).await
+    }
+
+    /// `statements` create the tables in the source's database `app`.
+    async fn with_tables(pair: Pair, statements: &[String]) -> Result<Self> {
         let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)?;
 
@@ -49,10 +58,8 @@ impl Deployment {
 
         let servers: [Server; 2] =
             tokio::try_join!(start_server(source, 1), start_server(target, 2))?.into();
-        let schema = [
-            "CREATE DATABASE app COLLATE utf8mb4_general_ci",
-            "CREATE TABLE app.orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT, n INT)",
-        ];
+        let mut schema = vec!["CREATE DATABASE app COLLATE utf8mb4_general_ci", "USE app"];
+        schema.extend(statements.iter().map(String::as_str));
         servers[0].execute(&schema).await?;
 
         let folder = tempfile::tempdir()?;
@@ -90,11 +97,18 @@ async fn start_server(version: Version, id: u32) -> Result<Server> {
         let redo_log =
             if version == Version::MYSQL_8_4 { "redo-log-capacity" } else { "log-file-size" };
         options = options.with("--max-connections=3100").with(format!("--innodb-{redo_log}=100M"));
+        options = options.with("--innodb-buffer-pool-size=256M");
     }
 
     let server = Server::start(version, options).await?;
     server
         .execute_as_root(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"])
         .await?;
+
+    // Each of the cache's 16 instances opens every table.
+    if version != Version::TIDB {
+        server.execute_as_root(&["SET GLOBAL table_open_cache = 16000"]).await?;
+    }
+
     Ok(server)
 }

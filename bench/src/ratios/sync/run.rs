@@ -7,7 +7,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_tests::Server;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -15,7 +14,7 @@ use super::{
     environment::Environment,
     replica::{self, Threads},
 };
-use crate::ratios::{data::ROWS_PER_TRANSACTION, process, subtask::Subtask};
+use crate::ratios::{data::ROWS_PER_TRANSACTION, process, progress::Progress, subtask::Subtask};
 
 const LIMIT: Duration = Duration::from_secs(240);
 /// Between two looks at the target.
@@ -217,30 +216,11 @@ async fn progress(conn: &mut Conn, contender: Contender) -> Result<(u64, Option<
             Ok((replica::position(conn).await?, None))
         }
         Contender::Worker => {
-            let sql = "SELECT low_watermark, committed_above, row_version \
-                       FROM dm_meta.dm_applier_progress ORDER BY applier";
+            let Progress { n_transactions, n_commits, n_appliers, .. } =
+                Progress::read(conn).await?;
+            let commits = Commits { n_commits: n_commits as f64, n_appliers: n_appliers as f64 };
 
-            // the table comes with the takeover
-            let rows: Vec<(u64, Vec<u8>, u64)> = conn.query(sql).await.unwrap_or_default();
-            let mut done = CommittedAbove::new();
-            let low_watermark = SequenceNumber(
-                rows.iter().map(|(low_watermark, ..)| *low_watermark).max().unwrap_or(0),
-            );
-            for (low_watermark, bytes, _) in &rows {
-                done.union(
-                    &CommittedAbove::decode(bytes, SequenceNumber(*low_watermark))
-                        .context("read an applier's committed-above set")?,
-                );
-            }
-
-            done.drop_up_to(low_watermark);
-            let used = rows.iter().filter(|(_, _, seq)| *seq > 1).count();
-            let commits = Commits {
-                n_commits: rows.iter().map(|(_, _, seq)| *seq as f64).sum(),
-                n_appliers: used as f64,
-            };
-
-            Ok((low_watermark.0 + done.len(), Some(commits)))
+            Ok((n_transactions, Some(commits)))
         }
     }
 }

@@ -1,0 +1,161 @@
+//! Random tables that reference each other, and random statements on them.
+
+use rand::{Rng, rngs::StdRng};
+
+pub(super) const N_TABLES: usize = 5;
+const STRING: &str = "VARCHAR(20)";
+
+/// The tables `t0`, `t1` and so on. Each references earlier ones or itself.
+pub(super) struct Graph {
+    tables: Vec<Table>,
+    n_statements: usize,
+    /// New keys are chosen from so many values. With few, they are often reused.
+    n_keys: usize,
+}
+
+/// Has the key `id`, the nullable unique key `u`, and the number of its last statement in `v`.
+struct Table {
+    columns: Vec<(String, &'static str)>,
+    /// `id`, maybe after the first foreign key. Empty for a table without keys.
+    primary: Vec<String>,
+    references: Vec<Reference>,
+}
+
+struct Reference {
+    parent: usize,
+    columns: Vec<String>,
+    referenced: Vec<String>,
+    actions: [&'static str; 2],
+}
+
+impl Graph {
+    pub(super) fn new(dice: &mut StdRng) -> Self {
+        let n_keys = pick(dice, &[40, 300, 9_000_000]);
+        let mut graph = Self { tables: Vec::new(), n_statements: 0, n_keys };
+
+        for at in 0..N_TABLES {
+            let kind = pick(dice, &["INT", "INT", STRING, "VARBINARY(20)"]);
+            let columns = [("id", kind), ("u", "INT"), ("v", "INT")];
+            let has_keys = at + 1 < N_TABLES || dice.random_bool(0.7);
+            graph.tables.push(Table {
+                columns: columns.map(|(name, kind)| (name.to_owned(), kind)).to_vec(),
+                primary: Vec::from_iter(has_keys.then(|| "id".to_owned())),
+                references: Vec::new(),
+            });
+
+            if at > 0 {
+                graph.add_reference(at, at - pick(dice, &[1, 1, at]), dice);
+            }
+            if has_keys && dice.random_bool(0.4) {
+                graph.add_reference(at, dice.random_range(0..=at), dice);
+            }
+        }
+
+        graph
+    }
+
+    fn add_reference(&mut self, child: usize, parent: usize, dice: &mut StdRng) {
+        let Table { columns: kinds, primary, .. } = &self.tables[parent];
+        let referenced = if dice.random_bool(0.2) { vec!["u".to_owned()] } else { primary.clone() };
+        let kinds = kinds.clone();
+
+        let table = &mut self.tables[child];
+        let own = |name: &String| format!("f{}{name}", table.references.len());
+        let columns = Vec::from_iter(referenced.iter().map(own));
+        let kinds = kinds.iter().filter(|(name, _)| referenced.contains(name));
+        table.columns.extend(kinds.map(|(name, kind)| (own(name), *kind)));
+
+        let mut actions = vec!["CASCADE", "CASCADE", "CASCADE", "CASCADE", "RESTRICT"];
+        let may_identify = table.references.is_empty() && !table.primary.is_empty();
+        if may_identify && parent < child && referenced != ["u"] && dice.random_bool(0.4) {
+            table.primary.splice(..0, columns.clone());
+        } else {
+            actions.extend(["SET NULL"; 2]);
+        }
+
+        let actions = [pick(dice, &actions), pick(dice, &actions)];
+        table.references.push(Reference { parent, columns, referenced, actions });
+    }
+
+    pub(super) fn columns(&self, at: usize) -> String {
+        Vec::from_iter(self.tables[at].columns.iter().map(|(name, _)| name.as_str())).join(", ")
+    }
+
+    /// The CREATE TABLE of the source, or that of a target with this shard column.
+    pub(super) fn create(&self, at: usize, shard: Option<&str>) -> String {
+        let Table { columns, primary, references } = &self.tables[at];
+        let mut parts = Vec::from_iter(columns.iter().map(|(name, kind)| format!("{name} {kind}")));
+        parts.extend(shard.map(|name| format!("{name} CHAR(1)")));
+
+        let tail = shard.map(|name| format!(", {name}")).unwrap_or_default();
+        if !primary.is_empty() {
+            parts.push(format!("PRIMARY KEY ({}{tail}), UNIQUE (u{tail})", primary.join(", ")));
+        }
+        for Reference { parent, columns, referenced, actions: [delete, update] } in references {
+            parts.push(match shard {
+                Some(_) => format!("KEY ({})", columns.join(", ")),
+                None => format!(
+                    "FOREIGN KEY ({}) REFERENCES t{parent} ({}) \
+                     ON DELETE {delete} ON UPDATE {update}",
+                    columns.join(", "),
+                    referenced.join(", ")
+                ),
+            });
+        }
+
+        format!("CREATE TABLE t{at} ({}) COLLATE utf8mb4_general_ci", parts.join(", "))
+    }
+
+    /// A statement that the source may refuse. Its new keys end with `digit`.
+    pub(super) fn statement(&mut self, digit: usize, dice: &mut StdRng) -> String {
+        self.n_statements += 1;
+        let at = dice.random_range(0..N_TABLES);
+        let table = &self.tables[at];
+
+        let number = dice.random_range(1..self.n_keys) * 10 + digit;
+        let letter = if table.columns[0].1 == "INT" { "" } else { pick(dice, &["k", "K"]) };
+        let id = format!("id = '{letter}{number}'");
+        let unique =
+            format!("u = {}", pick(dice, &[&number.to_string(), &format!("1{number}"), "NULL"]));
+        let version = format!("v = {}", self.n_statements);
+
+        let mut parents = Vec::from_iter(table.references.iter().map(|key| key.assign(dice)));
+        let row = any_row(dice);
+        let set = match dice.random_range(0..20) {
+            0..=11 => {
+                parents.extend([id, unique, version]);
+                let verb = if dice.random_bool(0.9) { "INSERT" } else { "REPLACE" };
+                return format!("{verb} t{at} SET {}", parents.join(", "));
+            }
+            12 | 13 => return format!("DELETE FROM t{at} {row}"),
+            15 if table.primary.len() > 1 => format!("{id}, {}", parents[0]),
+            14 | 15 => id,
+            16 => unique,
+            17 | 18 if !parents.is_empty() => parents.remove(dice.random_range(0..parents.len())),
+            _ => version,
+        };
+
+        format!("UPDATE t{at} SET {set} {row}")
+    }
+}
+
+impl Reference {
+    fn assign(&self, dice: &mut StdRng) -> String {
+        let from = format!("t{} AS p {}", self.parent, any_row(dice));
+        let spelling = if dice.random_bool(0.1) { "UPPER" } else { "" };
+        let values = self.columns.iter().zip(&self.referenced).map(|(own, name)| {
+            format!("{own} = (SELECT {spelling}(x) FROM (SELECT {name} AS x FROM {from}) AS d)")
+        });
+        Vec::from_iter(values).join(", ")
+    }
+}
+
+/// Prefers recent rows, so that the changes of one batch depend on each other.
+fn any_row(dice: &mut StdRng) -> String {
+    let spread = pick(dice, &[30, 100_000]);
+    format!("ORDER BY v + CRC32(v * {}) % {spread} DESC LIMIT 1", dice.random::<u16>())
+}
+
+fn pick<T: Copy>(dice: &mut StdRng, choices: &[T]) -> T {
+    choices[dice.random_range(0..choices.len())]
+}
