@@ -131,13 +131,18 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
             SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
         Some((subtask.id.source.to_string(), address(&source.from)))
     });
+    let references = config.reference_tables.iter().map(|rule| task::ReferenceTable {
+        target: format!("{}.{}", rule.target_schema, rule.table_pattern),
+        source: rule.source_id.clone(),
+        database: rule.source_schema.clone(),
+    });
 
     Some(Setup {
         copies: config.mode.has_dump() || config.mode.has_load(),
         dumps: !config.mode.has_target(),
         replicates: config.mode.has_sync(),
         merges_shards: config.shard_mode.is_some(),
-        reference_tables: config.reference_tables.iter().map(ToString::to_string).collect(),
+        reference_tables: references.collect(),
         is_reverse: reversed_task(state, task).is_some(),
         n_proxies: state.route(task).map_or(0, |route| route.proxies.len()),
         target: if config.mode.has_target() {

@@ -232,6 +232,7 @@ fn a_quoted_statement_is_one_piece_of_code() {
 #[test]
 fn backticks_remain_only_where_they_are_needed() {
     for (text, html) in [
+        ("Run: ALTER TABLE `order` FORCE;", "Run: <code>ALTER TABLE `order` FORCE;</code>"),
         ("Entry '1' of `a`.`b`", "Entry '1' of <code>a.b</code>"),
         ("`DROP TABLE `a`.`b`` in `c``d`", "<code>DROP TABLE a.b</code> in <code>c`d</code>"),
         (r#"Run 'SET `a` = '"'x'"."#, "Run <code>'SET `a` = '&quot;'x'&quot;</code>."),

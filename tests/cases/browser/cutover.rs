@@ -79,6 +79,35 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     it.page.finish().await
 }
 
+#[tokio::test]
+async fn a_rollback_by_comparison_shows_its_plan() -> Result<()> {
+    let fixture = Box::pin(Fixture::start(1)).await?;
+    let Fixture { page, target, .. } = &fixture;
+    Box::pin(replicate(&fixture)).await?;
+    target.execute_as_root(&APPLICATION).await?;
+    fixture.dmctl("cutover billing --no-reverse").await?;
+
+    let changes = [
+        "TRUNCATE billing.payments",
+        "ALTER TABLE billing.invoices ADD due DATE",
+        "UPDATE billing.invoices SET note = 'paid' WHERE id <= 7",
+    ];
+    target.execute(&changes).await?;
+    page.open(TAB).await?;
+    page.follow("[data-action=rollback]").await?;
+    page.audit("rollback-plan").await?;
+    ensure!(page.text("[data-repair-plan] tr:has(.badge)").await?.contains("payments"));
+
+    page.click("[name=lose]").await?;
+    page.follow("[data-confirm]").await?;
+    page.text("[data-cutover='Rolled back']").await?;
+    page.text("#stages [data-step=Rollback][data-state=done]").await?;
+    page.audit("rollback-report").await?;
+    assert_eq!(fixture.sources[0].number("SELECT COUNT(*) FROM billing.payments").await?, 0);
+
+    fixture.page.finish().await
+}
+
 async fn replicate(it: &Fixture) -> Result<()> {
     let source = &it.sources[0];
     for (table, n_rows) in [("invoices", 100), ("payments", 40)] {
@@ -172,6 +201,7 @@ async fn cut_over(it: &Fixture) -> Result<()> {
     confirm(page, "cutover").await?;
     page.text("[data-cutover='Cut over']").await?;
     ensure!(is_blocked(&it.sources[0]).await? && !is_blocked(&it.target).await?);
+    page.text("#stages [data-step=Cutover][data-state=done]").await?;
     page.audit("cutover-done").await?;
     page.follow("[data-report]").await?;
     assert_eq!(page.all("[data-table] .badge", "textContent").await?, ["Equal", "Equal"]);

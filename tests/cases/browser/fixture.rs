@@ -26,6 +26,11 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn start(n_masters: usize) -> Result<Self> {
+        let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
+        Box::pin(Self::start_with(options)).await
+    }
+
+    pub(crate) async fn start_with(options: Options) -> Result<Self> {
         let (eu, us, target) =
             tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
         for (server, shard) in [(&eu, 1), (&eu, 2), (&us, 3), (&us, 4)] {
@@ -33,7 +38,6 @@ impl Fixture {
         }
 
         let folder = tempfile::tempdir()?;
-        let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
         let mut cluster = Cluster::start(folder.path(), options).await?;
         let leader = cluster.wait_leader(LIMIT).await?;
         let master =

@@ -2,6 +2,7 @@
 //! effect with the servers.
 
 use anyhow::{Result, ensure};
+use dm_tests::cluster::{Options, faults::Route};
 
 use crate::browser::{chromium::LIMIT, fixture::*, page::Page};
 
@@ -63,6 +64,26 @@ async fn an_error_is_fixed_a_row_is_repaired_and_the_leader_changes() -> Result<
     );
     it.page.audit("history").await?;
     it.page.finish().await
+}
+
+#[tokio::test]
+async fn the_cluster_page_shows_why_a_member_is_unhealthy() -> Result<()> {
+    let options = Options { n_masters: 3, n_workers: 2, has_faults: true, ..Options::default() };
+    let fixture = Box::pin(Fixture::start_with(options)).await?;
+    let page = &fixture.page;
+    fixture.create_sources().await?;
+    page.open("").await?;
+    fixture.start_task("shop", &SOURCES, "Replicating").await?;
+
+    let port = fixture.target.port();
+    fixture.cluster.faults()?.set_route("worker2", port, Route::Refused)?;
+    page.open("cluster").await?;
+    let reason = page.text("[data-worker=worker2] [data-label=Health]:has(.bad) small").await?;
+    page.audit("cluster-unhealthy").await?;
+    ensure!(reason.contains(&port.to_string()), "{reason}");
+    ensure!(page.text("#totals").await?.contains("online, but 1 unhealthy"));
+
+    fixture.page.finish().await
 }
 
 /// A damaged row makes the target refuse a new unique key.

@@ -81,7 +81,11 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     it.until_rows("shop.units", 1).await?;
 
     page.open("task?name=shop&tab=tables").await?;
-    ensure!(page.text("[data-reference]").await?.contains("shop.units from database shop_02"));
+    assert_eq!(
+        page.all("[data-reference] > *", "textContent").await?,
+        ["shop.units", "shop-1", "shop_02"]
+    );
+    page.audit("reference-tables").await?;
 
     let audit = it.dmctl("audit").await?;
     assert_eq!(strings(&audit["records"], "/interface"), ["console", "console"]);

@@ -99,7 +99,7 @@ pub fn confirm(
                 (prepare_fields(plan))
             }
             @if let Some(checked) = preview.and_then(|shown| shown.comparison.as_deref()) {
-                (repair_plan::consent(checked))
+                (repair_plan::consent(action.get("task"), checked))
             }
             @if !verb.risk.is_empty() {
                 (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } }))

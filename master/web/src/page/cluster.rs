@@ -48,8 +48,13 @@ impl From<pb::ListMemberResponse> for Members {
 impl Members {
     /// The workers to which a source can move.
     pub fn workers_for(&self, source: &str) -> Vec<String> {
-        let is_free = |it: &&pb::WorkerInfo| {
-            it.is_online() && !it.draining && it.source.split(',').all(|id| id != source)
+        // An unhealthy worker may be cut off only from the servers of other sources.
+        let has_standby = self.workers.sources_without_standby.iter().all(|id| id != source);
+        let is_free = |worker: &&pb::WorkerInfo| {
+            worker.is_online()
+                && !worker.draining
+                && worker.source.split(',').all(|id| id != source)
+                && (has_standby || worker.health() != Health::Unhealthy)
         };
         self.workers.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
     }
@@ -72,6 +77,11 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     };
 
     let n_online = workers.iter().filter(|it| it.is_online()).count();
+    let alive = masters.masters.iter().filter(|master| has_leader && master.alive);
+    let masters_note = with_unhealthy("reachable", alive.map(pb::MasterInfo::health));
+    let online = workers.iter().filter(|worker| worker.is_online());
+    let workers_note = with_unhealthy("online", online.map(pb::WorkerInfo::health));
+
     let body = html! {
         (layout::heading(
             "Cluster",
@@ -87,8 +97,8 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
                 if has_leader { leader.name.as_str() } else { "None" },
                 format!("Raft term {}", leader.term),
             ))
-            (ui::stat("Masters", format!("{n_alive} of {}", masters.masters.len()), "reachable"))
-            (ui::stat("Workers", format!("{n_online} of {}", workers.len()), "online"))
+            (ui::stat("Masters", format!("{n_alive} of {}", masters.masters.len()), masters_note))
+            (ui::stat("Workers", format!("{n_online} of {}", workers.len()), workers_note))
             (ui::stat(
                 "Sources",
                 count(status.sources.len()),
@@ -129,6 +139,14 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
     };
 
     layout::document(frame, Kind::Live, "Cluster", body)
+}
+
+/// For example `online, but 1 unhealthy`.
+fn with_unhealthy(state: &str, members: impl Iterator<Item = Health>) -> String {
+    match members.filter(|health| *health == Health::Unhealthy).count() {
+        0 => state.to_owned(),
+        n_unhealthy => format!("{state}, but {n_unhealthy} unhealthy"),
+    }
 }
 
 pub(super) fn head<const N: usize>(labels: [&str; N]) -> Markup {
@@ -215,7 +233,7 @@ fn health(health: Health, reason: &str) -> Markup {
     html! {
         td data-label="Health" {
             (ui::badge(tone, label))
-            @if !reason.is_empty() { small { (reason) } }
+            @if !reason.is_empty() { small { (ui::prose(reason)) } }
         }
     }
 }

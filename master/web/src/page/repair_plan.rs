@@ -1,7 +1,7 @@
 //! The plan of a rollback by comparison, in its confirmation and in its report.
 
 use dm_cutover_machine::{checklist::Topic, rollback::Method};
-use dm_model::human::count;
+use dm_model::{human::count, shell_word};
 use dm_proto::pb;
 use maud::{Markup, html};
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The plan with its findings, and the fields with which a form accepts it.
-pub(super) fn consent(checked: &pb::CheckCutoverResponse) -> Markup {
+pub(super) fn consent(task: &str, checked: &pb::CheckCutoverResponse) -> Markup {
     let items = checked.checklist.iter().flat_map(|checklist| &checklist.items);
     let data = items.filter(|item| item.name == Topic::Data.name());
 
@@ -26,7 +26,7 @@ pub(super) fn consent(checked: &pb::CheckCutoverResponse) -> Markup {
                         (ui::prose(&finding.msg)) " "
                         span.tag data-error=(finding.code) { (finding.code) }
                     }
-                    p.muted { (ui::prose(&finding.fix)) }
+                    p.muted { (ui::prose(&finding.fix.replace("TASK", &shell_word(task)))) }
                 }))
             }
         }
@@ -35,7 +35,10 @@ pub(super) fn consent(checked: &pb::CheckCutoverResponse) -> Markup {
             @if !plan.losses.is_empty() {
                 label.check {
                     input type="checkbox" name="lose" value=(plan.losses.join(",")) required;
-                    span { "Lose the data named above on both sides." small.mono { "--lose" } }
+                    span {
+                        "I accept that the data named above is lost on both servers."
+                        small.mono { "--lose " (plan.losses.join(",")) }
+                    }
                 }
             }
         }
@@ -66,7 +69,10 @@ pub(super) fn changes(plan: &pb::RepairPlan) -> Markup {
                 } }
             }
         }
-        @if !plan.statements.is_empty() { (ui::code(&plan.statements.join("\n"))) }
+        @if !plan.statements.is_empty() {
+            p.muted { "The rollback includes these schema changes in the former source:" }
+            (ui::code(&plan.statements.join("\n")))
+        }
         @if !plan.misfits.is_empty() {
             table data-misfits {
                 thead { tr {

@@ -42,8 +42,8 @@ pub struct Setup {
     pub dumps: bool,
     pub replicates: bool,
     pub merges_shards: bool,
-    /// Each entry of `reference-tables`, with its origin.
-    pub reference_tables: Vec<String>,
+    /// Each entry of `reference-tables`.
+    pub reference_tables: Vec<ReferenceTable>,
     /// The task replicates from the target of a cutover to its former source.
     pub is_reverse: bool,
     /// The number of attached dm-proxy processes.
@@ -64,6 +64,15 @@ impl Setup {
     pub(crate) fn suits_proxy(&self) -> bool {
         self.replicates && !self.merges_shards && self.sources.len() <= 1
     }
+}
+
+/// A table that all shards have, and the shard from which it is migrated.
+#[derive(Debug, Clone)]
+pub struct ReferenceTable {
+    /// `database.pattern` in the target.
+    pub target: String,
+    pub source: String,
+    pub database: String,
 }
 
 /// Those of a task's servers that have answered the master.
@@ -138,7 +147,7 @@ pub fn render(
 ) -> Option<String> {
     let Some(task) = Task::all(status).pop() else {
         let Tab::Cutover(past, details) = tab else { return None };
-        return Some(cutover::render_stopped(frame, past.cutover.as_deref()?, details));
+        return cutover::render_stopped(frame, past, details);
     };
 
     let (current, content) = match tab {

@@ -7,9 +7,13 @@ use crate::format;
 /// Bounds the search for the end of a shell word.
 const MAX_QUOTES: usize = 64;
 
-/// A message with its backticked parts as code. Backticks remain only in a quoted shell word, which
-/// must stay exact.
+/// A message with its backticked parts as code. Backticks remain only where the text must stay
+/// exact: in a quoted shell word, and in a final `: ALTER TABLE …;`.
 pub fn prose(text: &str) -> Markup {
+    if let Some((lead, rest)) = text.split_once(": ALTER TABLE ").filter(|_| text.ends_with(';')) {
+        return html! { (prose(lead)) ": " code { "ALTER TABLE " (rest) } };
+    }
+
     let text = format::sentence(text);
 
     // Plain and backticked parts alternate. A backticked statement can contain backticked names.

@@ -132,7 +132,7 @@ pub static ROLLBACK: Verb = Verb {
     switches: SWITCHES,
     effect: "Blocks writes to the target, brings its last changes to the former source, \
              and opens that server. If that exceeds the downtime limit, it undoes itself. \
-             It never discards a write.",
+             It keeps all of the target's writes.",
     risk: "The target stays blocked. Without dm-proxy, or a switch command in the masters' \
            configuration, you must connect the application to the former source yourself.",
     done: "Rollback started.",

@@ -11,7 +11,7 @@ use dm_model::human::first_of;
 use dm_proto::pb;
 use maud::{Markup, html};
 
-use super::{Past, Setup, proxy};
+use super::{Past, Setup, proxy, stages};
 use crate::{
     action::Action,
     frame::Frame,
@@ -78,25 +78,23 @@ pub(super) fn render(
     }
 }
 
-/// The whole page of a task that its cutover has stopped.
-pub(super) fn render_stopped(
-    frame: &Frame,
-    status: &pb::CutoverStatus,
-    details: &Details,
-) -> String {
+/// The whole page of a task that its cutover has stopped. `None` if there was no cutover.
+pub(super) fn render_stopped(frame: &Frame, past: &Past, details: &Details) -> Option<String> {
+    let status = past.cutover.as_deref()?;
     let cutover = Cutover(status);
     let (tone, state) = cutover.look();
     let sources = status.sources.iter().map(|it| it.side.as_str());
     let body = html! {
         (layout::heading(
             html! { bdi data-task=(status.task) { (status.task) } " " (ui::badge(tone, state)) },
-            html! { (first_of(1, sources)) " → " (status.target_side) " · The task is stopped." },
+            html! { (first_of(1, sources)) " → " (status.target_side) },
             "",
         ))
+        (stages::render_stopped(past, cutover))
         (record(frame, cutover, details))
     };
 
-    layout::document(frame, layout::Kind::Live, &status.task, body)
+    Some(layout::document(frame, layout::Kind::Live, &status.task, body))
 }
 
 fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {

@@ -11,10 +11,18 @@ pub(super) fn render(setup: &Setup) -> Markup {
     }
 
     let body = html! {
-        div.pad.stack {
-            p.muted { "They are migrated from one shard. The cutover compares the other copies." }
-            @for table in &setup.reference_tables { p data-reference { (table) } }
+        table {
+            thead { tr { th { "Table in the target" } th { "Source" } th { "Database" } } }
+            tbody { @for reference in &setup.reference_tables {
+                tr data-reference {
+                    th scope="row" { (reference.target) }
+                    td data-label="Source" { (reference.source) }
+                    td data-label="Database" { (reference.database) }
+                }
+            } }
         }
     };
-    ui::card("reference-tables", "Reference tables", "", body)
+    let note = "Each is migrated from one shard. The cutover compares the other copies.";
+
+    ui::card("reference-tables", "Reference tables", html! { span.muted { (note) } }, body)
 }

@@ -61,6 +61,43 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     }
 }
 
+/// The bar of a task that no longer runs. The cards below it have the buttons that still apply.
+pub(super) fn render_stopped(past: &Past, last: Cutover) -> Markup {
+    let prepare = if past.commands.iter().any(is_applied_preparation) {
+        (Step::Done, "Applied")
+    } else {
+        (Step::Pending, "No run is recorded")
+    };
+    let mirror = match past.mirror {
+        Some(_) => (Step::Done, "Finished"),
+        None => (Step::Pending, "No run is recorded"),
+    };
+
+    let (tone, state) = last.look();
+    let is_open = last.is_running() || last.needs_attention();
+    let current = (Step::Current(tone), state);
+    let complete = (Step::Done, "Complete");
+    let (cutover, rollback) = if last.is_back_on_source() && !is_open {
+        (complete, complete)
+    } else if last.is_back_on_source() || last.0.is_rollback() {
+        (complete, current)
+    } else {
+        let cutover = if last.is_on_target() && !is_open { complete } else { current };
+        (cutover, (Step::Pending, "Optional"))
+    };
+
+    let steps = [
+        ("Migrate", (Step::Done, "The task is stopped")),
+        ("Prepare", prepare),
+        ("Mirror", mirror),
+        ("Cutover", cutover),
+        ("Rollback", rollback),
+    ];
+    let steps = steps.map(|(title, (step, note))| (title, step, note));
+
+    html! { section.card.pad id="stages" aria-label="Stages" { (ui::steps(&steps)) } }
+}
+
 struct Bar<'a> {
     frame: &'a Frame,
     task: &'a Task<'a>,
