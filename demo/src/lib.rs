@@ -187,7 +187,7 @@ async fn alter_and_crash(
     console.step("Add a column, one shard after another");
     Rollout::begin(Alter::AddPriority, env, writers, console).await?.finish(env).await?;
 
-    console.step("Rename a column, and kill the leader halfway through");
+    console.step("Rename a column; halfway through, run a failover drill and kill the leader");
     let rename = Rollout::begin(Alter::RenameNote, env, writers, console).await?;
     rename.show_lock(env).await?;
     faults::transfer_leader(env, console).await?;

@@ -20,7 +20,7 @@ use super::{
 const FIRST: [u64; 5] = [1, 5, 2, 6, 3];
 const REST: [u64; 3] = [7, 4, 8];
 /// Between two shards, and between two questions.
-const PACE: Duration = Duration::from_millis(300);
+const PACE: Duration = Duration::from_millis(200);
 /// Replication may still have to apply what was written during the snapshot.
 const LIMIT: Duration = Duration::from_secs(180);
 
