@@ -103,7 +103,7 @@ pub struct Shape {
     pub n_rows: u32,
 }
 
-/// All shapes, each with a backlog that takes a replica about two seconds on two slow cores.
+/// All shapes, each with a backlog that takes a replica 0.3 to 6 s on two slow cores.
 pub fn catalogue() -> Vec<Shape> {
     use self::{Change::*, Children::*, Key::*, Size::*};
 

@@ -38,7 +38,7 @@ const NO_PARENT: &str = "a CASCADE or \
                          cascaded changes are LOST. Add the parent table to `block-allow-list`";
 
 const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or \
-                        SET NULL foreign key, so each change of a parent row scans the whole \
+                        SET NULL foreign key, so each batch of parent rows scans the whole \
                         table. Add the index in the target";
 
 const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stricter collation \
@@ -49,7 +49,7 @@ const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stri
 const NO_COLLATED_INDEX: &str = "a column of a CASCADE or \
                                  SET NULL foreign key has a binary collation in the target. DM \
                                  looks up child rows with the collation closest to the source's, \
-                                 so each change of a parent row scans the whole table. Cascaded \
+                                 so each batch of parent rows scans the whole table. Cascaded \
                                  changes may be LOST for child rows that spell a non-ASCII key \
                                  differently ('É' for 'é'). Correct such rows in the source";
 

@@ -42,7 +42,7 @@ const STRINGS: &[(&str, Class)] = &[
     ("JSON", Class::Json),
     ("GEOMETRY", Class::Geometry),
 ];
-/// An upsert would change their values.
+/// `VALUES(column)` would change their values.
 const AWKWARD: &[(&str, Class)] = &[
     ("BIT(64)", Class::Bit),
     ("ENUM('2','1','')", Class::Member),
@@ -53,11 +53,12 @@ const AWKWARD: &[(&str, Class)] = &[
 /// integers `a`, `u` and `v`.
 type Table = (&'static str, &'static str, &'static [(&'static str, Class)]);
 
-const TABLES: [Table; 15] = [
+const TABLES: [Table; 16] = [
     ("one_key", "VARCHAR(9), PRIMARY KEY (a)", PLAIN),
     ("numbers", "VARCHAR(9), PRIMARY KEY (a), UNIQUE (u)", NUMBERS),
     ("strings", "VARCHAR(9), PRIMARY KEY (a), UNIQUE (u), UNIQUE (s)", STRINGS),
     ("awkward", "VARCHAR(9), PRIMARY KEY (a), UNIQUE (u)", AWKWARD),
+    ("members", "VARCHAR(9), PRIMARY KEY (a)", &[AWKWARD[1], AWKWARD[2]]),
     ("composite", "VARCHAR(9), PRIMARY KEY (s, a), UNIQUE (u)", PLAIN),
     ("prefixed", "VARCHAR(9), PRIMARY KEY (s(3)), UNIQUE (u)", PLAIN),
     ("computed", "VARCHAR(9), g INT AS (-u), PRIMARY KEY (a), UNIQUE (g)", PLAIN),
@@ -247,8 +248,9 @@ impl Case {
         pair.on_source(&["INSERT INTO app.one_key (a) VALUES (1), (2), (3)"]).await?;
         pair.settle(&run).await?;
 
-        pair.on_target(&["ALTER TABLE app.one_key ADD own INT", "UPDATE app.one_key SET own = a"])
-            .await?;
+        let invisible = if pair.target.version() == Version::MYSQL_8_0 { "INVISIBLE" } else { "" };
+        let add = format!("ALTER TABLE app.one_key ADD own INT {invisible}");
+        pair.on_target(&[&add, "UPDATE app.one_key SET own = a"]).await?;
         pair.on_source(&["UPDATE app.one_key SET a = -a"]).await?;
         pair.settle(&run).await?;
         ensure!(pair.number_on_target("SELECT SUM(own = -a) FROM app.one_key").await? == 3);

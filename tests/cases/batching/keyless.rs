@@ -63,6 +63,7 @@ async fn check(source: Version, target: Version) -> Result<()> {
     pair.on_source(&["CREATE DATABASE app CHARSET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
     every_type(&pair, &run).await?;
     every_index(&pair, &run).await?;
+    selective_index(&pair, &run).await?;
     assert_eq!(run.view().counts.n_rows_diverged, 0);
     run.drain().await?;
 
@@ -134,6 +135,29 @@ async fn every_index(pair: &Pair, run: &Run) -> Result<()> {
         ] {
             shares_scan(pair, run, &change.replace('@', &table)).await?;
         }
+    }
+
+    Ok(())
+}
+
+/// Most index entries have one row. A few have a copy, or a row that is equal only by collation.
+async fn selective_index(pair: &Pair, run: &Run) -> Result<()> {
+    let rows = Vec::from_iter((0..500).map(|n| format!("({n},'a')"))).join(",");
+    pair.on_source(&[
+        "CREATE TABLE app.few (n INT, s VARCHAR(9), KEY (n))",
+        &format!("INSERT INTO app.few VALUES {rows}, (150,'A'), (250,'a'), (399,'a'), (450,'A')"),
+    ])
+    .await?;
+    pair.settle(run).await?;
+
+    for change in [
+        "DELETE FROM app.few WHERE n DIV 100 = 0",
+        "DELETE FROM app.few WHERE n DIV 100 = 1 AND HEX(s) = '61'",
+        "DELETE FROM app.few WHERE n DIV 100 = 2",
+        "DELETE FROM app.few WHERE n DIV 100 = 3 ORDER BY n LIMIT 100",
+        "UPDATE app.few SET n = n + 1 WHERE n DIV 100 = 4 AND HEX(s) = '61'",
+    ] {
+        shares_scan(pair, run, change).await?;
     }
 
     Ok(())

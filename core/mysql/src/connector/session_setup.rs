@@ -36,6 +36,11 @@ const MAKING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 /// or partial key.
 pub const RESTRICT_FOREIGN_KEYS: &str = "restrict_fk_on_non_standard_key";
 
+/// Lifts the limits that a search for the rows of a batch exceeds: the time of a SELECT, and the
+/// memory for its ranges, without which MySQL would use no index.
+const LIFT_LIMITS: &str = "SET sql_safe_updates=0\
+                           /*!50709 ,max_execution_time=0,range_optimizer_max_mem_size=1<<27*/";
+
 /// What a connection is for. It determines the session settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -162,9 +167,11 @@ pub(crate) fn statements(
     statements
 }
 
-/// The settings of TiDB, after [`statements`]. Each is a statement of its own, because older
-/// releases lack some.
+/// The settings that older releases may lack, after [`statements`].
 pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<String> {
+    if product != Product::TiDb && purpose == Purpose::Applier {
+        return vec![LIFT_LIMITS.to_owned()];
+    }
     if product != Product::TiDb || !matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
         return Vec::new();
     }
@@ -303,7 +310,7 @@ mod tests {
             optional_statements(Purpose::Applier, Product::TiDb)[0]
                 .ends_with("tidb_txn_mode = 'pessimistic'")
         );
-        assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
+        assert_eq!(optional_statements(Purpose::Applier, Product::MySql), [LIFT_LIMITS]);
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
 
         let replication = all(Purpose::Replication, "9.7.4", &[]);

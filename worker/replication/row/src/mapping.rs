@@ -52,6 +52,9 @@ pub struct MappedColumn {
     pub(crate) agreement: Option<Agreement>,
     /// It is an ENUM or a SET in the target, and its value varies.
     pub(crate) has_members: bool,
+    /// `VALUES(column)` passes a value as text, which does not show an empty member. An upsert
+    /// therefore assigns a literal, which all its rows must share.
+    pub(crate) has_empty_member: bool,
 }
 
 /// How a value is compared when a row is found by all its columns.
@@ -132,7 +135,7 @@ pub struct Mapping {
     /// The columns of unique keys whose collation in the target may merge values of the source.
     merging_columns: Vec<String>,
     upsert: Upsert,
-    /// The target's number of visible columns, if rows are [`reinsertable`](Self::reinsertable).
+    /// The target's number of columns, if rows are [`reinsertable`](Self::reinsertable).
     pub(crate) n_reinserted_columns: Option<usize>,
     strictness: Strictness,
     /// The number of trailing `columns` that the shard lacks, written only because the target
@@ -178,14 +181,17 @@ impl Mapping {
                 push_folded(fold_of(spec.target_table_def, target, spec.dialect), text, key);
             });
             let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
+            let members = match &target.data_type {
+                DataType::Enum { members } | DataType::Set { members } => members.as_slice(),
+                _ => &[],
+            };
+
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
                 equality: ColumnComparison::of(spec, Some(&source.data_type), target),
-                has_members: matches!(
-                    target.data_type,
-                    DataType::Enum { .. } | DataType::Set { .. }
-                ),
+                has_members: !members.is_empty(),
+                has_empty_member: members.iter().any(String::is_empty),
                 agreement: Agreement::of_column(
                     spec.source_table_def,
                     spec.target_table_def,
@@ -211,6 +217,7 @@ impl Mapping {
                 equality: ColumnComparison::of(spec, None, target),
                 agreement: None,
                 has_members: false,
+                has_empty_member: false,
             });
         }
 
@@ -226,7 +233,6 @@ impl Mapping {
         let merging_columns = plan::merging_columns(spec);
         let is_reinsertable =
             !spec.parent_keys && plan::writes_all(spec.target_table_def, &columns);
-        let visible = spec.target_table_def.columns.iter().filter(|column| !column.invisible);
 
         Ok(Arc::new(Self {
             source: spec.source.clone(),
@@ -245,7 +251,7 @@ impl Mapping {
                 .map(|column| is_spare(spec, column))
                 .collect(),
             key_columns: plan::key_columns(spec),
-            n_reinserted_columns: is_reinsertable.then(|| visible.count()),
+            n_reinserted_columns: is_reinsertable.then_some(spec.target_table_def.columns.len()),
             strictness: Strictness::of(spec, &columns),
             scan_plan: match unique_keys.first() {
                 Some(key) if key.not_null => None,
@@ -332,6 +338,12 @@ impl Mapping {
         self.columns.iter().map(|column| column.quoted.as_str())
     }
 
+    /// The row's literals for the columns that have an empty member.
+    pub(crate) fn upsert_literals<'a>(&self, row: &'a LiteralRow) -> Vec<&'a [u8]> {
+        let values = self.columns.iter().zip(row.iter());
+        values.filter_map(|(column, literal)| column.has_empty_member.then_some(literal)).collect()
+    }
+
     pub fn column(&self, index: usize) -> Option<&MappedColumn> {
         self.columns.get(index)
     }
@@ -360,9 +372,11 @@ impl Mapping {
     }
 
     /// True when deleting a row and inserting one with its key has the same result as an upsert of
-    /// the new row.
+    /// the new row, which can share a statement with any other.
     pub(crate) fn replaceable(&self) -> bool {
-        self.reinsertable() && self.upsert == Upsert::Plain
+        self.reinsertable()
+            && self.upsert == Upsert::Plain
+            && !self.columns.iter().any(|column| column.has_empty_member)
     }
 
     /// Identifies the target table: changes with different scopes never conflict. `None` if the

@@ -89,6 +89,13 @@ impl Dml {
     pub fn uncounted(sql: Vec<u8>) -> Self {
         Self::new(sql, 0, Affected::ANY)
     }
+
+    /// A statement that fails with error 1242 if `condition` holds, so that the batch is repeated
+    /// row by row. `reason` identifies it in the target's logs.
+    fn refusal(reason: &str, condition: &str) -> Self {
+        let rows = format!("SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE {condition}");
+        Self::uncounted(format!("SET @dm_{reason} = ({rows})").into_bytes())
+    }
 }
 
 /// Converts changes, in the order in which they must take effect, to statements for one

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::table::{DataType, of_collation};
+use dm_ddl::table::{DataType, IndexKind, of_collation};
 use dm_model::quoting::{push_quoted, quote_identifier};
 
 use super::{CascadeAction, CascadeStep};
@@ -120,24 +120,29 @@ impl CascadeStep {
         )
     }
 
-    /// Without statistics, TiDB scans the table for a hundred keys. It ignores an unknown index.
+    /// For a hundred keys, TiDB scans a table without statistics, and MySQL a small one. Both
+    /// ignore an unknown index.
     fn hint(&self) -> String {
-        if self.dialect != Dialect::TiDb || self.parents.len() < 2 {
-            return String::new();
-        }
+        let (hint, table) = match self.dialect {
+            _ if self.parents.len() < 2 => return String::new(),
+            Dialect::MariaDb => return String::new(),
+            Dialect::MySql => ("INDEX", quote_identifier(&self.link.target.table)),
+            Dialect::TiDb => ("USE_INDEX", format!("{},", self.link.target)),
+        };
 
         let key = &self.link.key.columns;
         let begins_with_key = |columns: Vec<&str>| {
             columns.len() >= key.len()
                 && key.iter().zip(columns).all(|(a, b)| a.eq_ignore_ascii_case(b))
         };
-        let mut indexes = self.link.table_def.indexes.iter();
+        let indexes = self.link.table_def.indexes.iter();
 
         indexes
+            .filter(|index| !index.invisible && index.kind != IndexKind::Fulltext)
             .find(|index| index_columns(index).is_some_and(begins_with_key))
-            .map(|index| format!("{}, {}", self.link.target, quote_identifier(&index.name)))
+            .map(|index| format!("{table} {}", quote_identifier(&index.name)))
             .filter(|names| !names.contains("*/"))
-            .map(|names| format!("/*+ USE_INDEX({names}) */ "))
+            .map(|names| format!("/*+ {hint}({names}) */ "))
             .unwrap_or_default()
     }
 

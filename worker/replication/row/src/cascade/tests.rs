@@ -104,8 +104,8 @@ fn a_full_read_is_repeated_with_fewer_parents_and_their_own_values() {
         reads[1..],
         [
             "SELECT p, CASE WHEN p = 1 THEN 7 END FROM s.c WHERE p IN (1) FOR UPDATE",
-            "SELECT p, CASE WHEN p = 2 THEN 8 WHEN p = 3 THEN 9 END FROM s.c \
-             WHERE p IN (2, 3) LIMIT 50000 FOR UPDATE"
+            "SELECT /*+ INDEX(c PRIMARY) */ p, CASE WHEN p = 2 THEN 8 WHEN p = 3 THEN 9 END \
+             FROM s.c WHERE p IN (2, 3) LIMIT 50000 FOR UPDATE"
         ]
     );
 }

@@ -127,7 +127,13 @@ impl Upsert {
         // With a nullable key, InnoDB inserts the row into its hidden clustered index before it
         // finds the duplicate, and keeps gap locks that block the other appliers.
         let has_row_key = keys.first().is_some_and(|key| key.not_null);
-        if !has_row_key || !values_suffice(target, columns, spec.dialect) {
+
+        // The guard compares keys through `VALUES(column)`.
+        let hides_key = keys
+            .first()
+            .is_some_and(|key| key.columns.iter().any(|at| columns[*at].has_empty_member));
+
+        if !has_row_key || hides_key || !values_suffice(target, columns, spec.dialect) {
             Self::Never
         } else if target.unique_keys().count() == 1 && merging_columns(spec).is_empty() {
             Self::Plain
@@ -137,18 +143,12 @@ impl Upsert {
     }
 }
 
-/// Whether `VALUES(column)` keeps every value, and an INSERT needs no other column.
+/// Whether an upsert can assign every value, and an INSERT needs no other column.
 fn values_suffice(target: &Table, columns: &[MappedColumn], dialect: Dialect) -> bool {
-    let is_changed_by_values = |column: &TableColumn| match &column.data_type {
-        // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
-        DataType::Bit { n_bits: 57.. } => dialect == Dialect::TiDb,
-        // It goes through the value's text, which does not show an empty member.
-        DataType::Enum { members } | DataType::Set { members } => {
-            members.iter().any(String::is_empty)
-        }
-        _ => false,
-    };
-    if target.columns.iter().any(is_changed_by_values) {
+    // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
+    let is_wide_bit =
+        |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
+    if dialect == Dialect::TiDb && target.columns.iter().any(is_wide_bit) {
         return false;
     }
 

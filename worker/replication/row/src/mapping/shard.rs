@@ -116,6 +116,8 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
         equality: super::ColumnComparison::Plain,
         agreement: None,
         has_members: false,
+        // Its implicit default is the first member, which may be empty.
+        has_empty_member: matches!(column.data_type, DataType::Enum { .. }),
     })
 }
 

@@ -48,12 +48,9 @@ fn of_group(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
 /// Adds a statement that fails with error 1242 if a parent row was missing. The batch is then
 /// written row by row, which skips only that row's cascade (ADR 139).
 fn with_row_count_check(parents: Dml) -> impl Iterator<Item = Dml> {
-    let check = format!(
-        "SET @dm_missing_parent = (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT() < {})",
-        parents.affected.min
-    );
-    let check = (parents.affected.min > 0).then(|| Dml::uncounted(check.into_bytes()));
-    std::iter::once(parents).chain(check)
+    let n_rows = parents.affected.min;
+    let check = Dml::refusal("missing_parent", &format!("ROW_COUNT() < {n_rows}"));
+    std::iter::once(parents).chain((n_rows > 0).then_some(check))
 }
 
 /// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet

@@ -58,7 +58,7 @@ impl StatementGroup<'_, '_> {
             StatementShape::Reinsert => {
                 let check = text::column_check(mapping).filter(|_| !mode.safe);
                 let delete = text::delete(mapping, steps, 0, mode);
-                check.into_iter().chain([delete]).chain(put()).collect()
+                std::iter::once(delete).chain(check).chain(put()).collect()
             }
             StatementShape::DeleteByKey => vec![text::delete(mapping, steps, n_rows, mode)],
             StatementShape::Single => {
@@ -114,7 +114,9 @@ pub(super) fn group<'a, 's>(
         let is_exact = step.changes_row
             && (shape == StatementShape::Case
                 || (shape == StatementShape::Upsert && step.mapping.upsert() == Upsert::Guarded));
-        let slot = (std::ptr::from_ref(step.mapping), shape, identity, is_exact);
+        let upserted = step.after().filter(|_| shape == StatementShape::Upsert);
+        let literals = upserted.map(|row| step.mapping.upsert_literals(row));
+        let slot = (std::ptr::from_ref(step.mapping), shape, identity, is_exact, literals);
         let floor = step.keys.iter().filter_map(|key| last.get(*key)).max();
 
         let fits = |at: &usize| {

@@ -9,15 +9,13 @@ mod search;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_model::quoting::literal;
-
 use self::search::{Image, Search};
 use super::{Affected, Dml, WriteMode, text, without_scans};
 use crate::{
     cascade::Literal,
     change::{ChangeKind, Edit, Identity, LiteralRow, RowChange, RowKey},
     literal::write_to,
-    mapping::{Mapping, fingerprint::ScanPlan},
+    mapping::Mapping,
 };
 
 /// A statement for one row scans half of the table on average.
@@ -134,7 +132,10 @@ impl Scan {
             let needs_rewrite = self.search.images.iter().any(|image| image.n_stored > 1)
                 || self.changes.iter().any(|change| change.kind() == ChangeKind::Update);
             self.rewrite = Rewrite::Asked;
-            rewrite_check(&self.search.mapping, &self.search.plan).filter(|_| needs_rewrite)
+
+            // Another shard may have added a column since DM read the table's definition.
+            let n_columns = self.search.plan.n_restorable_columns.filter(|_| needs_rewrite)?;
+            Some(text::column_count_query(&self.search.mapping, n_columns).into_bytes())
         })
     }
 
@@ -223,20 +224,6 @@ impl Scan {
         deletes.extend(limited);
         deletes
     }
-}
-
-/// Selects 1 unless the table has gained a column since DM read its definition, as through another
-/// shard. The scan's metadata lock keeps the answer true.
-fn rewrite_check(mapping: &Mapping, plan: &ScanPlan) -> Option<Vec<u8>> {
-    let n_columns = plan.n_restorable_columns?;
-    let schema = literal(&mapping.target().schema);
-    let table = literal(&mapping.target().table);
-
-    let sql = format!(
-        "SELECT COUNT(*)={n_columns} FROM information_schema.COLUMNS \
-         WHERE TABLE_SCHEMA={schema} AND TABLE_NAME={table}"
-    );
-    Some(sql.into_bytes())
 }
 
 fn keyless_before(change: &RowChange) -> Option<&RowKey> {

@@ -175,8 +175,8 @@ fn keys_move_together_until_a_row_moves_again() {
     let changes = [(3, 4), (2, 3), (1, 2), (4, 1)]
         .map(|(from, to)| change(&mapping, Some([from, 0, 0]), Some([to, 0, 0])));
     expect![[r#"
-        DO (SELECT 1 FROM (SELECT * FROM `dst`.`t` WHERE FALSE UNION ALL SELECT NULL,NULL,NULL) t)  -- 0 rows, affects 0..=18446744073709551615
         DELETE FROM `dst`.`t` WHERE `id` IN (3,2,1) LIMIT 3  -- 0 rows, affects 3..=3
+        SET @dm_added_column = (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE NOT (SELECT COUNT(*)=3 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA='dst' AND TABLE_NAME='t'))  -- 0 rows, affects 0..=18446744073709551615
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (4,0,0),(3,0,0),(2,0,0)  -- 3 rows, affects 3..=3
         UPDATE `dst`.`t` SET `id`=1,`u`=0,`v`=0 WHERE `id`=4 LIMIT 1  -- 1 rows, affects 1..=1
     "#]].assert_eq(&print(&changes, WriteMode::NORMAL));
@@ -199,6 +199,7 @@ fn filtered_rows_share_an_update_if_their_literals_have_one_type() {
 #[test]
 fn members_never_pass_through_a_case() {
     let mapping = unchecked("CREATE TABLE t (id INT PRIMARY KEY, e ENUM('2', '1', ''))");
+    let mapping = mapping.without_upserts();
     let changes = [(1, 1), (2, 2), (3, 1)].map(|(id, member)| {
         let after = [int(id), Value::Enum(member)];
         mapping.change(Some(&[int(id), Value::Null]), Some(&after)).expect("change")
@@ -206,6 +207,12 @@ fn members_never_pass_through_a_case() {
 
     let sql = print(&changes, WriteMode::NORMAL);
     assert!(sql.contains("SET `e`=1,`id`=CASE") && !sql.contains("`e`=CASE"), "{sql}");
+}
+
+#[test]
+fn a_key_with_an_empty_member_is_never_upserted() {
+    let mapping = unchecked("CREATE TABLE t (e SET('', 'x') PRIMARY KEY, u INT UNIQUE)");
+    assert_eq!(mapping.upsert(), crate::mapping::Upsert::Never);
 }
 
 #[test]
@@ -247,7 +254,7 @@ fn keyless_rows_are_found_by_all_columns_and_by_their_bytes() {
 #[test]
 fn composite_keys_are_deleted_together() {
     expect![[r#"
-        DELETE FROM `dst`.`t` WHERE (`id`=1 AND `u`=2) OR (`id`=3 AND `u`=4) LIMIT 2  -- 2 rows, affects 2..=2
+        DELETE /*+ INDEX(`t`) */ FROM `dst`.`t` WHERE (`id`=1 AND `u`=2) OR (`id`=3 AND `u`=4) LIMIT 2  -- 2 rows, affects 2..=2
     "#]]
     .assert_eq(&written(
         "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))",

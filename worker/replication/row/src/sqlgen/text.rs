@@ -5,6 +5,8 @@
 //! that an UPDATE changes the value of a unique key. `Mapping::verb` may disable strict SQL mode,
 //! and `guard_row` restores it if a value might be truncated.
 
+use dm_model::quoting::{literal, quote_identifier};
+
 use super::{
     Affected, Dml, MAX_ROWS, WriteMode,
     compact::{RowOperation, StepEdit},
@@ -92,9 +94,15 @@ pub(super) fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usi
         push_guard(&mut statement.sql, mapping);
     }
 
-    for (index, column) in mapping.columns().enumerate() {
+    let first_row = steps.iter().find_map(|step| step.after());
+    for (index, column) in (0..).map_while(|at| mapping.column(at)).enumerate() {
         let comma = if index == 0 { "" } else { "," };
-        write_to(&mut statement.sql, format_args!("{comma}{column}=VALUES({column})"));
+        write_to(&mut statement.sql, format_args!("{comma}{}=", column.quoted));
+
+        match first_row.filter(|_| column.has_empty_member) {
+            Some(row) => statement.sql.extend_from_slice(row.get(index)),
+            None => write_to(&mut statement.sql, format_args!("VALUES({})", column.quoted)),
+        }
     }
 
     // An updated row counts as 2 affected rows, and one that keeps its values as 0 or 1.
@@ -123,11 +131,22 @@ fn push_guard(sql: &mut Vec<u8>, mapping: &Mapping) {
 }
 
 /// A statement that fails if someone has added a column to the target, whose values a DELETE and
-/// an INSERT would lose.
+/// an INSERT would lose. It must follow the DELETE, which takes the metadata lock.
 pub(super) fn column_check(mapping: &Mapping) -> Option<Dml> {
-    let nulls = vec!["NULL"; mapping.n_reinserted_columns?].join(",");
-    let union = format!("SELECT * FROM {} WHERE FALSE UNION ALL SELECT {nulls}", mapping.target());
-    Some(Dml::uncounted(format!("DO (SELECT 1 FROM ({union}) t)").into_bytes()))
+    let is_unchanged = column_count_query(mapping, mapping.n_reinserted_columns?);
+    Some(Dml::refusal("added_column", &format!("NOT ({is_unchanged})")))
+}
+
+/// Selects 1 if the target table has `n_columns`, including invisible ones. The answer stays true
+/// while the transaction has the table's metadata lock.
+pub(super) fn column_count_query(mapping: &Mapping, n_columns: usize) -> String {
+    let schema = literal(&mapping.target().schema);
+    let table = literal(&mapping.target().table);
+
+    format!(
+        "SELECT COUNT(*)={n_columns} FROM information_schema.COLUMNS \
+         WHERE TABLE_SCHEMA={schema} AND TABLE_NAME={table}"
+    )
 }
 
 /// Deletes the rows that the steps find: one row, or several by the same unique key.
@@ -137,9 +156,14 @@ pub(super) fn delete(
     n_rows: usize,
     mode: WriteMode,
 ) -> Dml {
-    let mut sql = Vec::with_capacity(128 + steps.len() * 12);
-    write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", mapping.target()));
-    push_any_key(&mut sql, mapping, &Vec::from_iter(steps.iter().filter_map(|step| step.before())));
+    let keys = Vec::from_iter(steps.iter().filter_map(|step| step.before()));
+    let hint = match keys.as_slice() {
+        [first, _, ..] if !uses_in(mapping, first) => index_hint(mapping),
+        _ => String::new(),
+    };
+
+    let mut sql = format!("DELETE {hint}FROM {} WHERE ", mapping.target()).into_bytes();
+    push_any_key(&mut sql, mapping, &keys);
 
     let n_existed = steps.iter().filter(|step| existed(step)).count() as u64;
     let affected = if mode.safe {
@@ -149,6 +173,16 @@ pub(super) fn delete(
     };
 
     Dml::new(sql, n_rows, affected)
+}
+
+/// Keeps MySQL from scanning a small table, and testing each row against all alternatives of an OR.
+fn index_hint(mapping: &Mapping) -> String {
+    let table = quote_identifier(&mapping.target().table);
+    if mapping.dialect() != Dialect::MySql || table.contains("*/") {
+        return String::new();
+    }
+
+    format!("/*+ INDEX({table}) */ ")
 }
 
 pub(super) fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
@@ -233,7 +267,8 @@ pub(super) fn max_keys(mapping: &Mapping, key: &RowKey) -> usize {
     if uses_in(mapping, key) { MAX_ROWS } else { MAX_ALTERNATIVES }
 }
 
-/// TiDB plans `(a,b) IN (…)` several times faster than OR, but MariaDB uses no index for it.
+/// TiDB plans `(a,b) IN (…)` several times faster than OR, but MariaDB misses rows with it if a
+/// column has another charset than the connection.
 fn uses_in(mapping: &Mapping, key: &RowKey) -> bool {
     key.literals.len() == 1 || mapping.dialect() == Dialect::TiDb
 }

@@ -189,7 +189,7 @@ impl Server {
                 Ok(found.len() as u64)
             }
             // It checks for columns that others have added, which nobody does here.
-            "DO" => Ok(0),
+            "SET" => Ok(0),
             other => Err(format!("1064: {other}")),
         }
     }
@@ -216,6 +216,8 @@ fn lex(sql: &str) -> Result<Vec<Token>, String> {
     while let Some(c) = chars.next() {
         match c {
             ' ' => {}
+            // An optimizer hint.
+            '/' => chars.by_ref().take_while(|c| *c != '/').for_each(drop),
             '`' => tokens.push(Token::Ident(chars.by_ref().take_while(|c| *c != '`').collect())),
             '\'' => {
                 let text: String = chars.by_ref().take_while(|c| *c != '\'').collect();

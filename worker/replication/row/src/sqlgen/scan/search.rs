@@ -1,10 +1,13 @@
 //! The SQL that counts and deletes rows by their fingerprints.
 //!
-//! Only the fingerprint decides which rows match. The other conditions let the target use an index,
-//! and spare it the hashing of most rows.
+//! Only the fingerprint decides which rows are copies. The other conditions let the target use an
+//! index, and spare it the hashing of most rows.
 //!
 //! Purges remove the oldest rows. So a table without an index is first searched at its *head*, the
 //! first rows of its clustered index. If that has all before images, the rest is never read.
+//!
+//! A selective index leaves few *candidates*. The worker then counts their fingerprints itself,
+//! which costs the target a quarter of a GROUP BY.
 
 use std::{
     cmp::Reverse,
@@ -25,10 +28,6 @@ use crate::{
     sqlgen::{Dml, MAX_BYTES},
 };
 
-/// Lifts MySQL's limits that a search exceeds: the time of a SELECT, and the memory for its ranges,
-/// each of which takes its column's maximum length. Without that memory, it would use no index.
-const LIFT_LIMITS: &str = "SET sql_safe_updates=0\
-                           /*!50709 ,max_execution_time=0,range_optimizer_max_mem_size=1<<27*/;";
 /// The index lookups of one statement.
 const MAX_RANGES: usize = 10_000;
 /// The limit for alternatives that the target tries one by one for each row: those of an OR, and
@@ -36,6 +35,8 @@ const MAX_RANGES: usize = 10_000;
 const MAX_ALTERNATIVES: usize = 500;
 /// How many columns without an index are compared before a row is hashed.
 const MAX_FILTERS: usize = 3;
+/// The candidates for each image that a query may return, which bounds the worker's memory.
+const MAX_CANDIDATES: usize = 3;
 /// The rows that show whether a longer head is worth reading.
 const N_SAMPLED_ROWS: usize = 16;
 
@@ -43,8 +44,23 @@ const N_SAMPLED_ROWS: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Extent {
     Undecided,
-    Head { n_rows: usize },
+    Head {
+        n_rows: usize,
+    },
+    /// Those of the `n_images` that follow the counted ones.
+    Candidates {
+        n_images: usize,
+    },
     Table,
+}
+
+/// The rows that a statement finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Matching {
+    /// The copies of its images, and other rows that have their index entries.
+    Candidates,
+    /// Only the copies.
+    Fingerprints,
 }
 
 /// A distinct before image.
@@ -71,6 +87,8 @@ pub(super) struct Search {
     asked: Option<(Vec<Vec<u8>>, usize)>,
     n_counted: usize,
     extent: Extent,
+    /// Some candidate was not a copy of the images that its query searched for.
+    has_other_candidates: bool,
 }
 
 impl Search {
@@ -89,6 +107,7 @@ impl Search {
             asked: None,
             n_counted: 0,
             extent: Extent::Undecided,
+            has_other_candidates: false,
         }
     }
 
@@ -111,31 +130,34 @@ impl Search {
             );
         } else if let Extent::Head { n_rows } = self.extent {
             self.count_head(rows, n_rows);
+        } else if let Extent::Candidates { n_images } = self.extent {
+            self.count_candidates(rows, n_images);
         } else if rows.iter().try_for_each(|row| self.count(row)).is_none() {
             // The target has matched a row that nobody asked for, so no count can be trusted.
             self.by_change.clear();
             return None;
         }
 
-        let query = self.encodings_query().or_else(|| self.counts_query())?;
-        let settings = if self.mapping.dialect() == Dialect::TiDb { "" } else { LIFT_LIMITS };
-        Some([settings.as_bytes(), &query].concat())
+        self.encodings_query().or_else(|| self.counts_query())
     }
 
     /// Deletes the counted copies of the images. Without gap locks, another shard may have added
     /// one meanwhile: then a statement fails, and the batch is repeated row by row.
     pub(super) fn deletes(&self, mut images: &[&Image]) -> Vec<Dml> {
+        // The statements then repeat the conditions of the queries, which matched no other row.
+        let takes_all = !self.has_other_candidates && images.len() == self.images.len();
+        let matching = match self.extent {
+            Extent::Candidates { .. } if takes_all => Matching::Candidates,
+            _ => Matching::Fingerprints,
+        };
+
         let mut deletes = Vec::new();
         while !images.is_empty() {
             let (now, later) = images.split_at(self.n_fitting(images));
             let n_rows = now.iter().map(|image| image.n_stored).sum();
-            let check = format!(
-                "SET @dm_uncounted_row = \
-                 (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE ROW_COUNT()<>{n_rows})"
-            );
 
-            deletes.push(write(self.statement("DELETE", "", now), n_rows));
-            deletes.push(write(check.into_bytes(), 0));
+            deletes.push(write(self.statement("DELETE", "", now, matching), n_rows));
+            deletes.push(Dml::refusal("uncounted_row", &format!("ROW_COUNT()<>{n_rows}")));
             images = later;
         }
 
@@ -200,12 +222,10 @@ impl Search {
             return None;
         }
 
-        if self.extent == Extent::Undecided {
+        if self.extent == Extent::Undecided && self.plan.indexes.is_empty() {
             // TiDB reads its regions in no fixed order. Without gap locks, another shard may insert
             // a copy into the head, which a DELETE with LIMIT would take unnoticed.
-            let has_head = self.plan.indexes.is_empty()
-                && !self.mapping.is_shard()
-                && self.mapping.dialect() != Dialect::TiDb;
+            let has_head = !self.mapping.is_shard() && self.mapping.dialect() != Dialect::TiDb;
             self.extent =
                 if has_head { Extent::Head { n_rows: N_SAMPLED_ROWS } } else { Extent::Table };
         }
@@ -218,25 +238,57 @@ impl Search {
         }
 
         images.truncate(self.n_fitting(&images));
+        if self.extent != Extent::Table {
+            let n_images = images.len();
+            let column = format!(" {}", self.plan.fingerprint_sql());
+            let sql = self.statement("SELECT", &column, &images, Matching::Candidates);
+            let limit = format!(" LIMIT {} FOR UPDATE", MAX_CANDIDATES * n_images);
+
+            self.extent = Extent::Candidates { n_images };
+            return Some([sql, limit.into_bytes()].concat());
+        }
+
         self.n_counted += images.len();
 
         let columns = format!(" {},COUNT(*)", self.plan.fingerprint_sql());
-        let mut sql = self.statement("SELECT", &columns, &images);
+        let mut sql = self.statement("SELECT", &columns, &images, Matching::Fingerprints);
         sql.extend_from_slice(b" GROUP BY 1 FOR UPDATE");
         Some(sql)
     }
 
     fn count(&mut self, row: &[Literal]) -> Option<()> {
-        let [fingerprint, Some(count)] = row else { return None };
-        let at = *self.by_fingerprint.get(&string(fingerprint)?)?;
+        let [_, Some(count)] = row else { return None };
+        let at = self.image_in(row)?;
         self.images[at].n_stored = str::from_utf8(count).ok()?.parse().ok()?;
         Some(())
     }
 
+    /// Counts the copies among the candidates. If there are too many, the target has to count.
+    fn count_candidates(&mut self, rows: &[Vec<Literal>], n_images: usize) {
+        if rows.len() >= MAX_CANDIDATES * n_images {
+            self.extent = Extent::Table;
+            return;
+        }
+
+        let searched = self.n_counted..self.n_counted + n_images;
+        for row in rows {
+            match self.image_in(row).filter(|at| searched.contains(at)) {
+                Some(at) => self.images[at].n_stored += 1,
+                None => self.has_other_candidates = true,
+            }
+        }
+
+        self.n_counted = searched.end;
+    }
+
+    /// The position in `images` of the fingerprint with which a result row begins.
+    fn image_in(&self, row: &[Literal]) -> Option<usize> {
+        self.by_fingerprint.get(&string(row.first()?)?).copied()
+    }
+
     /// Keeps the counts of the head if it has a copy for each change, or else widens the search.
     fn count_head(&mut self, rows: &[Vec<Literal>], n_rows: usize) {
-        let image_of = |row: &Vec<Literal>| self.by_fingerprint.get(&string(row.first()?)?);
-        let mut found = Vec::from_iter(rows.iter().filter_map(image_of).copied());
+        let mut found = Vec::from_iter(rows.iter().filter_map(|row| self.image_in(row)));
         let wanted = Vec::from_iter(self.by_change.iter().flatten().copied());
 
         let mut n_spare = vec![0_isize; self.images.len()];
@@ -278,7 +330,13 @@ impl Search {
         rows.take(MAX_RANGES / self.plan.indexes.len().max(1)).take_while(fits).count().max(1)
     }
 
-    fn statement(&self, verb: &str, columns: &str, images: &[&Image]) -> Vec<u8> {
+    fn statement(
+        &self,
+        verb: &str,
+        columns: &str,
+        images: &[&Image],
+        matching: Matching,
+    ) -> Vec<u8> {
         let indexes = &self.plan.indexes;
         let table = self.mapping.target();
         let verb = match self.mapping.dialect() {
@@ -309,7 +367,10 @@ impl Search {
 
         // The target evaluates the conditions in this order.
         let mut conditions = self.filters(&rows);
-        conditions.push([stored.as_bytes(), &list, b"')"].concat());
+        match matching {
+            Matching::Candidates => conditions.truncate(1),
+            Matching::Fingerprints => conditions.push([stored.as_bytes(), &list, b"')"].concat()),
+        }
         conditions.extend(indexes.iter().filter_map(|(_, columns)| self.ranges(columns, &rows)));
 
         [
