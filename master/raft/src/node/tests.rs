@@ -66,8 +66,9 @@ impl Cluster {
     async fn started(names: &[&str]) -> Self {
         let mut cluster = Self::new(names);
         cluster.start_all().await;
-        let leader = cluster.leader().await;
-        leader.propose(bootstrap()).await.unwrap();
+
+        // All founders campaign at once, so the first leader may be deposed.
+        propose_somewhere(&cluster, bootstrap).await;
         cluster
     }
 
