@@ -94,6 +94,8 @@ async fn start(version: Version) -> Result<Migration> {
         "CREATE TABLE shop.items (id INT PRIMARY KEY, cart INT, \
          FOREIGN KEY (cart) REFERENCES shop.carts (id) ON UPDATE CASCADE)",
         &format!("INSERT INTO shop.items SELECT seq, seq {rows}"),
+        // A hundred parents share a scan, so only a larger table limits replication.
+        &format!("INSERT INTO shop.items (id) SELECT seq + {N_ROWS} FROM shop.seq_1_to_100000"),
     ];
     let in_target = [
         "CREATE DATABASE shop",
