@@ -10,7 +10,7 @@ mod auto_copy;
 mod cascades;
 mod corruption;
 mod ddl;
-mod dead_target;
+mod dead_servers;
 mod dml;
 mod failover;
 mod failover_after_copy;

@@ -254,7 +254,7 @@ const CASES: &[Case] = &[
 /// TiDB's own errors begin at 8000; `cases/tidb` has them.
 #[test]
 fn every_workaround_has_a_case() {
-    // `sync/dead_target.rs` makes a read-only target writable, and `fence/single_statement.rs`
+    // `sync/dead_servers.rs` makes a read-only target writable, and `fence/single_statement.rs`
     // raises the limit of 1461.
     let elsewhere = [SYNTAX, 1015, 1461];
     let tried: Vec<_> =

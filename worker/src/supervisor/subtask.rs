@@ -151,7 +151,6 @@ impl SubtaskRunner {
         let span = error_span!("subtask", task = %self.id.task, source = %self.id.source, %epoch);
         let retention = unit::retention::follow(
             self.desired.clone(),
-            self.cluster_id.clone(),
             self.secret_key.clone(),
             self.cell.clone(),
         );

@@ -7,9 +7,9 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_config::{SubtaskConfig, db::DbConfig};
-use dm_feed::{direct, log};
+use dm_feed::direct;
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
-use dm_model::{BinlogPosition, ClusterId, GtidSet, Location, Stage, error::Retry};
+use dm_model::{BinlogPosition, GtidSet, Location, Stage, error::Retry};
 use dm_mysql::{Connector, Error, Purpose, ServerFacts, facts, schema, source::retention};
 use dm_runtime::shared::Answers;
 use dm_subtask::{
@@ -40,7 +40,6 @@ static LISTINGS: Answers<(DbConfig, bool), Listed> = Answers::new();
 /// Runs until it is dropped, and starts over when the source's configuration changes.
 pub async fn follow(
     mut desired: watch::Receiver<Assignment>,
-    cluster: ClusterId,
     key: PasswordKey,
     cell: StatusCell,
 ) -> Infallible {
@@ -55,11 +54,7 @@ pub async fn follow(
                 .await;
         let watched = async {
             match resolved.ok().flatten().filter(|config| config.mode.has_sync()) {
-                Some(config) => {
-                    Watcher { config, cluster: cluster.clone(), known: None, round: None }
-                        .run(&cell)
-                        .await
-                }
+                Some(config) => Watcher { config, known: None, round: None }.run(&cell).await,
                 None => std::future::pending().await,
             }
         };
@@ -73,7 +68,6 @@ pub async fn follow(
 
 struct Watcher {
     config: SubtaskConfig,
-    cluster: ClusterId,
     known: Option<Binlogs>,
     /// The position of the full copy's current round, and when it was first seen.
     round: Option<(BinlogPosition, Instant)>,
@@ -154,12 +148,9 @@ impl Watcher {
 
         let known =
             self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
-        let name = format!("{}/retention", self.cluster);
-        let server_id =
-            log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
 
         for file in known.tracker.undated(known.resume_position(needed)) {
-            if let Some(at) = direct::created_at(&source, facts, server_id, &file).await? {
+            if let Some(at) = direct::created_at(&source, facts, &file).await? {
                 known.tracker.set_created(file, at);
             }
         }

@@ -138,7 +138,7 @@ impl Driver {
         let stream = start.role.stream;
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
 
-        let source = ownership.source.for_stream(stream, &ownership.context.id);
+        let source = ownership.source.for_stream(stream);
         let intents = intents
             .into_iter()
             .map(|intent| ((intent.transaction, intent.piece), intent))

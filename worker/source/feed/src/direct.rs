@@ -100,24 +100,18 @@ impl<'a> Dump<'a> {
 }
 
 /// When the server created a binlog file, in Unix seconds; `None` if another server answers. No
-/// statement shows that, so this reads the file's first event. `server_id` must differ from that of
-/// every other replica.
+/// statement shows that, so this reads the file's first event.
 ///
 /// # Errors
 /// The connection fails, or the server does not have the file.
 pub async fn created_at(
     source: &Connector,
     facts: &ServerFacts,
-    server_id: u32,
     file: &str,
 ) -> dm_mysql::Result<Option<u64>> {
     const SILENCE: Duration = Duration::from_secs(10);
 
-    let dump = Dump {
-        server_id,
-        heartbeat: Duration::from_millis(100),
-        ..Dump::new(source, facts, SILENCE)
-    };
+    let dump = Dump { heartbeat: Duration::from_millis(100), ..Dump::new(source, facts, SILENCE) };
 
     let start = DumpStart::Position { file: file.to_owned(), offset: BinlogPosition::FIRST_OFFSET };
     let mut events = match dump.open(&start).await {

@@ -21,6 +21,7 @@ pub mod log_end;
 pub mod log_error;
 pub mod read_view;
 mod relayed;
+mod replica_id;
 mod source;
 pub mod start_time;
 

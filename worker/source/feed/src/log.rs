@@ -14,7 +14,7 @@ use std::{
 };
 
 use dm_model::{
-    Flavor, GtidSet, Location, SubtaskId,
+    Flavor, GtidSet, Location,
     error::{Report, Retry},
     gtid::mysql,
 };
@@ -31,6 +31,7 @@ use crate::{
     direct::{Dump, DumpStart, Events, OpenError},
     log_error::{failed, of_library, of_ours},
     relayed::{RelayLog, RelayReader, Stream},
+    replica_id::ReplicaId,
 };
 
 /// The source sends a heartbeat when nothing happens for so long.
@@ -44,10 +45,6 @@ const QUEUE_BYTES: u32 = 8 << 20;
 /// Events that have arrived together share a message up to about this size, because a message costs
 /// more CPU time than a small event. The reader never waits to fill one.
 const MESSAGE_BYTES: usize = 64 << 10;
-/// The first of the replica server ids that DM uses: far from what people give their servers.
-const FIRST_SERVER_ID: u32 = 429_496_729;
-/// Up to the end of the range, so that two subtasks rarely get the same id.
-const N_SERVER_IDS: u64 = 3_800_000_000;
 
 /// A message from the binlog reader to the driver.
 #[derive(Debug)]
@@ -71,8 +68,7 @@ pub struct BinlogRequest {
     pub location: Location,
     /// By GTID set, else by file and offset.
     pub by_gtid: bool,
-    pub server_id: u32,
-    pub replica_uuid: String,
+    pub replica_id: ReplicaId,
     /// GTIDs that the target has beyond `location`: the source must have them, too.
     pub above: Vec<GtidSet>,
     pub relay: Option<Arc<dyn RelayLog>>,
@@ -87,29 +83,6 @@ impl BinlogRequest {
     pub fn gtids(&self) -> Option<&GtidSet> {
         self.location.gtid.as_ref().filter(|_| self.by_gtid)
     }
-}
-
-/// Every owner of a subtask uses the same id, so that the source ends the stream of a former owner.
-/// Two subtasks never have the same id, not even in two clusters, because each would end the
-/// other's stream. So the source's `server-id` is only one part of it.
-pub fn server_id(given: u32, cluster: &str, subtask: &SubtaskId, of_source: u32) -> u32 {
-    let offset = u32::try_from(stable_hash(&format!("{given}/{cluster}/{subtask}")) % N_SERVER_IDS)
-        .unwrap_or(0);
-    let id = FIRST_SERVER_ID + offset;
-    if id == of_source { id + 1 } else { id }
-}
-
-/// A UUID that belongs to this subtask only.
-pub(crate) fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
-    let text = format!("{cluster}/{subtask}");
-    uuid::Uuid::from_u64_pair(stable_hash(&text), stable_hash(&format!("{text}/2"))).to_string()
-}
-
-/// FNV-1a: it gives the same on every machine and in every version.
-fn stable_hash(text: &str) -> u64 {
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
@@ -131,6 +104,7 @@ pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFutu
             ended = stream => ended,
         };
         let Err(report) = ended else { return };
+        request.replica_id.renew();
 
         // What the source lacks may be in the relay log that could not be read.
         let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
@@ -235,10 +209,11 @@ async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
 /// Requests the binlog from the server that [`check`] has found.
 async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Report> {
     let by_gtid = request.gtids().is_some();
+    let server_id = request.replica_id.server_id(found.server_id);
     info!(
         location = %request.location,
         by_gtid,
-        server_id = request.server_id,
+        server_id,
         server = %found.server_uuid,
         "opening the binlog stream"
     );
@@ -256,11 +231,12 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Re
         }
     };
 
+    let uuid = request.replica_id.uuid();
     let dump = Dump {
         flavor: request.flavor,
         heartbeat: HEARTBEAT,
-        server_id: request.server_id,
-        replica_uuid: Some(request.replica_uuid.as_str()),
+        server_id,
+        replica_uuid: Some(&uuid),
         mariadb_gtids: request.location.mariadb_gtids().filter(|_| by_gtid),
         ..Dump::new(&request.source, found, SILENCE)
     };
@@ -307,7 +283,6 @@ fn sids(set: &mysql::Set) -> Result<Vec<Sid<'static>>, Report> {
 
 #[cfg(test)]
 mod tests {
-    use dm_model::{SourceId, TaskName};
     use futures::FutureExt as _;
 
     use super::*;
@@ -327,8 +302,7 @@ mod tests {
             flavor: Flavor::MySql,
             location: Location::default(),
             by_gtid: false,
-            server_id: 1,
-            replica_uuid: String::new(),
+            replica_id: crate::replica_id::tests::new_run("c", "t"),
             above: Vec::new(),
             relay: None,
             server: None,
@@ -338,35 +312,6 @@ mod tests {
         let (events, driver) = mpsc::channel(1);
         drop(driver);
         assert!(read(request, events).now_or_never().is_some());
-    }
-
-    #[test]
-    fn a_subtask_always_presents_itself_in_the_same_way() {
-        let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
-        assert_eq!(replica_uuid("c", &id), replica_uuid("c", &id));
-        assert_ne!(replica_uuid("c", &id), replica_uuid("d", &id));
-        assert!(uuid::Uuid::parse_str(&replica_uuid("c", &id)).is_ok());
-    }
-
-    #[test]
-    fn two_subtasks_of_one_source_never_have_one_server_id() {
-        let of = |given, cluster: &str, task: &str, of_source| {
-            let id = SubtaskId::new(TaskName::parse(task).unwrap(), SourceId::parse("s").unwrap());
-            server_id(given, cluster, &id, of_source)
-        };
-        let id = of(101, "c", "t", 1);
-        assert_eq!(id, of(101, "c", "t", 1));
-
-        for other in [
-            of(101, "c", "u", 1),
-            of(101, "d", "t", 1),
-            of(102, "c", "t", 1),
-            of(101, "c", "t", id),
-        ] {
-            assert_ne!(id, other);
-        }
-
-        assert!(id >= FIRST_SERVER_ID);
     }
 
     #[test]

@@ -10,14 +10,14 @@ use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_ddl::table::SourceCharsets;
 use dm_fence::StreamId;
 use dm_model::{
-    BinlogPosition, ClusterId, Flavor, GtidSet, Location, SubtaskId,
+    BinlogPosition, ClusterId, Flavor, GtidSet, Location,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
 use dm_runtime::shared::Answers;
 use mysql_async::Conn;
 
-use crate::{charsets, log, log_error::of_ours, relayed::RelayLog};
+use crate::{charsets, log, log_error::of_ours, relayed::RelayLog, replica_id::ReplicaId};
 
 pub const NO_BINLOG: Code = Code::new(
     11125,
@@ -62,12 +62,7 @@ pub struct Source {
     server: Option<String>,
     /// The task reads by GTID set if there is one, else by file and offset.
     by_gtid: bool,
-    server_id: u32,
-    replica_uuid: String,
-    /// The same for a second stream beside the one that is replicated: a server ends the older of
-    /// two with one id.
-    second_server_id: u32,
-    second_replica_uuid: String,
+    replica_id: ReplicaId,
 }
 
 impl Source {
@@ -94,21 +89,10 @@ impl Source {
             )
         };
 
-        let cluster = cluster.as_str();
-        let second = format!("{cluster}/second");
-
         Ok(Self {
             flavor: config.flavor.unwrap_or(facts.flavor),
             by_gtid: config.enable_gtid,
-            server_id: log::server_id(config.server_id, cluster, &config.id, facts.server_id),
-            replica_uuid: log::replica_uuid(cluster, &config.id),
-            second_server_id: log::server_id(
-                config.server_id,
-                &second,
-                &config.id,
-                facts.server_id,
-            ),
-            second_replica_uuid: log::replica_uuid(&second, &config.id),
+            replica_id: ReplicaId::new(cluster.as_str(), &config.id),
             relay: Some(Arc::new(relay)),
             server: None,
             rows: config
@@ -124,18 +108,10 @@ impl Source {
     }
 
     /// The same server for another stream of the subtask, which needs ids of its own.
-    pub fn for_stream(&self, stream: StreamId, subtask: &SubtaskId) -> Self {
+    pub fn for_stream(&self, stream: StreamId) -> Self {
         let mut source = self.clone();
         if stream != StreamId::MAIN {
-            let ids = |uuid: &str| {
-                let name = format!("{uuid}/{stream}");
-                (
-                    log::server_id(self.server_id, &name, subtask, self.facts.server_id),
-                    log::replica_uuid(&name, subtask),
-                )
-            };
-            (source.server_id, source.replica_uuid) = ids(&self.replica_uuid);
-            (source.second_server_id, source.second_replica_uuid) = ids(&self.second_replica_uuid);
+            source.replica_id = self.replica_id.sibling(&stream.to_string());
         }
 
         source
@@ -168,8 +144,7 @@ impl Source {
         log::BinlogRequest {
             by_gtid: self.by_gtid,
             location,
-            server_id: self.second_server_id,
-            replica_uuid: self.second_replica_uuid.clone(),
+            replica_id: self.replica_id.sibling("look-ahead"),
             ..self.request()
         }
     }
@@ -192,8 +167,7 @@ impl Source {
             flavor: self.flavor,
             location: Location::default(),
             by_gtid: false,
-            server_id: self.server_id,
-            replica_uuid: self.replica_uuid.clone(),
+            replica_id: self.replica_id.clone(),
             above: Vec::new(),
             relay: self.relay.clone(),
             server: self.server.clone(),

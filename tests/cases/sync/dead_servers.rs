@@ -1,4 +1,4 @@
-//! Targets whose connections stay open and pass nothing, and targets that are read-only for a
+//! Servers whose connections stay open and pass nothing, and targets that are read-only for a
 //! while.
 
 use std::sync::{Arc, Mutex};
@@ -11,6 +11,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::Notify,
 };
+
+use crate::sync::{fixture::Bench, on_pairs};
 
 const MARIADB: Version = Version::MARIADB_10_11;
 
@@ -25,9 +27,16 @@ struct Proxy {
 
 impl Proxy {
     async fn before_target(pair: &mut Pair) -> Result<Arc<Self>> {
+        let (proxy, port) = Self::before(pair.target.port()).await?;
+        pair.target_port = Some(port);
+
+        Ok(proxy)
+    }
+
+    /// Returns the proxy and its own port.
+    async fn before(port: u16) -> Result<(Arc<Self>, u16)> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let port = pair.target.port();
-        pair.target_port = Some(listener.local_addr()?.port());
+        let own_port = listener.local_addr()?.port();
 
         let proxy = Arc::new(Self::default());
         let shared = Arc::clone(&proxy);
@@ -37,7 +46,7 @@ impl Proxy {
             }
         });
 
-        Ok(proxy)
+        Ok((proxy, own_port))
     }
 
     async fn relay(self: Arc<Self>, mut client: TcpStream, port: u16) -> Result<()> {
@@ -180,3 +189,38 @@ async fn innodb_read_only_is_retried_on_mariadb() -> Result<()> {
 async fn innodb_read_only_is_retried_on_mysql() -> Result<()> {
     innodb_read_only_is_retried(Version::MYSQL_8_4).await
 }
+
+/// Writes more than the socket buffers hold, so that the dump thread of a stranded connection
+/// blocks in a write.
+async fn fill_socket_buffers(bench: &Bench) -> Result<()> {
+    bench.on_source(&["INSERT INTO app.t (v) VALUES (REPEAT('x', 500000))"; 32]).await
+}
+
+async fn a_blocked_dump_thread_does_not_stall_the_next_stream(mut bench: Bench) -> Result<()> {
+    let (proxy, port) = Proxy::before(bench.source.port()).await?;
+    bench.source_port = Some(port);
+
+    let former = bench.begin().await?;
+    let create = "CREATE TABLE app.t (id INT AUTO_INCREMENT PRIMARY KEY, v MEDIUMBLOB)";
+    bench.on_source(&["CREATE DATABASE app", create]).await?;
+    bench.settle(&former).await?;
+
+    // The next stream is that of a new owner.
+    proxy.strand_all.notify_waiters();
+    fill_socket_buffers(&bench).await?;
+    former.abort().await;
+    let run = bench.begin().await?;
+    bench.settle(&run).await?;
+
+    // The same owner reconnects.
+    proxy.strand_all.notify_waiters();
+    fill_socket_buffers(&bench).await?;
+    bench.settle_same(&run, &["app"]).await?;
+
+    run.drain().await
+}
+
+on_pairs!(a_blocked_dump_thread_does_not_stall_the_next_stream:
+    from_mariadb = (MariaDb, MariaDb, true),
+    from_mysql = (MySql, MariaDb, true),
+);
