@@ -25,11 +25,9 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     let bench = &merge.0;
     let file = merge.task_file(&["odd"])?;
-    let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
     for (one, other, told) in [
         ("(id INT PRIMARY KEY, v INT)", "(id INT PRIMARY KEY, v DATE)", "cannot be merged"),
         ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "create this table in the target"),
-        (counter, counter, "only one of them: `id` of"),
     ] {
         bench
             .at_source(&[
@@ -39,6 +37,19 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
             .await?;
         says(&bench.dmctl().json(&["check-task", &file]).await?, &["\"result\":false", told])?;
         bench.at_source(&["DROP TABLE s1.odd, s2.odd"]).await?;
+    }
+
+    for (value, source) in SOURCES.iter().enumerate() {
+        let rows = format!("(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id, {value} AS v");
+        bench.at_source(&[&format!("CREATE TABLE {source}.odd {rows}")]).await?;
+    }
+
+    // A collision refuses only a new task, because a tenant of a running one may be moving.
+    let renamed = std::fs::read_to_string(&file)?.replace("name: merge", "name: new");
+    let new_task = bench.file("new.yaml", &renamed)?;
+    for (file, result) in [(file, "\"result\":true"), (new_task, "\"result\":false")] {
+        let answer = bench.dmctl().json(&["check-task", &file]).await?;
+        says(&answer, &[result, "only one row for each key: `id` of"])?;
     }
 
     Ok(())
