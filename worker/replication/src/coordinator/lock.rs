@@ -193,6 +193,14 @@ impl Coordinator {
         if is_done {
             return;
         }
+
+        // The lock has ordered this before the target was declared a reference table, which only
+        // its origin may change. The stored record ends the order.
+        if self.config.router.reference_rule(&execution.target).is_some() {
+            changes.merged.push(self.executed(execution, None));
+            return;
+        }
+
         if is_same && self.refused_targets.contains(&execution.target) {
             changes.refused.push(execution.target);
             return;

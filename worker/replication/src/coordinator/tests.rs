@@ -6,8 +6,9 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_row::literal::Dialect;
-use dm_rules::{CaseSensitivity, route};
+use dm_rules::{CaseSensitivity, reference, route};
 use dm_schema::StoredTableDef;
+use dm_shard::{Execution, LockAnswer, Record};
 
 use super::*;
 use crate::{
@@ -501,4 +502,38 @@ fn a_shard_without_a_known_definition_is_reported() {
         Vec::from_iter(undefined.map(|it| (it.table, it.state))),
         [(name("m3"), dm_shard::MemberState::Active)]
     );
+}
+
+#[test]
+fn an_earlier_order_of_the_lock_does_not_change_a_reference_table() {
+    let rules = [reference::Rule {
+        target_schema: "s".into(),
+        table_pattern: "units".into(),
+        source_id: "one".into(),
+        source_schema: "s".into(),
+    }];
+    let mut config = config(Shape::MariaDb);
+    config.router =
+        config.router.with_references(&rules, "one", CaseSensitivity::Sensitive).unwrap();
+    let mut coordinator = Coordinator::new(Arc::new(config), Metadata::default(), Vec::new());
+
+    let from = table_def("CREATE TABLE t (id INT PRIMARY KEY, v INT)");
+    let record = Record { version: 1, table_def: from.clone(), history: Default::default() };
+    let execution = Execution {
+        target: name("units"),
+        member: None,
+        attempt: 0,
+        from,
+        statements: vec!["ALTER TABLE s.units DROP v".to_owned()],
+        sql_mode: 0,
+        record: record.clone(),
+    };
+    let answer = LockAnswer { executions: vec![execution], ..LockAnswer::default() };
+
+    let mut changes = coordinator.on_answer(answer.clone());
+    assert_eq!(changes.to_execute, []);
+
+    coordinator.merged_committed(changes.merged.remove(0));
+    assert_eq!(coordinator.report().merged_tables[0].record, Some(record));
+    assert!(coordinator.on_answer(answer).merged.is_empty());
 }
