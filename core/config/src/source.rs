@@ -42,7 +42,7 @@ pub struct SourceConfig {
     pub read_replica: Option<ReadReplica>,
     pub purge: Purge,
     pub checker: Checker,
-    /// 0: to be chosen at random.
+    /// Only shown in the API, as in the original DM. 0: not set.
     pub server_id: u32,
     pub case_sensitive: bool,
     pub filters: Vec<event_filter::Rule>,

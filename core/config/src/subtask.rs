@@ -71,7 +71,7 @@ pub struct SubtaskConfig {
     pub target: DbConfig,
     /// `None`: to be detected from the source's version.
     pub flavor: Option<Flavor>,
-    /// 0: to be chosen at random.
+    /// Only shown in the API, as in the original DM. 0: not set.
     pub server_id: u32,
     pub enable_gtid: bool,
     pub enable_relay: bool,

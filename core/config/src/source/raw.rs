@@ -38,7 +38,8 @@ pub struct Source {
     pub purge: Option<Purge>,
     /// How subtasks resume after transient errors.
     pub checker: Option<Checker>,
-    /// The server ID with which the worker reads the binlog. 0 chooses a random one. Default: `0`.
+    /// Stored for compatibility only: a worker reads the binlog with random server IDs.
+    /// Default: `0`.
     pub server_id: Option<u32>,
     /// Whether rules match this source's database and table names case-sensitively. Default:
     /// `false`.

@@ -44,8 +44,8 @@ pub(crate) fn of_library(error: &mysql_async::Error) -> Report {
 
 /// 1236 means that the requested binlog is not there any more, or never was: another try does not
 /// help. But servers also end our stream when a former owner, which does not know yet that it was
-/// replaced, opens one under the same id (1236 on MySQL, 4052 on MariaDB). That owner will be
-/// fenced, so we try again.
+/// replaced, opens one under the same UUID (1236 on MySQL), or when another replica has the same
+/// server ID (4052 on MariaDB). That owner will be fenced and our ID changes, so we try again.
 fn retry(number: Option<u16>, text: &str) -> Option<Retry> {
     match number {
         Some(4052) => Some(Retry::Backoff),
