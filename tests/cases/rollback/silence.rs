@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use dm_tests::{ServerKind, Version, contents, process::Process, wait};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -24,6 +24,22 @@ async fn beside_job(env: &Environment, sql: &str, line: &str) -> Result<String> 
 
     let command = async { env.json(line).await.inspect(|_| is_done.set(true)) };
     Ok(tokio::try_join!(Box::pin(command), Box::pin(job))?.0.to_string())
+}
+
+/// As [`beside_job`], with a job that writes to a migrated table. If the process list happens to
+/// show that statement, the checklist refuses the session (61502). The command is then repeated,
+/// because only TiDB's statement summary must reveal the job.
+async fn beside_unseen_writer(env: &Environment, line: &str) -> Result<String> {
+    for _ in 0..10 {
+        let report = beside_job(env, WRITE, line).await?;
+        if !report.contains(r#""code":61502"#) {
+            return Ok(report);
+        }
+
+        ensure!(report.contains("Nothing was changed"), "{report}");
+    }
+
+    bail!("the process list showed the job in every attempt of `{line}`")
 }
 
 /// Waits until the status has `text`, and returns whether it has exited with 0.
@@ -54,11 +70,11 @@ async fn writes_of_root_to_tidb_are_found_before_during_and_after_the_outage() -
     );
     switch("ON").await?;
 
-    let report = beside_job(env, WRITE, "rollback app --yes").await?;
+    let report = beside_unseen_writer(env, "rollback app --yes").await?;
     ensure!(report.contains("not-ready") && report.contains("61516"), "{report}");
 
     let rollback = format!("rollback app --yes --accounts app {LIMITS}");
-    let report = beside_job(env, WRITE, &rollback).await?;
+    let report = beside_unseen_writer(env, &rollback).await?;
     ensure!(report.contains("60540") && report.contains("sample user root"), "{report}");
 
     env.target.execute_as_root(&["CREATE DATABASE crm", "CREATE TABLE crm.t (v INT)"]).await?;
