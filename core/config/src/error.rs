@@ -215,15 +215,15 @@ errors! {
         "Please set `safe-mode-duration` above 0, or `safe-mode` to false.";
     20062 Config Medium OnDuplicatePhysical { text: String }
         "`on-duplicate-physical` `{text}` is not `none` or `manual`",
-        "Please check `on-duplicate-physical` in the task file.";
+        "Please remove `on-duplicate-physical` from the task file.";
     20063 Config Medium Checksum { text: String }
         "`checksum-physical` `{text}` is not one of required, optional, off",
-        "Please check `checksum-physical` in the task file.";
+        "Please remove `checksum-physical` from the task file.";
     20064 Config High ColumnMapping {} "`column-mappings` is not supported any more",
         "Please use `extract-table`, `extract-schema` and `extract-source` of `routes`.";
     20065 Config Medium Analyze { text: String }
         "`analyze` `{text}` is not one of required, optional, off",
-        "Please check `analyze` in the task file.";
+        "Please remove `analyze` from the task file.";
     20066 Config Medium StrictShardMode {}
         "`strict-optimistic-shard-mode` needs `shard-mode: optimistic`",
         "Please set `shard-mode` to `optimistic`, or remove `strict-optimistic-shard-mode`.";

@@ -187,6 +187,9 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         let list = lists.add(json!(source.block_allow_list));
         text += &format!("  - source-id: {}\n    block-allow-list: {list}\n", json!(source.id));
         text += "    validator-config-name: validator\n";
+        if migration.row_by_row == Some(true) {
+            text += "    syncer: {row-by-row: true}\n";
+        }
 
         let names: Vec<String> =
             source.routes.iter().map(|route| routes.add(json!(route))).collect();

@@ -56,6 +56,8 @@ pub struct Migration {
     pub target: DatabaseUrl,
     pub copy_only: bool,
     pub throttle: Throttle,
+    /// The value of `--row-by-row`. Without one, an existing task keeps its setting.
+    pub row_by_row: Option<bool>,
     /// Empty before [`choose_origins`](Self::choose_origins). A later run can add entries.
     pub reference_tables: Vec<reference::Rule>,
     /// It is not part of `arguments`, so that a later run can change it.
@@ -135,6 +137,7 @@ impl Migration {
             target,
             copy_only: request.copy_only,
             throttle: Throttle::default(),
+            row_by_row: None,
             reference_tables: Vec::new(),
             table_ids: TableIds::default(),
             arguments,

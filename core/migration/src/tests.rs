@@ -195,3 +195,30 @@ fn table_ids_reach_the_task_file_and_a_later_run_changes_them() {
 
     assert!(migration.set_table_ids(&["orders".to_owned()]).is_err());
 }
+
+#[test]
+fn a_later_run_switches_row_by_row_and_keeps_the_other_settings() {
+    let mut migration = parse("u@a/shop u@b").unwrap();
+    let sync = |file: &str| TaskConfig::parse(file).unwrap().0.instances.remove(0).sync;
+    let plain = migration.files(Passwords::Include).task;
+    let edited =
+        |line: &str| plain.replace("    validator-", &format!("    {line}\n    validator-"));
+    let inline = edited("syncer: {batch: 7}");
+    let named = edited("syncer-config-name: own") + "syncers: {own: {batch: 7}}\n";
+
+    for (mut stored, batch) in [(plain, 100), (inline, 7), (named, 7)] {
+        for flag in [Some(false), Some(true), None, Some(true), Some(false), None] {
+            migration.row_by_row = flag;
+            let was_on = sync(&stored).row_by_row;
+            let is_on = flag.unwrap_or(was_on);
+            let updated = migration.with_row_by_row(&stored).unwrap();
+
+            assert_eq!((sync(&updated).row_by_row, sync(&updated).batch), (is_on, batch));
+            assert_eq!(updated == stored, is_on == was_on);
+            stored = updated;
+        }
+    }
+
+    migration.row_by_row = Some(true);
+    assert!(sync(&migration.files(Passwords::Include).task).row_by_row);
+}

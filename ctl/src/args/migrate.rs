@@ -71,6 +71,11 @@ pub(crate) struct MigrateArgs {
     /// Exit after the copy instead of replicating
     #[arg(long)]
     pub(crate) copy_only: bool,
+    /// Replicate each row change with its own statement, which is much slower; the task keeps this
+    /// setting until a run with --row-by-row=false
+    #[arg(long, value_name = "BOOL", conflicts_with = "copy_only")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) row_by_row: Option<bool>,
     /// The name of the task [default: the name of the database]
     #[arg(long)]
     pub(crate) name: Option<String>,

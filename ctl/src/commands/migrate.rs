@@ -75,6 +75,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     })?;
     migration.set_read_replicas(&args.read_replica)?;
     migration.set_table_ids(&args.table_ids)?;
+    migration.row_by_row = args.row_by_row;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
 
     if let Some(directory) = &args.print_config {

@@ -207,6 +207,7 @@ TaskIncrMigrateConf:
   properties:
     repl_threads: {type: integer, minimum: 0, default: 16}
     repl_batch: {type: integer, minimum: 0, default: 100}
+    row_by_row: {type: boolean, description: Applies each row change with its own statement.}
     safe_mode: {type: boolean, default: false}
     safe_mode_duration: {type: string, description: "How long an incremental task uses safe mode after each start, such as 60s."}
 TaskSourceConf:

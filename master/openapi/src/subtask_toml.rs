@@ -44,6 +44,7 @@ pub fn render(subtask: &SubtaskConfig) -> String {
         "pool-size": subtask.load.pool_size,
         "worker-count": subtask.sync.worker_count,
         "batch": subtask.sync.batch,
+        "row-by-row": subtask.sync.row_by_row,
         "safe-mode": subtask.sync.safe_mode,
         "enable-gtid": subtask.enable_gtid,
         "meta": meta,

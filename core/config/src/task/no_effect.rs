@@ -153,7 +153,13 @@ fn of_loader(raw: &raw::Load) -> Vec<Warning> {
 }
 
 fn of_syncer(raw: &raw::Sync) -> Vec<Warning> {
-    const COMBINED: &str = "changes are always combined where the result is the same";
+    const COMBINED: &str = "changes are combined where the result is the same; \
+                            `row-by-row: true` turns that off";
+
+    if raw.row_by_row == Some(true) {
+        return Vec::new();
+    }
+
     Warning::no_effects([
         ("compact: false", raw.compact == Some(false), COMBINED),
         ("multiple-rows: false", raw.multiple_rows == Some(false), COMBINED),
@@ -212,6 +218,16 @@ mod tests {
                     "{key}: {reported:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_request_for_single_statements_points_to_row_by_row() {
+        let warnings = |keys: &str| of_syncer(&crate::yaml::parse(keys).unwrap());
+
+        for key in ["compact: false", "multiple-rows: false"] {
+            assert!(warnings(key)[0].0.contains("`row-by-row: true`"));
+            assert_eq!(warnings(&format!("{key}\nrow-by-row: true")), []);
         }
     }
 

@@ -291,7 +291,10 @@ pub struct Sync {
     /// Seconds between updates of the checkpoint copy that allows a rollback to the original DM.
     /// Default: `30`.
     pub checkpoint_flush_interval: Option<u32>,
-    /// Ignored: changes are always combined where the result is the same.
+    /// Applies each row change with its own statement, and reorders nothing within a target
+    /// transaction. This is much slower. Default: `false`.
+    pub row_by_row: Option<bool>,
+    /// Ignored: changes are combined where the result is the same, unless `row-by-row` is set.
     pub compact: Option<bool>,
     /// Ignored, like `compact`. DM's `config export` spells it `multipleRows`, which is accepted,
     /// too.

@@ -130,6 +130,9 @@ pub struct SyncOptions {
     /// How long safe mode stays on after an incremental task starts or resumes. Zero unless the
     /// file has the key: DM needs its default of 60 s only because it repeats changes.
     pub safe_mode_duration: Duration,
+    /// Each row change gets its own statement, in the source's order within its batch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub row_by_row: bool,
 }
 
 /// How rows are compared while replication runs.
@@ -284,6 +287,7 @@ impl SyncOptions {
             multiple_rows: raw.multiple_rows.unwrap_or(false),
             safe_mode,
             safe_mode_duration: safe_mode_duration.unwrap_or_default(),
+            row_by_row: raw.row_by_row.unwrap_or(false),
         })
     }
 }

@@ -37,6 +37,10 @@ const CHANGE_BUFFER_ADVICE: &str = " If these tables have secondary indexes and 
                                     target's buffer pool, set `innodb_change_buffering` \
                                     to `all` there.";
 
+const ROW_BY_ROW: &str = "The task has `row-by-row: true`, so each row change takes its own \
+                          statement. To combine them, set it to `false` with \
+                          `config task update`, or repeat `migrate` with `--row-by-row=false`.";
+
 /// The measurements of a subtask that replicates.
 #[derive(Debug, Clone)]
 pub struct Replication<'a> {
@@ -54,6 +58,8 @@ pub struct Replication<'a> {
     pub throttle: &'a [Gauge],
     /// The target has a change buffer, and has switched it off.
     pub lacks_change_buffering: bool,
+    /// The task's `row-by-row`.
+    pub is_row_by_row: bool,
     /// The most urgent group first.
     pub detached: Vec<DetachedGroup<'a>>,
 }
@@ -82,7 +88,12 @@ impl Replication<'_> {
         let others = [Work::Copy, Work::Validation]
             .into_iter()
             .filter_map(|it| throttled::explain(self.throttle, it));
-        let notes = detached.chain(others).map(|it| it.summary).chain(self.hot_tables()).collect();
+        let mut notes: Vec<String> = detached.chain(others).map(|it| it.summary).collect();
+        notes.extend(self.hot_tables());
+
+        if self.is_row_by_row && self.lag.is_some_and(|lag| lag >= NORMAL_LAG) {
+            notes.push(ROW_BY_ROW.to_owned());
+        }
 
         Bottleneck { notes, ..bottleneck }
     }
@@ -243,8 +254,8 @@ fn explain_target(profile: &Profile) -> Bottleneck {
             "Transactions change the same rows of {tables}, so they are applied in order, {busy}."
         );
         Bottleneck::new(Cause::HotRows, summary).advise(
-            "More appliers do not help. Set `compact: true` and raise `batch` in the task's \
-             `syncers` section, or run the worker closer to the target.",
+            "More appliers do not help. Raise `batch` in the task's `syncers` section, \
+             or run the worker closer to the target.",
         )
     } else if is_mostly_commit {
         let summary = format!("A COMMIT takes {} in the target, {busy}.", duration(per_commit));

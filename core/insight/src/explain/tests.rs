@@ -38,6 +38,7 @@ fn lagging(profile: &Profile) -> Replication<'_> {
         source_error: None,
         throttle: &[],
         lacks_change_buffering: false,
+        is_row_by_row: false,
         detached: vec![],
     }
 }
@@ -202,4 +203,16 @@ fn many_inserts_at_a_rising_key_are_named_unless_replication_catches_up() {
     assert!(notes(500, |_| secs(0)).contains("`shop.log=scattered`"));
     assert_eq!(notes(200, |_| secs(0)), "");
     assert_eq!(notes(500, |now| secs(60) - now), "");
+}
+
+#[test]
+fn row_by_row_is_named_while_such_a_task_lags() {
+    let profile = profile(&[(12, backlog(30, 5), Binlog::HasMore)], |now| now);
+    let notes = |is_row_by_row, lag| {
+        Replication { is_row_by_row, lag: Some(lag), ..lagging(&profile) }.explain().notes.concat()
+    };
+
+    assert!(notes(true, secs(60)).contains("`row-by-row: true`"));
+    assert_eq!(notes(true, secs(1)), "");
+    assert_eq!(notes(false, secs(60)), "");
 }

@@ -20,11 +20,18 @@ impl Migration {
     /// # Errors
     /// [`OTHER_ARGUMENTS`] if the file has a form that cannot be edited line by line.
     pub fn changed_task(&self, stored: &str) -> Result<String, Report> {
-        let text = with_rules_of(stored, &self.files(Passwords::Omit).task).ok_or_else(|| {
-            refusal(OTHER_ARGUMENTS, format!("cannot edit the file of task {}", self.name))
-                .with_workaround("Change it with `dmctl config task update`.")
-        })?;
+        let fresh = self.files(Passwords::Omit).task;
+        let text = with_rules_of(stored, &fresh).ok_or_else(|| self.not_editable())?;
         Ok(self.with_header(&text))
+    }
+
+    /// The `stored` task file with this migration's `row-by-row` for every source.
+    ///
+    /// # Errors
+    /// If the file cannot be edited.
+    pub fn with_row_by_row(&self, stored: &str) -> Result<String, Report> {
+        let Some(is_on) = self.row_by_row else { return Ok(stored.to_owned()) };
+        with_syncer_switch(stored, "row-by-row", is_on).ok_or_else(|| self.not_editable())
     }
 
     /// `file` with this migration's arguments in its first line.
@@ -33,6 +40,36 @@ impl Migration {
             file.split_inclusive('\n').filter(|line| !line.starts_with(HEADER)).collect();
         format!("{HEADER}{}\n{body}", self.arguments)
     }
+
+    fn not_editable(&self) -> Report {
+        refusal(OTHER_ARGUMENTS, format!("cannot edit the file of task {}", self.name))
+            .with_workaround("Change it with `dmctl config task update`.")
+    }
+}
+
+/// Sets a key whose default is `false` in the named or inline syncer of each source.
+fn with_syncer_switch(stored: &str, key: &str, is_on: bool) -> Option<String> {
+    let old = parse(stored)?;
+    let mut new = old.clone();
+
+    for (idx, instance) in old[INSTANCES].as_array()?.iter().enumerate() {
+        let (parent, name) = match instance["syncer-config-name"].as_str() {
+            None | Some("") => (&mut new[INSTANCES][idx], "syncer"),
+            Some(name) => (&mut new["syncers"], name),
+        };
+        if (parent[name][key] == true) != is_on {
+            parent[name][key] = is_on.into();
+        }
+    }
+
+    let mut text = stored.to_owned();
+    for section in [INSTANCES, "syncers"] {
+        if old[section] != new[section] {
+            text = with_section(&text, section, &new[section]);
+        }
+    }
+
+    (parse(&text)? == new).then_some(text)
 }
 
 fn with_rules_of(stored: &str, fresh: &str) -> Option<String> {

@@ -134,6 +134,7 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
         "syncers": {"global": {
             "worker-count": incremental["repl_threads"].as_u64().unwrap_or(16),
             "batch": incremental["repl_batch"],
+            "row-by-row": incremental["row_by_row"],
             "safe-mode": incremental["safe_mode"],
             "safe-mode-duration": incremental["safe_mode_duration"],
         }},
@@ -283,6 +284,7 @@ fn describe_units(Instance { dump, load, sync, .. }: &Instance) -> Value {
         "incr_migrate_conf": {
             "repl_threads": sync.worker_count,
             "repl_batch": sync.batch,
+            "row_by_row": sync.row_by_row.then_some(true),
             "safe_mode": sync.safe_mode,
             "safe_mode_duration": (!sync.safe_mode_duration.is_zero())
                 .then(|| GoDuration(sync.safe_mode_duration).to_string()),

@@ -89,6 +89,13 @@ fn reading_and_writing_back_changes_no_task_that_the_api_created() {
 }
 
 #[test]
+fn reading_and_writing_back_keeps_row_by_row() {
+    let object = task::from_config(&of_file("syncer: {row-by-row: true}", ""));
+    let read = parse("Task", object.to_string().as_bytes()).unwrap();
+    assert!(config(&read).instances[0].sync.row_by_row);
+}
+
+#[test]
 fn an_object_selects_the_tables_of_its_file_or_is_marked_incomplete() {
     let route = "routes: {r: {schema-pattern: a, table-pattern: x, target-schema: c}}";
     for (list, is_complete) in [

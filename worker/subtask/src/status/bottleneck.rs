@@ -67,6 +67,7 @@ fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) ->
         source_error: view.source_error.as_ref().map(|error| error.message.as_str()),
         throttle: view.gauges(),
         lacks_change_buffering: sync.lacks_change_buffering,
+        is_row_by_row: sync.is_row_by_row,
         detached: DetachedState::ALL
             .into_iter()
             .filter_map(|state| detached(view, state, now))

@@ -126,6 +126,8 @@ pub struct SyncView {
     pub profile: Arc<Profile>,
     /// The target has switched `innodb_change_buffering` off.
     pub lacks_change_buffering: bool,
+    /// The task's `row-by-row`.
+    pub is_row_by_row: bool,
     /// The main stream's last timer tick; `None` while that stream does not run.
     pub probed_at: Option<UnixMillis>,
 }

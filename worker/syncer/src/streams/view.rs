@@ -138,6 +138,7 @@ impl Streams {
         });
 
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
+        let is_row_by_row = self.ownership.config.sync.row_by_row;
         let round_error = self.rounds.first_copy_error();
         let cell = &self.ownership.context.cell;
         let totals = &mut self.totals;
@@ -164,6 +165,7 @@ impl Streams {
             if let Some(sync) = view.replication_mut() {
                 sync.profile = Arc::new(totals.profiler.profile());
                 sync.lacks_change_buffering = lacks_change_buffering;
+                sync.is_row_by_row = is_row_by_row;
 
                 if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());

@@ -100,6 +100,7 @@ impl MigrationRun {
         let migration = &self.migration;
         let (mut task, _) = throttle::edit_file(former, |throttle| self.limits.apply(throttle))?;
         task = with_table_ids_of(&task, migration).unwrap_or(task);
+        task = migration.with_row_by_row(&task)?;
 
         if self.local.is_some() {
             let fresh = inline_tls(&migration.files(Passwords::Include).task)?;
