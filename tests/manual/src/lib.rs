@@ -4,6 +4,7 @@
 //! uses is `dm-model`, for the table of privileges (ADR 41). `tests/manual.rs` compares their
 //! output with the committed pages, and `make reference` updates those.
 
+pub mod advice;
 pub mod book;
 pub mod codes;
 pub mod commands;

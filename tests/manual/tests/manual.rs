@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_manual::{book, codes, commands, keys, menu, metrics, privileges, tutorial};
+use dm_manual::{advice, book, codes, commands, keys, menu, metrics, privileges, tutorial};
 use dm_tidy::tree::{self, Source};
 use tempfile::TempDir;
 
@@ -65,6 +65,29 @@ fn reference_of_keys_is_current() -> Result<()> {
     ];
 
     expect_after(MARKER, "reference/settings.md", &settings.concat())
+}
+
+#[test]
+fn reference_of_keys_ignores_no_key_that_is_advised() -> Result<()> {
+    let sources = product()?;
+    let mut reference = String::new();
+    for (file, root) in [
+        ("task/raw", "Task"),
+        ("source/raw", "Source"),
+        ("program/master", "Config"),
+        ("program/worker", "Config"),
+        ("program/ctl", "Config"),
+    ] {
+        reference += &keys::render(&sources, &format!("core/config/src/{file}.rs"), root, "")?;
+    }
+
+    let ignored = advice::ignored_keys(&reference);
+    ensure!(ignored.contains("compact"), "{ignored:?}");
+
+    let texts = tree::files(&root(), &["rs", "md", "txt", "yml", "yaml", "json"])?;
+    let found = advice::violations(&texts, &ignored)?;
+    ensure!(found.is_empty(), "\n{}", found.join("\n"));
+    Ok(())
 }
 
 #[test]
