@@ -3,6 +3,7 @@
 
 mod cascade;
 mod difference;
+mod repair_request;
 mod settings;
 mod status;
 mod target_watch;
@@ -10,6 +11,7 @@ mod target_watch;
 pub use self::{
     cascade::Cascade,
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
+    repair_request::{Deletable, RepairRequest, RepairState, Requester},
     settings::{Budget, Mode, Settings},
     status::{
         ChangeCounts, DifferenceCounts, EXTRA_ROWS_NOTE, Gap, Inheritance, Replicated, Status,

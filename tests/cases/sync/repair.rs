@@ -95,7 +95,8 @@ async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<(
     until_differences(target, "state = 'open'", 3).await?;
 
     let repair = async {
-        script(target, &format!("UPDATE {DIFFERENCES} SET state = 'repair-requested'")).await?;
+        let request = "state = 'repair-requested', note = 'by an operator'";
+        script(target, &format!("UPDATE {DIFFERENCES} SET {request}")).await?;
         run.abort().await;
         let run = bench.begin().await?;
         until_differences(target, "state = 'repaired'", 3).await.map(|()| run)

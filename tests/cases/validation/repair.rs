@@ -372,3 +372,34 @@ async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> 
 
     Ok(())
 }
+
+/// The first two requests are as a worker leaves them that dies between its write and its read.
+#[tokio::test]
+async fn an_automatic_repair_deletes_only_orphans_even_when_it_is_retried() -> Result<()> {
+    let tables = "CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1); \
+                  CREATE TABLE c (id INT PRIMARY KEY, p INT REFERENCES p (id) ON DELETE CASCADE)";
+    let (pair, task) = damaged([MARIA, MARIA], tables, "DO 0").await?;
+
+    for (id, parent, note, is_kept) in [
+        (1, 1, "after a cascade (row written)", true),
+        (2, 2, "after a cascade (row written)", false),
+        (3, 1, "after a cascade", true),
+        (4, 2, "after a DDL", true),
+        (5, 2, "by a later release", true),
+    ] {
+        let insert = format!("SET foreign_key_checks = 0; INSERT INTO c VALUES ({id}, {parent})");
+        script(&pair.target, &insert).await?;
+        task.run_pass().await?;
+
+        let request = format!(
+            "UPDATE {DIFFERENCES} SET state = 'repair-requested', note = '{note}' WHERE note = ''"
+        );
+        script(&pair.target, &request).await?;
+        refusals(&pair).await?;
+
+        let count = format!("SELECT COUNT(*) FROM app.c WHERE id = {id}");
+        ensure!(pair.target.number(&count).await? == u64::from(is_kept), "row {id}, {note}");
+    }
+
+    task.ensure_no_panic()
+}

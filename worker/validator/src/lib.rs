@@ -119,7 +119,6 @@ use self::{
 pub use self::{
     handle::{Applied, Handle, Inbox},
     hold::{HoldRequest, RepairTarget, RepairWrite},
-    repair::AFTER_CASCADE,
     repair::{blocker::Blocker, reconcile::reconcile},
     subtask::{Replication, Subtask},
 };

@@ -24,7 +24,10 @@ use dm_store::{
     validation::{RecordScope, Selection, ValidationStore},
 };
 use dm_validation::{
-    record::{DifferenceKind, DifferenceState, StoredDifference},
+    record::{
+        Deletable, DifferenceKind, DifferenceState, RepairRequest, RepairState, Requester,
+        StoredDifference,
+    },
     repair::{Action, RepairRefusal},
     row::Key,
 };
@@ -47,23 +50,24 @@ const MAX_SHARED_ROW_BYTES: usize = 16 * 1024;
 /// them.
 const MAX_IDLE_ITERATIONS: u32 = 5;
 const ITERATION_PAUSE: Duration = Duration::from_secs(1);
-/// Ends the note of a difference whose repair has committed. It is read back from the target, so it
-/// is a stored format.
-const WRITTEN: &str = " (row written)";
-/// The note of a difference whose row replication has deleted.
-const UNBLOCKED: &str = "by an operator (the row blocked replication)";
-/// The note of a repair that replication has requested for a child table. No operator has consented
-/// to it, so it deletes only rows whose parent is gone. It is a stored format.
-pub const AFTER_CASCADE: &str = "after a cascade";
+const UNREQUESTED_DELETE: &str = "it needs a DELETE now, which was not requested";
 pub(crate) const REQUESTED: &[DifferenceState] = &[DifferenceState::RepairRequested];
 
-/// The result of one attempt at a difference, with a note or a reason.
+/// The result of one attempt at a difference, with its requester or a reason.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    Repaired(String),
+    Repaired(Requester),
     WasEqual,
     Again(String),
     Refused(String),
+}
+
+/// A difference whose rows were read, and whose requester may have it repaired.
+struct Permitted {
+    id: u64,
+    kind: DifferenceKind,
+    request: RepairRequest,
+    key: Key,
 }
 
 struct Repairer {
@@ -104,6 +108,31 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
     }
 
     Ok(())
+}
+
+impl Permitted {
+    /// Fails with the reason if the requester may not have this difference repaired. A comparison
+    /// can have changed its kind since the request.
+    fn new(
+        stored: &StoredDifference,
+        key: Key,
+        keys_with_parents: &BTreeSet<Key>,
+    ) -> std::result::Result<Self, &'static str> {
+        let request = stored.request.ok_or("its requester is not known")?;
+        let kind = stored.difference.kind;
+
+        if kind == DifferenceKind::Extra {
+            match request.requester.deletable() {
+                Deletable::Nothing => return Err(UNREQUESTED_DELETE),
+                Deletable::Orphans if keys_with_parents.contains(&key) => {
+                    return Err("its parent row exists, so no cascade explains it");
+                }
+                Deletable::Orphans | Deletable::Any => {}
+            }
+        }
+
+        Ok(Self { id: stored.id, kind, request, key })
+    }
 }
 
 impl Repairer {
@@ -184,7 +213,8 @@ impl Repairer {
         current.sort_by_key(rank);
 
         let needs_orphan = |stored: &StoredDifference| {
-            stored.note == AFTER_CASCADE && stored.difference.kind == DifferenceKind::Extra
+            stored.request.is_some_and(|it| it.requester.deletable() == Deletable::Orphans)
+                && stored.difference.kind == DifferenceKind::Extra
         };
         let mut kept = BTreeSet::new();
         if current.iter().any(needs_orphan) {
@@ -192,17 +222,22 @@ impl Repairer {
         }
 
         let mut outcomes = Vec::new();
-        let mut rows: Vec<(&StoredDifference, Key)> = Vec::new();
+        let mut rows = Vec::new();
         for stored in &current {
-            match key_of(stored) {
-                Some(key) if needs_orphan(stored) && kept.contains(&key) => {
-                    let why = "its parent row exists, so no cascade explains it";
-                    outcomes.push((stored.id, Outcome::Refused(why.to_owned())));
-                }
-                Some(key) if keys.contains(&key) => rows.push((stored, key)),
-                // Requested after `keys` was built, so its rows were not read. It stays requested.
-                Some(_) => {}
-                None => outcomes.push(misfit(stored.id)),
+            let id = stored.id;
+            let Some(key) = key_of(stored) else {
+                outcomes.push(misfit(id));
+                continue;
+            };
+
+            // Requested after `keys` was built, so its rows were not read. It stays requested.
+            if !keys.contains(&key) {
+                continue;
+            }
+
+            match Permitted::new(stored, key, &kept) {
+                Ok(row) => rows.push(row),
+                Err(why) => outcomes.push((id, Outcome::Refused(why.to_owned()))),
             }
         }
 
@@ -212,13 +247,13 @@ impl Repairer {
         }
 
         let mut tried = Vec::new();
-        for (stored, key) in rows {
-            let outcome = if written.contains(&stored.id) {
-                Outcome::Repaired(stored.note.clone())
+        for row in rows {
+            let outcome = if written.contains(&row.id) {
+                Outcome::Repaired(row.request.requester)
             } else {
-                write(&self.job, &batch, &hold, stored, &key).await
+                write(&self.job, &batch, &hold, &row).await
             };
-            tried.push((stored.id, outcome, key));
+            tried.push((row.id, outcome, row.key));
         }
 
         let equal = batch.equal_keys(&mut checkout, &keys).await?;
@@ -238,9 +273,9 @@ impl Repairer {
         let table = &entry.shard.name;
         let n_rows = ids.len();
         let (state, note) = match outcome {
-            Outcome::Repaired(note) => {
+            Outcome::Repaired(requester) => {
                 info!(%table, n_rows, "rows repaired");
-                (DifferenceState::Repaired, note)
+                (DifferenceState::Repaired, requester.as_str().to_owned())
             }
             Outcome::WasEqual => {
                 (DifferenceState::Resolved, "the rows were equal before the repair".to_owned())
@@ -259,26 +294,22 @@ impl Repairer {
 
 /// Updates and deletes the children of a cascade in one transaction, because a cutover may wait for
 /// them in its outage. Returns the IDs of their differences, or none if it has failed.
-async fn write_cascade(
-    job: &Job,
-    batch: &Batch<'_>,
-    hold: &Hold,
-    rows: &[(&StoredDifference, Key)],
-) -> Vec<u64> {
+async fn write_cascade(job: &Job, batch: &Batch<'_>, hold: &Hold, rows: &[Permitted]) -> Vec<u64> {
     let subtask = &job.context.subtask;
     let mut ids: Vec<u64> = Vec::new();
     let mut statements: Vec<SqlWrite> = Vec::new();
-    for (stored, key) in rows {
+    for Permitted { id, kind, request, key } in rows {
         let is_requested = match batch.action(key) {
             Action::Update => true,
-            Action::Delete(_) => stored.difference.kind == DifferenceKind::Extra,
+            Action::Delete(_) => *kind == DifferenceKind::Extra,
             _ => false,
         };
         let Ok(own) = batch.statements(subtask, key) else { continue };
         let n_bytes: usize = own.iter().map(|statement| statement.sql.len()).sum();
 
-        if is_requested && stored.note == AFTER_CASCADE && n_bytes <= MAX_SHARED_ROW_BYTES {
-            ids.push(stored.id);
+        let is_first_write = *request == RepairRequest::pending(Requester::Cascade);
+        if is_requested && is_first_write && n_bytes <= MAX_SHARED_ROW_BYTES {
+            ids.push(*id);
             statements.extend(own);
         }
     }
@@ -286,49 +317,48 @@ async fn write_cascade(
         return ids;
     }
 
-    statements.push(mark_written(job, &ids, AFTER_CASCADE));
+    statements.push(mark_written(job, &ids, Requester::Cascade));
     if hold.write(statements).await.is_ok() { ids } else { Vec::new() }
 }
 
 /// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is
-/// deleted only if the operator's request was for an `Extra` row, one that only the target has.
-async fn write(
-    job: &Job,
-    batch: &Batch<'_>,
-    hold: &Hold,
-    stored: &StoredDifference,
-    key: &Key,
-) -> Outcome {
+/// deleted only if the request was for an `Extra` row, one that only the target has.
+async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, row: &Permitted) -> Outcome {
     let subtask = &job.context.subtask;
-    let note = stored.note.trim_end_matches(WRITTEN).to_owned();
+    let key = &row.key;
+    let requester = row.request.requester;
+    let is_written = row.request.state == RepairState::Written;
+
     match (batch.action(key), batch.statements(subtask, key)) {
         (Action::Retry, _) => Outcome::Again("the source keeps changing the row".to_owned()),
-        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) || note == UNBLOCKED => {
-            Outcome::Repaired(note)
+        (Action::Nothing, _) if is_written || requester == Requester::BlockedApplier => {
+            Outcome::Repaired(requester)
         }
         (Action::Nothing, _) => Outcome::WasEqual,
         (_, Err(refusal)) => Outcome::Refused(refusal.as_str().to_owned()),
-        (Action::Delete(_), _) if stored.difference.kind != DifferenceKind::Extra => {
-            Outcome::Refused("it needs a DELETE now, which was not requested".to_owned())
+        (Action::Delete(_), _) if row.kind != DifferenceKind::Extra => {
+            Outcome::Refused(UNREQUESTED_DELETE.to_owned())
         }
         // An earlier attempt wrote the row, yet it is missing: the target stored other values.
         // Another INSERT could add a second such row.
-        (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
+        (Action::Insert(_), _) if is_written => {
             Outcome::Refused(RepairRefusal::ValueNotKept.as_str().to_owned())
         }
         (_, Ok(mut statements)) => {
-            statements.push(mark_written(job, &[stored.id], &note));
+            statements.push(mark_written(job, &[row.id], requester));
 
-            hold.write(statements).await.map_or_else(Outcome::Again, |()| Outcome::Repaired(note))
+            hold.write(statements)
+                .await
+                .map_or_else(Outcome::Again, |()| Outcome::Repaired(requester))
         }
     }
 }
 
-fn mark_written(job: &Job, ids: &[u64], note: &str) -> SqlWrite {
+fn mark_written(job: &Job, ids: &[u64], requester: Requester) -> SqlWrite {
     let config = &job.context.subtask.config;
     let scope = RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
-    let note = format!("{note}{WRITTEN}");
-    SqlWrite::new(scope.mark_sql(requested(ids), DifferenceState::RepairRequested, &note))
+    let request = RepairRequest { requester, state: RepairState::Written };
+    SqlWrite::new(scope.request_sql(requested(ids), request))
 }
 
 fn requested(ids: &[u64]) -> Selection<'_> {

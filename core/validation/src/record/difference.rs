@@ -5,6 +5,8 @@ use std::fmt;
 use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
+use super::RepairRequest;
+
 /// A column with its value in normal form; `None` is NULL.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cell {
@@ -51,7 +53,7 @@ pub struct Difference {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DifferenceState {
     Open,
-    /// Open, and an operator has asked for its repair.
+    /// Open, and an operator or replication has asked for its repair.
     RepairRequested,
     /// An operator has accepted it. It stays ignored when it is found again; other damage to the
     /// row gets a new record.
@@ -70,6 +72,8 @@ pub struct StoredDifference {
     /// When the state last changed, and why or by whom.
     pub changed_at: UnixMillis,
     pub note: String,
+    /// `None` unless the state is `RepairRequested` and this release knows the requester.
+    pub request: Option<RepairRequest>,
     pub difference: Difference,
 }
 

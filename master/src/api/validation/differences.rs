@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use dm_model::SourceId;
 use dm_proto::pb::{self, ValidateErrorState, ValidationErrOp};
 use dm_store::validation::Selection;
-use dm_validation::record::{DifferenceKind, DifferenceState, StoredDifference, TableState};
+use dm_validation::record::{
+    DifferenceKind, DifferenceState, Requester, StoredDifference, TableState,
+};
 use tracing::info;
 
 use super::{
@@ -180,10 +182,7 @@ pub(crate) async fn repair(
                 let ids: Vec<u64> = page.iter().map(|it| it.id).collect();
                 let listed =
                     Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
-                let n_rows = records
-                    .store
-                    .mark(listed, DifferenceState::RepairRequested, "by an operator")
-                    .await?;
+                let n_rows = records.store.request_repair(listed, Requester::Operator).await?;
                 info!(subtask = %records.config.id, n_rows, "repair requested");
                 targets.extend(page.into_iter().map(|it| it.difference.target));
             }

@@ -24,9 +24,8 @@ use dm_store::{
 use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
-    record::{self, DifferenceKind, DifferenceState},
+    record::{self, DifferenceKind, DifferenceState, Requester},
 };
-use dm_validator::AFTER_CASCADE;
 use tokio::{task::JoinSet, time::sleep};
 use tracing::{Instrument, info, warn};
 
@@ -196,10 +195,10 @@ async fn compare(
         let wanted =
             found.iter().filter(|it| is_child || it.difference.kind == DifferenceKind::Changed);
         let ids = Vec::from_iter(wanted.map(|stored| stored.id));
-        let note = if is_child { AFTER_CASCADE } else { "after a DDL" };
+        let requester = if is_child { Requester::Cascade } else { Requester::Ddl };
 
         let selection = Selection { ids: Some(&ids), ..open };
-        repair_rows(&mut store, selection, note).await.map_err(failed)?;
+        repair_rows(&mut store, selection, requester).await.map_err(failed)?;
 
         let n_left = store.differences(selection, ids.len()).await.map_err(failed)?.len();
         let goes_on = is_child && n_left < ids.len() && (is_partial || n_left > 0);
@@ -214,9 +213,9 @@ async fn compare(
 async fn repair_rows(
     store: &mut ValidationStore,
     open: Selection<'_>,
-    note: &str,
+    requester: Requester,
 ) -> dm_mysql::Result<()> {
-    store.mark(open, DifferenceState::RepairRequested, note).await?;
+    store.request_repair(open, requester).await?;
 
     let requested =
         Selection { states: Some(&[DifferenceState::RepairRequested]), ids: None, ..open };

@@ -20,14 +20,17 @@ use dm_runtime::clock;
 use dm_store::validation::{RecordScope, Selection, ValidationStore};
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
-    record::{Difference, DifferenceKind, DifferenceState, StoredDifference},
+    record::{
+        Deletable, Difference, DifferenceKind, DifferenceState, RepairRequest, Requester,
+        StoredDifference,
+    },
     row::{Key, Row},
     rule::Observation,
 };
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{UNBLOCKED, requested};
+use super::requested;
 use crate::{
     catalog::{Catalog, Comparison},
     error::Result,
@@ -128,15 +131,13 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
         };
 
         let mut removal = Vec::new();
-        if stored.state == DifferenceState::RepairRequested {
+        if stored.request.is_some_and(|it| it.requester.deletable() == Deletable::Any) {
+            let request = RepairRequest::pending(Requester::BlockedApplier);
             let scope = RecordScope {
                 meta_schema: subtask.config.meta_schema.clone(),
                 subtask: holder.clone(),
             };
-            removal = vec![
-                row.delete_sql,
-                scope.mark_sql(requested(&[stored.id]), stored.state, UNBLOCKED),
-            ];
+            removal = vec![row.delete_sql, scope.request_sql(requested(&[stored.id]), request)];
         }
 
         blockers.push(Blocker { id: stored.id, removal });

@@ -3,7 +3,9 @@
 use dm_model::{TableName, UnixMillis, quoting::literal};
 use dm_mysql::{Error, Result};
 use dm_runtime::clock;
-use dm_validation::record::{DifferenceCounts, DifferenceState, StoredDifference};
+use dm_validation::record::{
+    DifferenceCounts, DifferenceState, RepairRequest, Requester, StoredDifference,
+};
 
 use super::{RecordScope, ValidationStore, decode};
 use crate::{error::StoreError, fence::tables::DIFFERENCE};
@@ -30,9 +32,14 @@ impl ValidationStore {
         let rows = self.select("id, state, changed_at, note, detail", DIFFERENCE, &rest).await?;
         let read = |(id, state, changed_at, note, detail): (u64, String, i64, String, String)| {
             let difference = decode(DIFFERENCE, "detail", &detail)?;
+            let state = parse_state(state)?;
+            let is_requested = state == DifferenceState::RepairRequested;
+            let request = if is_requested { RepairRequest::parse(&note) } else { None };
+
             Ok(StoredDifference {
                 id,
-                state: parse_state(state)?,
+                state,
+                request,
                 changed_at: UnixMillis(changed_at),
                 note,
                 difference,
@@ -75,6 +82,19 @@ impl ValidationStore {
         self.write(&sql).await
     }
 
+    /// Asks the validator to repair differences, and returns their number.
+    ///
+    /// # Errors
+    /// The target does not answer.
+    pub async fn request_repair(
+        &mut self,
+        selection: Selection<'_>,
+        requester: Requester,
+    ) -> Result<u64> {
+        let sql = self.scope.request_sql(selection, RepairRequest::pending(requester));
+        self.write(&sql).await
+    }
+
     /// Deletes differences, and returns their number.
     pub async fn clear(&mut self, selection: Selection<'_>) -> Result<u64> {
         let table = self.scope.table(DIFFERENCE);
@@ -84,8 +104,17 @@ impl ValidationStore {
 }
 
 impl RecordScope {
-    /// The statement of [`ValidationStore::mark`], for use in a transaction that repairs the rows.
-    pub fn mark_sql(&self, selection: Selection<'_>, state: DifferenceState, note: &str) -> String {
+    /// The statement that stores a request, for use in a transaction that repairs the rows.
+    pub fn request_sql(&self, selection: Selection<'_>, request: RepairRequest) -> String {
+        self.mark_sql(selection, DifferenceState::RepairRequested, &request.to_string())
+    }
+
+    pub(super) fn mark_sql(
+        &self,
+        selection: Selection<'_>,
+        state: DifferenceState,
+        note: &str,
+    ) -> String {
         format!(
             "UPDATE {} SET state = '{}', changed_at = {}, note = {} WHERE {} {}",
             self.table(DIFFERENCE),
