@@ -2,6 +2,7 @@
 //! stop of replication.
 
 mod bad_input;
+mod binary_defaults;
 mod damage;
 mod fixture;
 mod random;

@@ -174,9 +174,8 @@ impl Connector {
             .map_err(|it| password::login_failed(&login, it))?;
         password::forget_refusal(&login);
 
-        let found: Option<(String, Option<String>)> =
-            typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
-        let (version, comment) = found.unwrap_or_default();
+        let (version, comment): (String, Option<String>) =
+            typed::one(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
         let product = Product::of(&version, &comment.unwrap_or_default());
         self.set_up(&mut conn, product).await?;
 

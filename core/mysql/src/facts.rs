@@ -13,10 +13,9 @@ pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
     const DOING: &str = "read the server's variables";
 
     let (version, connection_id, now): (String, u64, i64) =
-        typed::first(conn, "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
+        typed::one(conn, "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
             .await
-            .map_err(Error::query(DOING))?
-            .unwrap_or_default();
+            .map_err(Error::query(DOING))?;
     let names: Vec<String> = ServerFacts::variables().map(|name| format!("'{name}'")).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(","));
     let variables: Vec<(String, Option<String>)> =

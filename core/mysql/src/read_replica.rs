@@ -7,7 +7,7 @@
 
 mod prefix;
 mod problem;
-mod rules;
+pub(crate) mod rules;
 
 use std::{collections::BTreeSet, time::Duration};
 

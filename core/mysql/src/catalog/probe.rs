@@ -5,10 +5,29 @@ use dm_ddl::Condition;
 use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb, quoting::literal};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, error_number};
+use crate::{Error, Result, ServerFacts, error_number, query::typed, schema::parse_gtid};
 
 /// The server has no such binlog file, or no event at the offset.
 const WRONG_OFFSET: u16 = 1220;
+
+/// A row of `SHOW BINLOG EVENTS`.
+struct Event {
+    offset: u64,
+    kind: String,
+    /// Only its ASCII is exact, because a statement is in its client's charset.
+    info: String,
+}
+
+impl Event {
+    fn parse(row: &Row) -> Result<Self> {
+        let info: Option<Vec<u8>> = typed::column(row, "Info")?;
+        Ok(Self {
+            offset: typed::column(row, "Pos")?,
+            kind: typed::column(row, "Event_type")?,
+            info: info.map_or_else(String::new, |it| String::from_utf8_lossy(&it).into_owned()),
+        })
+    }
+}
 
 /// The lists of `binlog_do_db` and `binlog_ignore_db`.
 pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec<String>; 2]> {
@@ -17,11 +36,12 @@ pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec
     let row: Option<Row> =
         conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
 
-    Ok(["Binlog_Do_DB", "Binlog_Ignore_DB"].map(|column| {
-        let list: String =
-            row.as_ref().and_then(|row| row.get_opt(column)?.ok()).unwrap_or_default();
-        list.split_terminator(',').map(str::to_owned).collect()
-    }))
+    // A server without a binlog returns no row.
+    let Some(row) = row else { return Ok([Vec::new(), Vec::new()]) };
+    let lists: [String; 2] =
+        [typed::column(&row, "Binlog_Do_DB")?, typed::column(&row, "Binlog_Ignore_DB")?];
+
+    Ok(lists.map(|list| list.split_terminator(',').map(str::to_owned).collect()))
 }
 
 /// How many connections the server allows, and how many of them others use. A limit of 0 means
@@ -29,13 +49,13 @@ pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec
 pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
     const DOING: &str = "count the connections";
 
-    let limit: Option<u64> =
-        conn.query_first("SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
+    let limit: u64 =
+        typed::one(conn, "SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
     let used: Option<(String, u64)> = conn
         .query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'")
         .await
         .map_err(Error::query(DOING))?;
-    Ok((limit.unwrap_or_default(), used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
+    Ok((limit, used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
 }
 
 /// Whether a variable exists and is ON in this session.
@@ -58,7 +78,7 @@ pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<
         .await
     {
         // MySQL skips to the next event.
-        Ok(rows) => Ok(rows.first().and_then(|row| row.get_opt("Pos")?.ok()) == Some(offset)),
+        Ok(rows) => rows.first().map_or(Ok(false), |row| Ok(Event::parse(row)?.offset == offset)),
         Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Ok(false),
         Err(source) => Err(Error::Query { doing: "read the binlog", source }),
     }
@@ -88,10 +108,8 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
     let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT 100", literal(&at.file), at.offset);
     let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the binlog"))?;
     for (idx, event) in events.iter().enumerate() {
-        let text = |column: &str| {
-            event.get_opt::<String, _>(column).and_then(|it| it.ok()).unwrap_or_default()
-        };
-        match (text("Event_type").as_str(), text("Info").as_str()) {
+        let event = Event::parse(event)?;
+        match (event.kind.as_str(), event.info.as_str()) {
             ("Gtid" | "Gtid_tagged" | "Anonymous_Gtid" | "Transaction_payload", _)
             | ("Query", "BEGIN") => {}
             ("Xid", _) | ("Query", "COMMIT") => return Ok(false),
@@ -130,14 +148,14 @@ pub async fn gtids_before(
                     Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Vec::new(),
                     events => events.map_err(Error::query(DOING))?,
                 };
+            let events: Vec<Event> = events.iter().map(Event::parse).collect::<Result<_>>()?;
             events.iter().filter_map(|event| gtids_of(event, offset)).collect()
         }
     };
 
     let mut all = GtidSet::empty(flavor);
-    for set in texts.iter().filter_map(|text| GtidSet::parse(flavor, &text.replace('\n', "")).ok())
-    {
-        all.union(&set);
+    for text in texts {
+        all.union(&parse_gtid(flavor, &text.replace('\n', ""))?);
     }
 
     Ok(all)
@@ -160,15 +178,11 @@ pub async fn earlier_gtids(
         let events: Vec<Row> =
             conn.query(sql).await.map_err(Error::query("read the GTIDs before a position"))?;
         for event in &events {
-            from = event.get_opt("Pos").and_then(|offset| offset.ok()).unwrap_or(u64::MAX);
-            let text = |column| {
-                event.get_opt::<String, _>(column).and_then(|text| text.ok()).unwrap_or_default()
-            };
+            let Event { offset, kind, info } = Event::parse(event)?;
+            from = offset;
 
             // `[0-1-5,0-2-9]`, or `BEGIN GTID 0-1-6 cid=7`
-            if from < position.offset && matches!(text("Event_type").as_str(), "Gtid_list" | "Gtid")
-            {
-                let info = text("Info");
+            if from < position.offset && matches!(kind.as_str(), "Gtid_list" | "Gtid") {
                 info.split(['[', ']', ',', ' '])
                     .filter_map(mariadb::parse_gtid)
                     .for_each(|gtid| set.insert(&gtid));
@@ -182,13 +196,10 @@ pub async fn earlier_gtids(
 }
 
 /// What a row of `SHOW BINLOG EVENTS` shows about the GTIDs before an offset.
-fn gtids_of(event: &Row, offset: u64) -> Option<String> {
-    let text = |column| event.get_opt::<String, _>(column)?.ok();
-    match text("Event_type")?.as_str() {
-        "Previous_gtids" => text("Info"),
-        "Gtid" if event.get_opt::<u64, _>("Pos")?.ok()? < offset => {
-            text("Info")?.split('\'').nth(1).map(str::to_owned)
-        }
+fn gtids_of(event: &Event, offset: u64) -> Option<String> {
+    match event.kind.as_str() {
+        "Previous_gtids" => Some(event.info.clone()),
+        "Gtid" if event.offset < offset => event.info.split('\'').nth(1).map(str::to_owned),
         _ => None,
     }
 }

@@ -3,15 +3,16 @@
 //! Statements whose names differ between versions are chosen by version, with a fallback after a
 //! syntax error. System schemas are never listed.
 
+use dm_ddl::{ParseContext, byte_string::to_utf8};
 use dm_model::{
     BinlogPosition, Flavor, GtidSet, Location, TableName,
-    gtid::mariadb,
+    error::{Class, Code, Coded, Level, Retry, Scope},
     quoting::{self, quote_identifier},
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, Result, ServerFacts, pipeline};
+use crate::{Error, Result, ServerFacts, pipeline, query::typed, read_replica};
 
 /// Schemas that belong to the server.
 pub const SYSTEM_SCHEMAS: [&str; 8] = [
@@ -28,6 +29,23 @@ pub const SYSTEM_SCHEMAS: [&str; 8] = [
 /// The columns of a listing that give [`TableEntry`] its engine and estimates.
 pub(super) const WITH_DETAILS: &str = "engine, COALESCE(table_rows, 0), COALESCE(data_length, 0)";
 pub(super) const WITHOUT_DETAILS: &str = "NULL, 0, 0";
+
+#[derive(Debug, thiserror::Error)]
+#[error("the definition of {0} has a name, comment or expression that is not UTF-8")]
+struct UnreadableDefinition(TableName);
+
+impl Coded for UnreadableDefinition {
+    fn code(&self) -> Code {
+        Code::new(
+            60009,
+            Class::Database,
+            Scope::NotSet,
+            Level::High,
+            "Find the text with SHOW CREATE TABLE, and replace it with ALTER TABLE. Then start or \
+             resume the task.",
+        )
+    }
+}
 
 /// A table of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,16 +149,15 @@ pub(super) async fn list(
         .collect())
 }
 
-/// The CREATE TABLE statement; `None` when there is no such table.
+/// The CREATE TABLE statement; `None` only when there is no such table. Strings that are not UTF-8
+/// are in hexadecimal.
+///
+/// # Errors
+/// The query fails, or another part of the statement is not UTF-8.
 pub async fn create_table(conn: &mut Conn, table: &TableName) -> Result<Option<String>> {
-    let sql = format!("SHOW CREATE TABLE {table}");
-    match conn.query_first::<Row, _>(&sql).await {
-        Ok(row) => {
-            Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok))
-        }
-        Err(error) if is_absent(&error) => Ok(None),
-        Err(source) => Err(Error::execute(&sql)(source)),
-    }
+    let mut shown = [show_create_table(conn, table).await?];
+    Box::pin(restore_replaced_bytes(conn, &[table], &mut shown)).await?;
+    Ok(shown[0].take())
 }
 
 /// As [`create_table`] for each table. Only a missing table costs a round trip of its own.
@@ -148,8 +165,60 @@ pub async fn create_table(conn: &mut Conn, table: &TableName) -> Result<Option<S
 /// # Errors
 /// A query fails.
 pub async fn create_tables(conn: &mut Conn, tables: &[&TableName]) -> Result<Vec<Option<String>>> {
-    let rows = first_rows(conn, tables, |table| format!("SHOW CREATE TABLE {table}")).await?;
-    Ok(rows.into_iter().map(|row| row?.get_opt(1)?.ok()).collect())
+    let rows = first_rows(conn, tables, show_create_sql).await?;
+    let mut shown = Vec::with_capacity(rows.len());
+    for (row, table) in rows.iter().zip(tables) {
+        shown.push(row.as_ref().map(|row| definition(row, table)).transpose()?);
+    }
+
+    Box::pin(restore_replaced_bytes(conn, tables, &mut shown)).await?;
+    Ok(shown)
+}
+
+async fn show_create_table(conn: &mut Conn, table: &TableName) -> Result<Option<String>> {
+    let sql = show_create_sql(table);
+    match typed::one(conn, &sql).await {
+        Ok(row) => definition(&row, table).map(Some),
+        Err(error) if is_absent(&error) => Ok(None),
+        Err(source) => Err(Error::execute(&sql)(source)),
+    }
+}
+
+fn show_create_sql(table: &TableName) -> String {
+    format!("SHOW CREATE TABLE {table}")
+}
+
+/// MySQL converts a definition as if it were utf8mb3, so binary strings and emoji in expressions
+/// become `?`. This reads the tables that have a `?` again, without conversion. A view is left as
+/// it is, because it would then be in its creator's charset.
+async fn restore_replaced_bytes(
+    conn: &mut Conn,
+    tables: &[&TableName],
+    shown: &mut [Option<String>],
+) -> Result<()> {
+    const UNCONVERTED: &str =
+        "SET @dm_results = @@character_set_results, character_set_results = 'binary'";
+    const CONVERTED: &str = "SET character_set_results = @dm_results";
+
+    for (table, text) in tables.iter().zip(shown) {
+        if !text.as_ref().is_some_and(|it| it.starts_with("CREATE TABLE") && it.contains('?')) {
+            continue;
+        }
+
+        // The second request is executed even if the first fails.
+        let requests =
+            [vec![UNCONVERTED.to_owned(), show_create_sql(table)], vec![CONVERTED.to_owned()]];
+        let rows = first_row_of_each(conn, &requests).await?;
+        *text = rows[0].as_ref().map(|row| definition(row, table)).transpose()?;
+    }
+
+    Ok(())
+}
+
+fn definition(row: &Row, table: &TableName) -> Result<String> {
+    let bytes: Vec<u8> = typed::column(row, 1)?;
+    to_utf8(&bytes, &ParseContext::default())
+        .ok_or_else(|| Error::caller(Retry::Never, UnreadableDefinition(table.clone())))
 }
 
 /// Whether each table exists and has a row. Only a missing table costs a round trip of its own.
@@ -167,12 +236,16 @@ async fn first_rows(
     query: fn(&TableName) -> String,
 ) -> Result<Vec<Option<Row>>> {
     let requests: Vec<Vec<String>> = tables.iter().map(|table| vec![query(table)]).collect();
-    let replies = pipeline::run(conn, &requests).await.map_err(Error::query("inspect tables"))?;
-    let rows = replies.into_iter().zip(&requests).map(|(reply, request)| {
+    first_row_of_each(conn, &requests).await
+}
+
+async fn first_row_of_each(conn: &mut Conn, requests: &[Vec<String>]) -> Result<Vec<Option<Row>>> {
+    let replies = pipeline::run(conn, requests).await.map_err(Error::query("inspect tables"))?;
+    let rows = replies.into_iter().zip(requests).map(|(reply, request)| {
         match reply.map_err(mysql_async::Error::from) {
             Ok(rows) => Ok(rows.into_iter().next()),
             Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(Error::execute(&request[0])(error)),
+            Err(error) => Err(Error::execute(&request.join("; "))(error)),
         }
     });
 
@@ -200,10 +273,8 @@ pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
 /// The CREATE DATABASE statement; `None` when there is no such schema.
 pub async fn create_schema(conn: &mut Conn, schema: &str) -> Result<Option<String>> {
     let sql = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
-    match conn.query_first::<Row, _>(&sql).await {
-        Ok(row) => {
-            Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok))
-        }
+    match typed::one(conn, &sql).await {
+        Ok(row) => typed::column(&row, 1).map(Some),
         Err(error) if is_absent(&error) => Ok(None),
         Err(source) => Err(Error::execute(&sql)(source)),
     }
@@ -215,7 +286,9 @@ pub async fn table_def_hash(conn: &mut Conn, target: &TableName) -> Result<Optio
     if target.table.is_empty() {
         return Ok(create_schema(conn, &target.schema).await?.map(|sql| hash(&sql)));
     }
-    Ok(create_table(conn, target).await?.map(|sql| hash(&without_counter(&sql))))
+
+    // DDL intents store this hash, so it stays that of the converted text.
+    Ok(show_create_table(conn, target).await?.map(|sql| hash(&without_counter(&sql))))
 }
 
 /// A hash of the storage engine's ids. It changes when a name refers to another table of the same
@@ -298,10 +371,7 @@ pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Optio
 
     let gtid = match facts.flavor {
         Flavor::MySql if facts.has_gtid() => {
-            let text: String = row
-                .get_opt("Executed_Gtid_Set")
-                .and_then(std::result::Result::ok)
-                .unwrap_or_default();
+            let text: String = typed::column(&row, "Executed_Gtid_Set")?;
             Some(parse_gtid(Flavor::MySql, &text)?)
         }
         Flavor::MySql => None,
@@ -342,8 +412,8 @@ async fn show_binlog_status(
         return Ok(None);
     };
 
-    let file: String = row.get_opt(0).and_then(std::result::Result::ok).unwrap_or_default();
-    let offset: u64 = row.get_opt(1).and_then(std::result::Result::ok).unwrap_or_default();
+    let file: String = typed::column(&row, 0)?;
+    let offset: u64 = typed::column(&row, 1)?;
     Ok(Some((BinlogPosition { file, offset }, row)))
 }
 
@@ -351,14 +421,9 @@ async fn show_binlog_status(
 pub async fn binary_logs(conn: &mut Conn) -> Result<Vec<BinlogFile>> {
     let rows: Vec<Row> =
         conn.query("SHOW BINARY LOGS").await.map_err(Error::query("list binlog files"))?;
-    Ok(rows
-        .into_iter()
-        .filter_map(|row| {
-            let name = row.get_opt(0)?.ok()?;
-            let n_bytes = row.get_opt(1)?.ok()?;
-            Some(BinlogFile { name, n_bytes })
-        })
-        .collect())
+    rows.iter()
+        .map(|row| Ok(BinlogFile { name: typed::column(row, 0)?, n_bytes: typed::column(row, 1)? }))
+        .collect()
 }
 
 /// GTIDs that the server executed.
@@ -386,18 +451,15 @@ pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
         return gtid_executed(conn, flavor).await;
     }
 
-    let state: Option<String> = conn
-        .query_first("SELECT CONCAT(@@GLOBAL.gtid_binlog_state, ',', @@GLOBAL.gtid_slave_pos)")
-        .await
-        .map_err(Error::query("read the executed GTIDs"))?;
-    let mut set = mariadb::Set::default();
-    state
-        .unwrap_or_default()
-        .split(',')
-        .filter_map(mariadb::parse_gtid)
-        .for_each(|last| set.insert(&last));
+    let state: String =
+        typed::one(conn, "SELECT CONCAT(@@GLOBAL.gtid_binlog_state, ',', @@GLOBAL.gtid_slave_pos)")
+            .await
+            .map_err(Error::query("read the executed GTIDs"))?;
 
-    Ok(GtidSet::MariaDb(set))
+    read_replica::rules::parse_gtids(flavor, &state).ok_or_else(|| Error::Query {
+        doing: "read the executed GTIDs",
+        source: mysql_async::Error::Other(format!("`{state}` is not a list of GTIDs").into()),
+    })
 }
 
 /// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request
@@ -410,14 +472,13 @@ pub async fn gtid_purged(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
 }
 
 async fn gtid_variable(conn: &mut Conn, flavor: Flavor, variable: &str) -> Result<GtidSet> {
-    let text: Option<String> = conn
-        .query_first(format!("SELECT @@GLOBAL.{variable}"))
+    let text: String = typed::one(conn, &format!("SELECT @@GLOBAL.{variable}"))
         .await
         .map_err(Error::query("read the executed GTIDs"))?;
-    parse_gtid(flavor, &text.unwrap_or_default())
+    parse_gtid(flavor, &text)
 }
 
-fn parse_gtid(flavor: Flavor, text: &str) -> Result<GtidSet> {
+pub(crate) fn parse_gtid(flavor: Flavor, text: &str) -> Result<GtidSet> {
     GtidSet::parse(flavor, text).map_err(|source| Error::Query {
         doing: "read the executed GTIDs",
         source: mysql_async::Error::Other(Box::new(source)),

@@ -5,13 +5,13 @@
 //! check drops what it has left.
 
 use dm_model::{TableName, quoting::quote_identifier};
-use mysql_async::{Conn, Row, ServerError, from_row_opt, prelude::Queryable};
+use mysql_async::{Conn, Row, ServerError, prelude::Queryable};
 
 use super::schema;
 use crate::{
     Connector, Error, Purpose, Result, SingleStatement, error_number,
     pipeline::{self, StatementError},
-    single_statement::Warning,
+    query::typed,
 };
 
 const DOING: &str = "try tables in a scratch schema";
@@ -38,19 +38,21 @@ pub enum CreateAnswer {
 }
 
 impl CreateAnswer {
-    fn of_warnings(rows: Vec<Row>) -> Self {
+    fn of_warnings(rows: &[Row]) -> Result<Self> {
         let mut ignored = Vec::new();
-        for (level, number, message) in
-            rows.into_iter().filter_map(|row| from_row_opt::<Warning>(row).ok())
-        {
+        for row in rows {
+            let level: String = typed::column(row, 0)?;
+            let number: u16 = typed::column(row, 1)?;
+            let message = String::from_utf8_lossy(&typed::column::<Vec<u8>>(row, 2)?).into_owned();
+
             match number {
-                KEY_TOO_LONG if level != "Note" => return Self::Refused { number, message },
+                KEY_TOO_LONG if level != "Note" => return Ok(Self::Refused { number, message }),
                 IGNORED_CLAUSE if !ignored.contains(&message) => ignored.push(message),
                 _ => {}
             }
         }
 
-        Self::Created { ignored }
+        Ok(Self::Created { ignored })
     }
 }
 
@@ -70,11 +72,8 @@ impl Scratch {
         // do.
         answer(conn.query_drop("SET SESSION sql_log_bin = 0")).await?.ok();
 
-        let now: u64 = conn
-            .query_first("SELECT UNIX_TIMESTAMP()")
-            .await
-            .map_err(Error::query(DOING))?
-            .unwrap_or(0);
+        let now: u64 =
+            typed::one(&mut conn, "SELECT UNIX_TIMESTAMP()").await.map_err(Error::query(DOING))?;
         for name in schema::schemas(&mut conn).await?.iter().filter(|name| is_abandoned(name, now))
         {
             answer(conn.query_drop(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))))
@@ -108,7 +107,7 @@ impl Scratch {
         let replies =
             pipeline::run(&mut self.conn, &requests).await.map_err(Error::query(DOING))?;
         let answers = replies.into_iter().zip(&requests).map(|(reply, request)| match reply {
-            Ok(warnings) => Ok(CreateAnswer::of_warnings(warnings)),
+            Ok(warnings) => CreateAnswer::of_warnings(&warnings),
             Err(refusal) if refusal.statement_idx + 1 == request.len() => {
                 Err(Error::query(DOING)(refusal.into()))
             }

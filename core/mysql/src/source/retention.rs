@@ -54,10 +54,9 @@ pub async fn settings(conn: &mut Conn) -> Result<BTreeMap<String, String>> {
 /// # Errors
 /// The query fails.
 pub async fn now(conn: &mut Conn) -> Result<u64> {
-    let seconds = typed::first(conn, "SELECT UNIX_TIMESTAMP()")
+    typed::one(conn, "SELECT UNIX_TIMESTAMP()")
         .await
-        .map_err(Error::query("read the source's clock"))?;
-    Ok(seconds.unwrap_or_default())
+        .map_err(Error::query("read the source's clock"))
 }
 
 /// The transactions before the server's oldest binlog file. `None` if that file has just been
@@ -83,5 +82,5 @@ pub async fn purged_gtids(
         .await
         .map_err(Error::query("read the purged GTIDs"))?;
 
-    Ok(text.flatten().and_then(|text| GtidSet::parse(flavor, &text).ok()))
+    text.flatten().map(|text| schema::parse_gtid(flavor, &text)).transpose()
 }

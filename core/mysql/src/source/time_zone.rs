@@ -65,8 +65,7 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
         let list: Vec<String> =
             some.iter().map(|timestamp| format!("IFNULL(FROM_UNIXTIME({timestamp}),'')")).collect();
         let sql = format!("SELECT CONCAT_WS(',', {}) AS moments", list.join(","));
-        let texts: String =
-            conn.query_first(sql).await.map_err(Error::query(DOING))?.unwrap_or_default();
+        let texts: String = typed::one(conn, &sql).await.map_err(Error::query(DOING))?;
         samples.extend(
             some.iter()
                 .zip(texts.split(','))

@@ -60,4 +60,4 @@ pub use syntax::lexer::ParseContext;
 pub use syntax::script::statements;
 pub use syntax::sql_mode::SqlMode;
 pub use syntax::statement::{Statement, StatementKind, Treatment, parse, parse_from_source};
-pub use syntax::{alter, column, create_table, effects, index, lexer, statement};
+pub use syntax::{alter, byte_string, column, create_table, effects, index, lexer, statement};

@@ -2,6 +2,7 @@
 //! so that a statement can be edited without printing it again.
 
 pub mod alter;
+pub mod byte_string;
 pub mod column;
 pub(crate) mod condition;
 pub mod create_table;

@@ -1,8 +1,8 @@
 //! Finds the columns and functions that an expression uses. Expressions are kept as text, so this
 //! scans their tokens, for example to recognise `DEFAULT (UUID())` as nondeterministic.
 
-use dm_ddl::ParseContext;
 use dm_ddl::lexer::{TokenKind, lex, unquote_name};
+use dm_ddl::{ParseContext, byte_string};
 
 /// Functions whose result differs from call to call or from server to server.
 const VOLATILE: [&str; 14] = [
@@ -33,6 +33,13 @@ pub(crate) fn functions(expression: &str) -> Vec<String> {
 
 pub(crate) fn is_volatile(expression: &str) -> bool {
     functions(expression).iter().any(|name| VOLATILE.contains(&name.as_str()))
+}
+
+/// Whether an expression has a hexadecimal or bit literal whose bytes are not UTF-8.
+pub(crate) fn has_invalid_utf8(expression: &str) -> bool {
+    let mut literals =
+        tokens(expression).into_iter().filter_map(|(_, text)| byte_string::parse(&text));
+    literals.any(|bytes| str::from_utf8(&bytes).is_err())
 }
 
 /// Whether a name or a keyword is in the text, outside of strings.

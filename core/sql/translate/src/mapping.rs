@@ -156,9 +156,7 @@ impl<'a> Mapping<'a> {
 }
 
 pub(crate) fn is_bytes(column: &Column) -> bool {
-    column.data_type.is_blob()
-        || matches!(column.data_type, DataType::Binary { .. } | DataType::VarBinary { .. })
-        || column.charset.as_deref() == Some("binary")
+    column.data_type.is_binary_string() || column.charset.as_deref() == Some("binary")
 }
 
 /// What existing rows get in a new NOT NULL column without a default.

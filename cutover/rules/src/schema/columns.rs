@@ -183,7 +183,11 @@ fn has_default_of(own: &Column, other: &Column, dialects: Dialects) -> bool {
     match (own.default_value(), other.default_value()) {
         (None, other) => other.is_none() || !own.nullable,
         (Some(DefaultValue::Constant(one)), Some(DefaultValue::Constant(other))) => {
-            is_same_constant(&one, &other)
+            if own.data_type.is_binary_string() {
+                one == other
+            } else {
+                is_same_constant(&one, &other)
+            }
         }
         (Some(DefaultValue::Expression(one)), Some(DefaultValue::Expression(two))) => {
             let [own, other] = [own, other].map(|it| it.default.as_deref().unwrap_or_default());

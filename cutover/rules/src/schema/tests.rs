@@ -49,6 +49,8 @@ fn spellings_and_harmless_additions_are_no_difference() {
         ("`a` double DEFAULT 1e20", "`a` double DEFAULT '100000000000000000000'"),
         ("`a` text DEFAULT 'x'", "`a` text DEFAULT (_latin1'x')"),
         ("`a` int NOT NULL", "`a` int NOT NULL DEFAULT '0'"),
+        ("`a` binary(2) DEFAULT X'ff'", "`a` binary(2) DEFAULT 0xFF00"),
+        ("`a` blob DEFAULT 'é'", "`a` blob DEFAULT (_binary 0xC3A9)"),
         (
             "`a` text CHECK (lcase(`a`) <> 'x')",
             "`a` text, CONSTRAINT `c` CHECK ((lower(`a`) <> _utf8mb4'x'))",
@@ -76,6 +78,12 @@ fn a_difference_is_repaired_with_the_translated_definition() {
             "MODIFY `a` tinyint(1) DEFAULT 1",
         ),
         ("`a` int", "`a` int unsigned", "has `a` as int unsigned instead of int", "MODIFY `a` int"),
+        (
+            "`a` varbinary(4) DEFAULT 0xFF",
+            "`a` varbinary(4) DEFAULT '\u{fffd}'",
+            "has `a` without DEFAULT 0xFF",
+            "MODIFY `a` varbinary(4) DEFAULT 0xFF",
+        ),
         ("`a` int", "`a` int DEFAULT 3", "has `a` without DEFAULT NULL", "MODIFY `a` int"),
         (
             "`a` int, `b` int",

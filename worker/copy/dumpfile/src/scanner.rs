@@ -4,7 +4,7 @@
 use std::{io::Read, sync::Arc};
 
 use dm_ddl::{
-    SqlMode,
+    ParseContext, SqlMode, byte_string,
     table::{Column, Table, parse_create},
 };
 use dm_model::TableName;
@@ -403,8 +403,18 @@ impl<R: Read> Scanner<'_, R> {
         self.contents.add_table(name, Arc::new(Definition { create_sql, table_def }))
     }
 
-    /// Recent versions of mydumper write each definition in its table's default character set.
+    /// MariaDB prints the bytes of a binary default as they are. Recent versions of mydumper write
+    /// each definition in its table's default character set.
     fn definition_text(&self, bytes: &[u8]) -> Option<String> {
+        let with_binary_defaults = || {
+            let text = byte_string::to_utf8(bytes, &ParseContext::default())?;
+            let table = parse_definition(&text).ok()?;
+            let has_encoded_text = table.columns.iter().any(|column| {
+                column.data_type.has_charset()
+                    && column.default.as_deref().and_then(byte_string::parse).is_some()
+            });
+            (!has_encoded_text).then_some(text.into())
+        };
         let in_table_charset = || {
             let text = String::from_utf8_lossy(bytes);
             let name = text.split_once(" DEFAULT CHARSET=")?.1.split_whitespace().next()?;
@@ -412,7 +422,11 @@ impl<R: Read> Scanner<'_, R> {
                 .decode(bytes)
                 .filter(|_| self.session.encoding == Encoding::Binary)
         };
-        Charset::Utf8.decode(bytes).or_else(in_table_charset).map(String::from)
+        Charset::Utf8
+            .decode(bytes)
+            .or_else(with_binary_defaults)
+            .or_else(in_table_charset)
+            .map(String::from)
     }
 
     fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, FileDefect> {

@@ -127,6 +127,18 @@ fn the_precheck_stops_before_any_part_of_a_dump_fills_the_memory() {
 }
 
 #[test]
+fn a_binary_default_is_not_read_in_the_character_set_of_its_table() {
+    for (names, data_type, expected) in
+        [("utf8mb4", "BINARY", "X'ff'"), ("binary", "BINARY", "X'ff'"), ("binary", "CHAR", "'ÿ'")]
+    {
+        let head = format!("SET NAMES {names}; CREATE TABLE d.t (a {data_type} DEFAULT ");
+        let sql = [head.as_bytes(), b"'\xff') DEFAULT CHARSET=latin1;"].concat();
+        let (_, table) = contents(&sql).unwrap().tables.pop_first().unwrap();
+        assert_eq!(table.table_def.columns[0].default.as_deref(), Some(expected));
+    }
+}
+
+#[test]
 fn exact_floats_are_no_loss() {
     let mut found =
         contents(b"USE d; CREATE TABLE t (f FLOAT); INSERT INTO t VALUES (1);").unwrap();

@@ -565,7 +565,7 @@ pub(crate) fn is_plain_word(name: &str) -> bool {
 }
 
 /// The value of a string token.
-pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
+pub fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
     let raw = raw.strip_prefix(['n', 'N']).unwrap_or(raw);
     let Some(quote) = raw.chars().next().filter(|_| raw.len() >= 2) else { return String::new() };
 

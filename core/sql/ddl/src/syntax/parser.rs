@@ -290,26 +290,7 @@ impl<'a> Parser<'a> {
             self.at += 1;
         }
 
-        let raw = self.raw(0);
-        let strip = |prefixes: [&str; 3]| prefixes.into_iter().find_map(|p| raw.strip_prefix(p));
-        let (digits, radix, per_byte) = match (strip(["0x", "x'", "X'"]), strip(["0b", "b'", "B'"]))
-        {
-            (Some(digits), _) => (Some(digits), 16, 2),
-            (None, digits) => (digits, 2, 8),
-        };
-        if let Some(digits) =
-            digits.filter(|_| self.token(0).is_some_and(|t| t.kind == TokenKind::Number))
-        {
-            let digits: Vec<u32> =
-                digits.trim_end_matches('\'').chars().filter_map(|c| c.to_digit(radix)).collect();
-
-            // Whole bytes are counted from the right.
-            let bytes: Vec<u8> = digits
-                .rchunks(per_byte)
-                .rev()
-                .map(|d| d.iter().fold(0, |n, d| n * radix + d) as u8)
-                .collect();
-
+        if let Some(bytes) = super::byte_string::parse(self.raw(0)) {
             return match String::from_utf8(bytes) {
                 Ok(text) => {
                     self.at += 1;

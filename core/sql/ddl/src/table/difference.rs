@@ -157,6 +157,12 @@ fn differ(one: Option<&str>, other: Option<&str>) -> bool {
 
 /// The column's default in a canonical spelling, so that `1.5` equals `'1.50'`.
 fn default(column: &Column) -> Option<String> {
+    if column.data_type.is_binary_string()
+        && let Some(super::DefaultValue::Constant(value)) = column.default_value()
+    {
+        return Some(value);
+    }
+
     let text = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"))?;
     let value = match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {
         Some(literal) => literal.to_owned(),

@@ -4,6 +4,9 @@
 //! Equal results imply equivalent inputs. The converse does not hold, because servers also rewrite
 //! functions.
 
+use dm_model::quoting::binary;
+
+use crate::syntax::byte_string;
 use crate::syntax::lexer::{ParseContext, TokenKind, lex, unquote_name, unquote_text};
 use crate::syntax::sql_mode::SqlMode;
 use crate::table::{Column, DataType};
@@ -25,6 +28,9 @@ impl Column {
         };
         let literal = match words[..] {
             ["null"] => return None,
+            ["_binary", word] if is_literal(word) && self.data_type.is_binary_string() => {
+                word.to_owned()
+            }
             ["true"] => "1".to_owned(),
             ["false"] => "0".to_owned(),
             ["json_array", "(", ")"] => "'[]'".to_owned(),
@@ -48,6 +54,11 @@ impl Column {
 }
 
 impl DataType {
+    /// BINARY, VARBINARY and the BLOB types.
+    pub fn is_binary_string(&self) -> bool {
+        self.is_blob() || matches!(self, Self::Binary { .. } | Self::VarBinary { .. })
+    }
+
     /// Integers, decimals and floating-point numbers.
     pub fn is_number(&self) -> bool {
         use DataType::{BigInt, Decimal, Double, Float, Int, MediumInt, SmallInt, TinyInt};
@@ -95,6 +106,19 @@ pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
 /// as written.
 fn constant(literal: &str, data_type: &DataType) -> Option<String> {
     let text = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    if data_type.is_binary_string()
+        && let Some(mut bytes) = text.map(Vec::from).or_else(|| byte_string::parse(literal))
+    {
+        // BINARY pads its values with zero bytes.
+        while matches!(data_type, DataType::Binary { .. }) && bytes.last() == Some(&0) {
+            bytes.pop();
+        }
+
+        return Some(
+            str::from_utf8(&bytes).map_or_else(|_| binary(&bytes), |it| format!("'{it}'")),
+        );
+    }
+
     match data_type {
         _ if data_type.is_number() => number(text.unwrap_or(literal)),
         DataType::Bit { .. } => {

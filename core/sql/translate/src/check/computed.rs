@@ -12,6 +12,7 @@ use super::doubt::StopsIf;
 use super::own_results::OwnResults;
 use super::value_check::ValueCheck;
 use crate::index::uses;
+use crate::mapping::is_bytes;
 use crate::source_ddl::SourceDdl;
 
 /// What the target computes for existing rows when it executes an ALTER.
@@ -70,6 +71,8 @@ fn is_filled(ddl: SourceDdl<'_>, column: &Column) -> bool {
             let is_default = |member: &String| column.default == Some(format!("'{member}'"));
             members(column).is_some_and(|all| !(ddl.is_strict() && all.iter().any(is_default)))
                 || ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL)
+// Which bytes these characters stand for depends on the client's charset.
+|| (is_bytes(column) && column.default.as_ref().is_some_and(|it| !it.is_ascii()))
         }
         None => is_stored(column),
     }

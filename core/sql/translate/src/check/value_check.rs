@@ -65,9 +65,14 @@ impl<'a> ValueCheck<'a> {
     }
 
     /// New columns whose default, such as `UUID()`, gives every row a value that only the source
-    /// knows.
+    /// knows, or whose default the target cannot store.
     fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
-        let is_doubtful = |column: &&Column| column.default.as_deref().is_some_and(is_volatile);
+        let is_doubtful = |column: &&Column| {
+            column.default.as_deref().is_some_and(|default| {
+                is_volatile(default)
+                    || self.ddl.servers.corrupts_default(&column.data_type, default)
+            })
+        };
         let added = self.ddl.piece.added_definitions().into_iter();
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }

@@ -418,6 +418,8 @@ impl ClauseRewrite<'_> {
         let column = self.ddl.column_after(name);
         let data_type =
             column.map(|column| self.ddl.mapping.type_in_target(self.ddl.after, column));
+
+        self.rewrite.expression(set + 2..run.end)?;
         match (self.rewrite.default_in_target(name, set + 2..run.end, data_type.as_ref()), column) {
             // Only MariaDB accepts CURRENT_TIMESTAMP in SET DEFAULT.
             (Some(value), Some(column))

@@ -41,6 +41,17 @@ impl Rewrite<'_> {
             self.editor.replace(def.type_run.clone(), to);
         }
 
+        if let DataType::Enum { members } | DataType::Set { members } = &column.data_type
+            && column.charset.as_deref() == Some("binary")
+            && members.iter().any(|member| member.contains('?'))
+        {
+            self.warn(format!(
+                "a `?` in the members of column `{}` may stand for a byte that the source does \
+                 not show; if so, create the table in the target yourself",
+                column.name
+            ));
+        }
+
         if column.data_type.has_charset() {
             let old = old.and_then(|old| self.ddl.collation_before(old));
             let said = (column.charset.as_deref(), column.collation.as_deref());

@@ -81,6 +81,11 @@ impl Rewrite<'_> {
             }
         };
 
+        // No default can fill the existing rows. They are repaired, or the table is copied again.
+        if self.ddl.servers.corrupts_default(&data_type, &literal) {
+            return Ok(None);
+        }
+
         // The column begins as a VARCHAR, which may have a default, and gets its type afterwards.
         let then = format!("MODIFY {} {}", quote_identifier(&column.name), self.column_text(def));
         let written = self.editor.text(def.type_run.clone());
@@ -138,6 +143,8 @@ impl Rewrite<'_> {
         // with them.
         let text = if self.ddl.servers.is_to_mariadb() {
             (!calls(&ONLY_IN_MYSQL)).then_some(written)
+        } else if data_type.is_some_and(|it| self.ddl.servers.corrupts_default(it, &bare)) {
+            None
         } else if !self.ddl.servers.leaves_mariadb()
             && (has_expressions || (inner == value && !is_large))
         {

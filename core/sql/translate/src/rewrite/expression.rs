@@ -5,8 +5,10 @@
 
 use std::ops::Range;
 
-use dm_ddl::lexer::TokenKind;
+use dm_ddl::byte_string;
+use dm_ddl::lexer::{TokenKind, unquote_text};
 use dm_ddl::table::standard_name;
+use dm_model::quoting::standard_binary;
 
 use super::Rewrite;
 use crate::refusal::TranslationRefusal;
@@ -23,6 +25,8 @@ impl Rewrite<'_> {
             } else if self.editor.is(at, &["CHARSET", "SET", "USING"]) && self.lacks_charset(&next)
             {
                 self.editor.replace(at + 1..at + 2, "utf8mb4");
+            } else if let Some(text) = introducer.as_ref().and_then(|it| self.for_mariadb(at, it)) {
+                self.editor.replace(at..at + 2, text);
             } else if let (Some(charset), Some(TokenKind::Text)) =
                 (introducer, self.editor.kind(at + 1))
             {
@@ -42,6 +46,40 @@ impl Rewrite<'_> {
         }
 
         Ok(())
+    }
+
+    /// The literal after the introducer `at` in a form that MariaDB keeps; `None` if it needs none.
+    ///
+    /// MariaDB stores such a literal in an expression without escaping it, so `_utf8mb4'é'` becomes
+    /// `'xC3xA9'`. A MariaDB source has done the same, and a constant default is not affected.
+    fn for_mariadb(&self, at: usize, charset: &str) -> Option<String> {
+        let servers = self.ddl.servers;
+        if !servers.is_to_mariadb()
+            || servers.source.product == servers.target.product
+            || !servers.target.charsets.contains_key(charset)
+            || self.editor.is(at - 1, &["DEFAULT"])
+        {
+            return None;
+        }
+
+        let raw = self.editor.raw(at + 1);
+        let is_text = self.editor.kind(at + 1) == Some(TokenKind::Text);
+        let bytes = if is_text {
+            unquote_text(raw, self.ddl.sql_mode()).into_bytes()
+        } else {
+            byte_string::parse(raw)?
+        };
+        if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && !br"\'".contains(byte)) {
+            return None;
+        }
+
+        // Unlike CONVERT, a plain string takes the collation of the other operand.
+        Some(match charset {
+            "binary" => standard_binary(&bytes),
+            "utf8mb3" | "utf8mb4" if is_text => raw.to_owned(),
+            "ascii" | "latin1" if is_text && bytes.is_ascii() => raw.to_owned(),
+            _ => format!("CONVERT({} USING {charset})", standard_binary(&bytes)),
+        })
     }
 
     fn lacks_charset(&self, name: &str) -> bool {

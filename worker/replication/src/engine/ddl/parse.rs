@@ -10,6 +10,7 @@ use dm_binlog::{
 };
 use dm_ddl::{
     CharsetDefaults, ParseContext, Piece, SqlMode, Statement, StatementKind, Timestamps, Treatment,
+    byte_string::to_utf8,
     statement::{Body, TableRole},
     tracker::Tracker,
 };
@@ -69,8 +70,19 @@ impl Text {
             lc_time_names: status.lc_time_names,
         };
 
-        let (sql, unreadable) =
+        let (mut sql, mut unreadable) =
             decode(&query.sql, status.charset.map(|triple| triple.client), &context);
+
+        // The server keeps the bytes of a string unless it converts them to another charset.
+        let connection = status.charset.and_then(|it| charset::of_collation_number(it.connection));
+        if matches!(unreadable, Some("utf8mb3" | "utf8mb4"))
+            && unreadable == connection.or(Some("utf8mb4"))
+            && let Some(decoded) = to_utf8(&query.sql, &context)
+        {
+            sql = decoded;
+            unreadable = None;
+        }
+
         let updated = status.updated_schemas.iter().flatten();
         let updated_schemas =
             updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
