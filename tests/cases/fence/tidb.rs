@@ -116,6 +116,7 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
             "INSERT INTO dm_meta.dm_ddl_intent SET task = 'task', source = 'source', \
              sequence_number = 1, piece = 0, stream = 0, epoch = 1, uuid = 'late', state = 'sent', \
              stmt = '', target_schema = 'app', target_table = 't', effect = 'repeatable', \
+             pos_file = '', pos_off = 0, \
              job_floor = (SELECT MAX(job_id) FROM mysql.tidb_ddl_history)",
         )
         .await?;

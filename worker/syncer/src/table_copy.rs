@@ -33,7 +33,7 @@ use dm_subtask::{
     ownership::Ownership,
     target::writer::{WriteRefusal, Writer},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -264,9 +264,8 @@ impl CopyJob {
         let (n_rows, _) = self.copier.rows_of(table);
         let mut conn = self.connect().await?;
         let sql = format!("SELECT COUNT(*) FROM {}", plan.due.target.table);
-        let counted = conn.query_first::<u64, _>(&sql).await;
-        let n_there =
-            counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
+        let counted = dm_mysql::query::typed::one(&mut conn, &sql).await;
+        let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
         let _closed = conn.disconnect().await;
 
         Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))

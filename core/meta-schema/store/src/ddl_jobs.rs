@@ -9,7 +9,7 @@
 
 use dm_fence::{DdlJob, JobState};
 use dm_model::quoting::literal;
-use dm_mysql::{Error, Result, error_number};
+use dm_mysql::{Error, Result, error_number, query::typed};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 const DOING: &str = "read the DDL jobs of TiDB";
@@ -81,31 +81,30 @@ pub fn find_sql(mark: &str, floor: u64) -> String {
 /// Executes [`find_sql`].
 pub async fn find(conn: &mut Conn, mark: &str, floor: u64) -> Result<Vec<DdlJob>> {
     let rows: Vec<Row> = conn.query(find_sql(mark, floor)).await.map_err(Error::query(DOING))?;
-    Ok(rows.iter().map(job).collect())
+    rows.iter().map(job).collect()
 }
 
-fn job(row: &Row) -> DdlJob {
+fn job(row: &Row) -> Result<DdlJob> {
     const BY_SYSTEM: &str = "2";
     const UNKNOWN_ERROR: u16 = 1105;
 
-    let text = |at: usize| row.get_opt::<String, _>(at).and_then(std::result::Result::ok);
+    // A field that the job's JSON lacks is NULL.
+    let text = |at: usize| typed::column::<Option<String>>(row, at);
+    let message = text(4)?.unwrap_or_default();
 
     // An ALTER with several clauses has a list of counts.
-    let counts = [5, 6].map(|at| text(at).unwrap_or_default()).join(",");
-    DdlJob {
-        id: text(0).and_then(|id| id.parse().ok()).unwrap_or_default(),
-        state: text(1)
-            .and_then(|state| state.parse().ok())
-            .map_or(JobState::Running, JobState::of_number),
-        is_stopped_by_system: text(2).as_deref() == Some(BY_SYSTEM),
-        error: text(3)
-            .map(|code| (code.parse().unwrap_or(UNKNOWN_ERROR), text(4).unwrap_or_default())),
+    let counts = [text(5)?, text(6)?].map(Option::unwrap_or_default).join(",");
+    Ok(DdlJob {
+        id: typed::column(row, 0)?,
+        state: JobState::of_number(typed::column(row, 1)?),
+        is_stopped_by_system: text(2)?.as_deref() == Some(BY_SYSTEM),
+        error: text(3)?.map(|code| (code.parse().unwrap_or(UNKNOWN_ERROR), message)),
         n_rows: counts
             .split(|c: char| !c.is_ascii_digit())
             .filter_map(|n| n.parse().ok())
             .max()
             .unwrap_or_default(),
-    }
+    })
 }
 
 /// Asks TiDB to cancel a job. It may refuse: the user lacks SUPER, or the job is nearly done. The

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dm_config::{SubtaskConfig, task::ValidationMode};
 use dm_model::{
-    BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName,
+    BinlogPosition, Flavor, Location, SubtaskId, TableName,
     quoting::{literal, literal_or_null, quote_identifier},
 };
 use dm_mysql::{Connector, Error, Purpose, Result, change_log::Change, error_number, query::typed};
@@ -29,7 +29,9 @@ pub use self::{differences::Selection, overview::Overview};
 use crate::{
     error::StoreError,
     fence::{
-        ensure_meta_tables, row_owner,
+        ensure_meta_tables,
+        row::gtid,
+        row_owner,
         tables::{PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
     },
 };
@@ -184,18 +186,18 @@ impl ValidationStore {
                       1 DESC, 2 DESC LIMIT 1";
         let row: Option<(String, u64, Option<String>)> =
             self.select(columns, PROGRESS, newest).await?.pop();
-        let location = row.map(|(file, offset, gtids)| {
-            Location::new(
-                BinlogPosition { file, offset },
-                gtids.and_then(|text| GtidSet::parse(flavor, &text).ok()),
-            )
-        });
+        let location = match row {
+            Some((file, offset, gtids)) => {
+                Location::new(BinlogPosition { file, offset }, gtid(gtids, flavor, PROGRESS)?)
+            }
+            None => Location::default(),
+        };
 
         let detached =
             self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
 
         Ok((
-            location.unwrap_or_default(),
+            location,
             detached.into_iter().map(|(schema, table)| TableName { schema, table }).collect(),
         ))
     }
@@ -257,9 +259,14 @@ impl RecordScope {
 
 fn decode_settings(row: SettingsRow) -> Result<Settings> {
     let (mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) = row;
+    let corrupt = |column, text| StoreError::CorruptMeta { table: VALIDATION, column, text };
+    let mode = mode.map(|text| Mode::parse(&text).ok_or_else(|| corrupt("mode", text)));
+    let budget =
+        budget.map(|it| Budget::from_percent(it).ok_or_else(|| corrupt("budget", it.to_string())));
+
     Ok(Settings {
-        mode: mode.as_deref().and_then(Mode::parse),
-        budget: budget.and_then(Budget::from_percent),
+        mode: mode.transpose()?,
+        budget: budget.transpose()?,
         is_stopped,
         min_pass,
         is_urgent,

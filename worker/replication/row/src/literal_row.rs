@@ -58,14 +58,13 @@ impl LiteralRow {
         self.ends.is_empty()
     }
 
-    /// The literal of a column; empty when there is no such column.
+    /// The literal of a column.
+    ///
+    /// # Panics
+    /// The row has no such column. Any substitute would make the keys of different rows equal.
     pub fn get(&self, column: usize) -> &[u8] {
-        let start = match column.checked_sub(1) {
-            Some(previous) => self.ends.get(previous).copied().unwrap_or(0) as usize,
-            None => 0,
-        };
-        let end = self.ends.get(column).copied().unwrap_or(0) as usize;
-        self.text.get(start..end).unwrap_or_default()
+        let start = column.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        &self.text[start as usize..self.ends[column] as usize]
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {

@@ -155,7 +155,10 @@ impl Pass {
 
         if end == End::Evicted {
             let again = survey::run(self, &[table_idx], &mut Vec::new()).await;
-            let again = again.map_err(|(_, error)| error)?.remove(&table_idx).unwrap_or_default();
+            let again = again
+                .map_err(|(_, error)| error)?
+                .remove(&table_idx)
+                .expect("invariant: a survey has a result for each of its tables");
 
             // The first walk has counted these rows.
             let mut tally = outcome.tally;

@@ -53,8 +53,10 @@ pub(super) async fn compare(
             let [source, target] =
                 read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, Some(buckets))
                     .await?;
-            settle(&job, &mut checkout, &comparison, source.suspects(&target).unwrap_or_default())
-                .await?;
+            let suspects = source
+                .suspects(&target)
+                .expect("invariant: a digest of chosen buckets keeps all their keys");
+            settle(&job, &mut checkout, &comparison, suspects).await?;
         }
     }
 

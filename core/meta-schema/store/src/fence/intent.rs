@@ -184,8 +184,8 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                 transaction: SequenceNumber(column(row, TABLE, 0, "sequence_number")?),
                 piece: column(row, TABLE, 1, "piece")?,
                 stream: StreamId(column(row, TABLE, 2, "stream")?),
-                epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
-                uuid: column::<Option<String>>(row, TABLE, 4, "uuid")?.unwrap_or_default(),
+                epoch: Epoch(column(row, TABLE, 3, "epoch")?),
+                uuid: column(row, TABLE, 4, "uuid")?,
                 state: IntentState::parse(&state).ok_or_else(|| {
                     Error::from(StoreError::CorruptMeta {
                         table: TABLE,
@@ -209,11 +209,11 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                     hash: column(row, TABLE, 10, "pre_hash")?,
                     table_ids: column(row, TABLE, 11, "pre_table_ids")?,
                 },
-                job_floor: column::<Option<u64>>(row, TABLE, 14, "job_floor")?.unwrap_or_default(),
+                job_floor: column(row, TABLE, 14, "job_floor")?,
                 gtid: column(row, TABLE, 15, "gtid")?,
                 position: BinlogPosition::new(
-                    column::<Option<String>>(row, TABLE, 12, "pos_file")?.unwrap_or_default(),
-                    column::<Option<u64>>(row, TABLE, 13, "pos_off")?.unwrap_or_default(),
+                    column::<String>(row, TABLE, 12, "pos_file")?,
+                    column(row, TABLE, 13, "pos_off")?,
                 ),
             })
         })

@@ -100,12 +100,11 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Re
             Ok(RegisteredSession {
                 server: ServerRun {
                     uuid: column(row, TABLE, 0, "server_uuid")?,
-                    start: column::<Option<i64>>(row, TABLE, 2, "server_start")?
-                        .unwrap_or_default(),
+                    start: column(row, TABLE, 2, "server_start")?,
                 },
                 connection: column(row, TABLE, 1, "conn_id")?,
                 alias: column(row, TABLE, 6, "alias")?,
-                epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
+                epoch: Epoch(column(row, TABLE, 3, "epoch")?),
                 applier: column::<Option<u32>>(row, TABLE, 4, "stream")?
                     .map(StreamId)
                     .zip(column::<Option<u16>>(row, TABLE, 5, "applier")?),

@@ -29,6 +29,6 @@ pub(super) fn sort(groups: &mut [StatementGroup<'_, '_>]) {
 /// Approximates the index order by the literal of the first key column: a longer number is a larger
 /// one.
 fn rank<'a>(step: &RowOperation<'a>) -> (usize, &'a [u8]) {
-    let literal = step.before().map(|key| key.literals.get(0)).unwrap_or_default();
+    let literal = step.before().and_then(|key| key.literals.iter().next()).unwrap_or_default();
     (if literal.ends_with(b"'") { 0 } else { literal.len() }, literal)
 }

@@ -145,7 +145,10 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
         .map(|row| {
             let state: String = column(row, TABLE, 9, "state")?;
             let file: Option<String> = column(row, TABLE, 12, "snap_file")?;
-            let offset: Option<u64> = column(row, TABLE, 13, "snap_off")?;
+            let position = match file {
+                Some(file) => Some(BinlogPosition::new(file, column(row, TABLE, 13, "snap_off")?)),
+                None => None,
+            };
             let set = gtid(column(row, TABLE, 14, "snap_gtid")?, target.source_flavor, TABLE)?;
 
             // A master may read the table before a worker has added this column.
@@ -177,9 +180,7 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
                 has_collided: column(row, TABLE, 17, "has_collided")?,
                 is_replicated: column(row, TABLE, 18, "is_replicated")?,
                 partitions: partitions.map(split),
-                snapshot: file.map(|file| {
-                    Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)
-                }),
+                snapshot: position.map(|position| Location::new(position, set)),
                 server: column::<Option<String>>(row, TABLE, 15, "snap_server")?
                     .unwrap_or_default(),
             })

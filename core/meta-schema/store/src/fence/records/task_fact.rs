@@ -15,10 +15,13 @@ use dm_original_checkpoint::{handover::Handover, replay::Replay};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::fence::{
-    FenceTarget, SqlWrite,
-    row::{column, json_column, json_literal},
-    tables,
+use crate::{
+    error::StoreError,
+    fence::{
+        FenceTarget, SqlWrite,
+        row::{column, json_column, json_literal},
+        tables,
+    },
 };
 
 /// Distinguishes binlog files with the same name, for example after RESET, by the time at which the
@@ -189,7 +192,11 @@ pub async fn last_table_command(
         .await
         .map_err(dm_mysql::Error::query("read the last command for a table"))?;
 
-    Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
+    let Some(text) = text.flatten() else { return Ok(None) };
+    let id = text.strip_prefix(&format!("{created} ")).map(str::parse).transpose();
+    id.map_err(|_| {
+        StoreError::CorruptMeta { table: tables::FACT, column: "table_command", text }.into()
+    })
 }
 
 /// [`Fact::Replay`]. The meta tables must exist.
