@@ -83,7 +83,8 @@ impl Work {
         Ok(Self { kind, mapping })
     }
 
-    fn statements(&self) -> Result<Vec<sqlgen::Dml>> {
+    /// Generates the statements, and returns the size of each in bytes.
+    fn statements(&self) -> Result<Vec<usize>> {
         let mut changes: Vec<RowChange> = Vec::with_capacity(N_ROWS as usize);
         for id in 0..N_ROWS {
             let old = row(id, 1);
@@ -96,7 +97,8 @@ impl Work {
             changes.push(self.mapping.change(before, after).context("render a row")?);
         }
 
-        Ok(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL))
+        let written = sqlgen::statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL);
+        Ok(written.iter().map(|dml| std::hint::black_box(dml.sql()).len()).collect())
     }
 
     fn repetition(&self) -> Result<u64> {
@@ -106,7 +108,7 @@ impl Work {
 
     fn size(&self) -> Result<(usize, usize)> {
         let statements = self.statements()?;
-        Ok((statements.len(), statements.iter().map(|statement| statement.sql.len()).sum()))
+        Ok((statements.len(), statements.iter().sum()))
     }
 }
 

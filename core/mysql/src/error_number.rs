@@ -106,10 +106,17 @@ pub fn is_conflict(number: u16) -> bool {
     matches!(number, 1062 | 1213 | 1020 | 8002 | 8028 | 9007)
 }
 
-/// True when a statement or transaction needs more than the target allows (packet, transaction
-/// size, memory quota). The same rows may succeed in smaller pieces.
+/// True when a statement or transaction needs more than the target allows: a packet, the binlog
+/// cache, InnoDB's lock table, or TiDB's transaction size or memory quota. The same rows may
+/// succeed in smaller pieces.
 pub fn is_too_large(number: u16) -> bool {
-    matches!(number, 1153 | 8004 | 8175)
+    matches!(number, 1153 | 1197 | 1206 | 8004 | 8175)
+}
+
+/// True when a statement or transaction has run longer than the target allows: MariaDB's
+/// `max_statement_time`, `max_execution_time`, or TiDB's `max-txn-ttl`.
+pub fn is_timeout(number: u16) -> bool {
+    matches!(number, 1969 | 3024 | 8229)
 }
 
 /// True when an error of COMMIT is about the rows. TiDB checks some keys and sizes only then.

@@ -5,7 +5,7 @@ use dm_tests::{Pair, Version, subtask::Run};
 use mysql_async::prelude::Queryable;
 
 /// Column types, each with values that a careless comparison confuses.
-const TYPES: &[(&str, &str)] = &[
+pub(super) const TYPES: &[(&str, &str)] = &[
     ("BIGINT UNSIGNED", "0|18446744073709551615|18446744073709551614"),
     ("INT(5) ZEROFILL", "0|7"),
     ("DECIMAL(40,20)", "0|-0.5|1.00000000000000000001|1.00000000000000000002"),
@@ -35,7 +35,7 @@ const TYPES: &[(&str, &str)] = &[
     ("GEOMETRY", "POINT(1,2)|POINT(2,1)"),
 ];
 /// The last types, which TiDB lacks.
-const N_NOT_IN_TIDB: usize = 2;
+pub(super) const N_NOT_IN_TIDB: usize = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn into_mysql() -> Result<()> {

@@ -255,8 +255,8 @@ const CASES: &[Case] = &[
 #[test]
 fn every_workaround_has_a_case() {
     // `sync/dead_servers.rs` makes a read-only target writable, and `fence/single_statement.rs`
-    // raises the limit of 1461.
-    let elsewhere = [SYNTAX, 1015, 1461];
+    // raises the limit of 1461. `batching/splits.rs` raises those of 1197 and 1969.
+    let elsewhere = [SYNTAX, 1015, 1461, 1197, 1969];
     let tried: Vec<_> =
         CASES.iter().map(|case| case.number).chain(elsewhere).map(workaround::of).collect();
     for number in (0..8000).filter(|number| workaround::of(*number).is_some()) {

@@ -5,6 +5,7 @@
 //! order of commits that the dependency graph allows. `source` plays InnoDB; `replica` uses
 //! production's walk and graph. In the end both must have the same rows.
 
+pub mod batches;
 pub mod merged;
 mod replica;
 pub(crate) mod source;

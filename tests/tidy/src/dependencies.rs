@@ -408,6 +408,7 @@ pub const LAWS: &[Law] = &[
 /// May use anything; nobody may use them.
 pub const OUTSIDE: &[&str] = &[
     "dm-faulty",
+    "dm-innodb-model",
     "dm-model-check",
     "dm-sim",
     "dm-tests",

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use dm_copy_plan::position::SnapshotPosition;
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Location, UnixMillis};
+use dm_row::sqlgen::WriteMode;
 use dm_schema::schema_versions::SchemaVersions;
 pub use dm_schema::views::Views;
 
@@ -99,6 +100,8 @@ impl Engine {
         Spelling::new(&config).correct_start(&mut start);
 
         if start.role.combines {
+            // Such a stream depends on compaction, also in a task with `row-by-row` (ADR 140).
+            config.mode = if config.mode.safe { WriteMode::SAFE } else { WriteMode::NORMAL };
             config.limits = Limits {
                 batch_rows: usize::MAX,
                 batch_bytes: usize::MAX,
@@ -183,6 +186,8 @@ impl Engine {
             Input::EventsRead => {}
             Input::ApplierOpened { applier } => self.committer.opened(applier),
             Input::Ack { applier, batch } => self.committer.acknowledged(now, applier, batch),
+            Input::Split { applier, batch } => self.committer.split(applier, *batch),
+            Input::Cascaded(counts) => self.committer.cascaded(counts),
             Input::ApplierFailed { applier, batch: _, report } => {
                 return Err(self.committer.applier_failed(applier, report));
             }

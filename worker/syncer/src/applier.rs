@@ -5,17 +5,19 @@
 //! subtask repeats its takeover. A DDL runs as one or more statements (pieces); an intent row,
 //! written before each, lets a new owner determine whether it ran.
 
+mod admission;
+mod batch;
 mod cascade;
 mod divergence;
 mod duplicate_key;
 mod left_ddl;
-mod row_by_row;
+mod refusal;
 mod scan;
-mod turns;
+mod statements;
 mod undecided;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -31,23 +33,19 @@ use dm_model::{
 };
 use dm_mysql::{Connector, time_zone::offset_at};
 use dm_replication::{
-    apply::batch::{Batch, BatchId, DdlCommand, DdlSession, SkipDdl},
+    apply::{
+        batch::{Batch, BatchId, CascadeCounts, DdlCommand, DdlSession, SkipDdl},
+        fallback::{SplitCause, Strategy},
+    },
     coordinator::RefusalKind,
     engine::DdlOutcome,
-    source::xa::StoredEvents,
     table_check::TablesToCheck,
 };
-use dm_row::sqlgen::{Affected, Dml, KeyReuse, spare_children};
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 use dm_store::fence::{
     Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart,
-    prepared_xa,
 };
-use dm_subtask::{
-    ownership::Ownership,
-    status::refused_row::{RefusedRow, RefusedRows},
-    target::{refused_insert::with_hint, writer::cause_of},
-};
+use dm_subtask::{ownership::Ownership, status::refused_row::RefusedRows};
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval, sleep},
@@ -56,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::divergence::Diverged;
-pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl, turns::Turns};
+pub(super) use self::{admission::AdmissionQueue, divergence::DivergenceLog, left_ddl::LeftDdl};
 use crate::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 
 /// The maximum number of attempts for one transaction. With the pauses below that takes about two
@@ -98,7 +96,10 @@ pub(super) struct FromApplier {
 pub(super) struct Spent {
     /// The time spent generating SQL.
     pub(super) writing: Option<Duration>,
-    pub(super) n_statements: usize,
+    /// The number of committed statements, by shape.
+    pub(super) statements: BTreeMap<&'static str, u64>,
+    pub(super) fallbacks: Vec<Strategy>,
+    pub(super) cascades: CascadeCounts,
     pub(super) parts: Vec<(TimedPart, Duration)>,
     /// Target rows that did not match what the row events expected.
     pub(super) diverged: Option<Diverged>,
@@ -112,6 +113,7 @@ pub(super) struct Spent {
 pub(super) enum ApplierAnswer {
     Opened,
     Committed(BatchId),
+    Split { batch: Box<Batch>, cause: SplitCause },
     DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome, is_name_in_use: bool },
     Ended(ApplierEnd),
 }
@@ -148,7 +150,7 @@ pub(super) struct Shared {
     /// checked.
     pub(super) foreign_key_checks: Option<String>,
     pub(super) max_allowed_packet: u64,
-    pub(super) turns: Turns,
+    pub(super) admission: AdmissionQueue,
     pub(super) kill: CancellationToken,
     /// Receives the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
@@ -284,12 +286,10 @@ impl ApplierTask {
 
     async fn act(&mut self, job: ApplierJob) -> ApplierAnswer {
         let done = match job {
-            ApplierJob::Run(batch) => self.run_batch(batch).await,
+            ApplierJob::Run(batch) => batch::run(self, batch).await,
             ApplierJob::IdleProgress { batch, progress, table_defs, obsolete } => {
                 let statements = table_defs::put(&self.shared.target, &table_defs, &obsolete);
-                self.commit(Some(batch), progress, &statements)
-                    .await
-                    .map(|_| ApplierAnswer::Committed(batch))
+                self.commit_progress(batch, progress, &statements).await
             }
             ApplierJob::Ddl(command) => self.ddl(&command).await,
             ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
@@ -298,157 +298,42 @@ impl ApplierTask {
         done.unwrap_or_else(ApplierAnswer::Ended)
     }
 
-    async fn run_batch(&mut self, mut batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
-        let decided = undecided::decide(&mut batch, &self.shared.source, &mut self.source).await;
-        decided.map_err(|report| ApplierEnd::Failed { batch: Some(batch.id), report })?;
-
-        let since = Instant::now();
-        let written = batch.statements();
-        self.spent.writing = Some(since.elapsed());
-        self.spent.n_statements = written.len();
-
-        let mut result = self.write(&batch, written).await;
-
-        // A row may have taken its key before the cascade that frees it (ADR 157).
-        if matches!(result, Err(NotCommitted::Refused { .. }))
-            && batch.changes().any(|change| change.children().is_some())
-        {
-            result = Box::pin(self.write(&batch, batch.statements_for(KeyReuse::Expected))).await;
-        }
-
-        match result {
-            // Fewer and larger statements write the same rows faster. But they may fail where the
-            // source's own statements did not, because the source changed the rows one after the
-            // other. So an error counts only if the rows are also refused when each change is a
-            // statement.
-            Err(NotCommitted::Refused { outcome, .. }) => {
-                warn!(
-                    error = %report_of(&outcome),
-                    "the target refused a batch: trying it row by row"
-                );
-
-                if matches!(outcome, ApplierOutcome::Data { number: DUPLICATE_KEY, .. }) {
-                    batch.remove_transient_rows();
-                }
-                Box::pin(row_by_row::write(self, &batch)).await?;
-            }
-            done => done.map_err(|failure| failure.into_end_of(&batch, &self.shared))?,
-        }
-
-        Ok(ApplierAnswer::Committed(batch.id))
-    }
-
-    /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target
-    /// did not have as expected.
-    async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
-        let target = &self.shared.target;
-        let mut statements: Vec<SqlWrite> = table_defs::put(target, &batch.table_defs, &[]);
-
-        // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So
-        // these are saved in the target: `xa` for transactions that are still prepared, `archived`
-        // for committed ones.
-        statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
-        for archived in &batch.archived {
-            let xid = archived.xid.as_str();
-            statements.extend(prepared_xa::archive(target, archived.number, xid, &archived.events));
-        }
-
-        statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
-        let n_before = statements.len();
-
-        // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete
-        // their children too.
-        let written = match &self.shared.foreign_key_checks {
-            Some(on) => spare_children(written, on),
-            None => written,
-        };
-        let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
-        let cascades = cascade::BatchCascades::new(target, batch);
-        statements.extend(written.into_iter().map(|dml| match dml.scan {
-            Some(scan) => {
-                let script = scan::ScanScript::new(*scan, self.shared.max_allowed_packet);
-                SqlWrite { sql: dml.sql, script: Some(Arc::new(script)) }
-            }
-            None => cascades.statement(dml),
-        }));
-
-        let affected =
-            self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
-        self.spent.doubts = cascades.doubts();
-
-        let found = affected.get(n_before..).unwrap_or_default();
-        let n_rows = divergence::n_rows(&expected, found);
-        let changes = batch.runs.iter().flat_map(|run| &run.changes);
-        let tables = changes.map(|change| change.mapping().source().clone());
-        self.spent.diverged = (n_rows > 0).then(|| Diverged {
-            n_rows,
-            tables: tables.collect(),
-            start: batch.start.clone(),
-            end: batch.end.clone(),
-        });
-
-        Ok(())
-    }
-
-    fn put_events(&self, stored: &StoredEvents) -> Vec<SqlWrite> {
-        match stored {
-            StoredEvents::Store { xid, events } => {
-                prepared_xa::put(&self.shared.target, xid.as_str(), events)
-            }
-            StoredEvents::Delete { xid } => {
-                vec![prepared_xa::delete(&self.shared.target, xid.as_str())]
-            }
-        }
-    }
-
-    async fn commit(
+    /// Commits progress and metadata without replicated rows.
+    async fn commit_progress(
         &mut self,
-        batch: Option<BatchId>,
+        batch: BatchId,
         progress: Progress,
         statements: &[SqlWrite],
-    ) -> Result<Vec<u64>, ApplierEnd> {
-        let committed = self.try_to_commit(batch, progress, statements).await;
-        committed.map_err(|failure| failure.into_end(batch))
-    }
+    ) -> Result<ApplierAnswer, ApplierEnd> {
+        let update = self.update(Some(batch), progress)?;
+        let mut retry = TransactionRetries::new(Some(batch));
 
-    /// Tries one transaction until it is committed or certainly cannot be. Returns how many rows
-    /// each statement has changed, or nothing when the answer was lost.
-    async fn try_to_commit(
-        &mut self,
-        batch: Option<BatchId>,
-        progress: Progress,
-        statements: &[SqlWrite],
-    ) -> Result<Vec<u64>, NotCommitted> {
-        let update = self.update(batch, progress)?;
-
-        let mut retry = TransactionRetries::new(batch);
-        let mut attempts = self.shared.turns.attempts();
         loop {
-            attempts.begin(&mut self.applier).await;
-            let outcome = self.applier.execute(&update, statements).await;
-            attempts.end(&outcome);
-            self.spent.parts.append(&mut self.applier.take_spent());
-
-            match outcome {
-                ApplierOutcome::Committed { affected, batch_crc, resolved } => {
-                    if resolved {
-                        debug!(
-                            applier = self.applier.number(),
-                            "a lost COMMIT was found committed"
-                        );
-                    }
-
-                    self.row.apply(&update, Some(batch_crc));
-                    return Ok(affected);
-                }
-                outcome @ ApplierOutcome::Data { statement, .. } => {
-                    let refused = statements.get(statement);
-                    let sql = refused.map(|write| write.sql.clone()).unwrap_or_default();
-                    return Err(NotCommitted::Refused { outcome, sql });
-                }
-                outcome => retry.after(outcome).await?,
+            let (outcome, _) = self.execute(&update, statements).await;
+            if outcome.is_committed() {
+                return Ok(ApplierAnswer::Committed(batch));
             }
+            retry.after(outcome).await?;
         }
+    }
+
+    /// Makes one attempt to commit a transaction. Also returns how long the target has worked on
+    /// it, which excludes connecting, and resolving an unanswered COMMIT.
+    async fn execute(
+        &mut self,
+        update: &FenceUpdate,
+        statements: &[SqlWrite],
+    ) -> (ApplierOutcome, Duration) {
+        let outcome = self.applier.execute(update, statements).await;
+        if let ApplierOutcome::Committed { batch_crc, .. } = outcome {
+            self.row.apply(update, Some(batch_crc));
+        }
+
+        let parts = self.applier.take_spent();
+        let took = parts.iter().map(|(_, took)| took).sum();
+        self.spent.parts.extend(parts);
+
+        (outcome, took)
     }
 
     fn update(
@@ -646,77 +531,6 @@ impl ApplierTask {
     }
 }
 
-/// Why a transaction is not in the target.
-#[derive(Debug)]
-enum NotCommitted {
-    /// The target has refused a statement because of its content, and has rolled the transaction
-    /// back.
-    Refused {
-        outcome: ApplierOutcome,
-        sql: Vec<u8>,
-    },
-    End(ApplierEnd),
-}
-
-impl From<ApplierEnd> for NotCommitted {
-    fn from(end: ApplierEnd) -> Self {
-        Self::End(end)
-    }
-}
-
-impl NotCommitted {
-    /// If a row is the cause, names its source table and keeps the row for `show-refused-row`.
-    fn into_end_of(self, batch: &Batch, shared: &Shared) -> ApplierEnd {
-        let Self::Refused { outcome: outcome @ ApplierOutcome::Data { number, error, .. }, sql } =
-            &self
-        else {
-            return self.into_end(Some(batch.id));
-        };
-
-        let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
-
-        let mut report = report_of(outcome);
-        let table = change.source().clone();
-        if *number == DUPLICATE_KEY {
-            report.workaround = duplicate_key::of_row(change.mapping(), &report.workaround, shared);
-        } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {
-            report.workaround = cascade::workaround_of_check(&shared.target.subtask.task, &table);
-        }
-
-        // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not
-        // identify a statement, so it may stem from any row of the batch.
-        if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
-            shared.refused_rows.record(RefusedRow::of_change(change, cause_of(&report)));
-            report.message = format!("the target refused a row of {table}: {}", report.message);
-            report.workaround = with_hint(&report.workaround, &shared.target.subtask.task);
-        } else {
-            let tables: BTreeSet<String> =
-                batch.changes().map(|change| change.source().to_string()).collect();
-            let tables = Vec::from_iter(tables).join(", ");
-            report.message = format!(
-                "the target refused a transaction with rows of {tables}: {}",
-                report.message
-            );
-        }
-
-        let kind = if *number == DUPLICATE_KEY {
-            RefusalKind::DuplicateKey(SequenceNumber(change.transaction))
-        } else {
-            RefusalKind::Row
-        };
-        ApplierEnd::Refused { batch: batch.id, report, table, kind }
-    }
-
-    fn into_end(self, batch: Option<BatchId>) -> ApplierEnd {
-        match self {
-            Self::Refused { outcome, .. } => {
-                ApplierEnd::Failed { batch, report: report_of(&outcome) }
-            }
-            Self::End(end) => end,
-        }
-    }
-}
-
 /// Counts the attempts of a transaction that fails with transient errors.
 #[derive(Debug)]
 struct TransactionRetries {
@@ -732,22 +546,19 @@ impl TransactionRetries {
 
     /// Waits before the next attempt, or returns an error if the transaction must not be retried.
     async fn after(&mut self, outcome: ApplierOutcome) -> Result<(), ApplierEnd> {
+        match &outcome {
+            ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff => {
+                self.back_off(report_of(&outcome)).await
+            }
+            outcome => Err(end_of(outcome, self.batch)),
+        }
+    }
+
+    /// Waits before the next attempt. After too many, it leaves further retries to the supervisor.
+    async fn back_off(&mut self, report: Report) -> Result<(), ApplierEnd> {
         self.n_tries += 1;
-        if let ApplierOutcome::Fenced { owner } = outcome {
-            warn!(%owner, "fenced");
-            return Err(ApplierEnd::Fenced);
-        }
-
-        let report = report_of(&outcome);
-        if outcome.ends_ownership() {
-            return Err(ApplierEnd::TakeOverAgain(report));
-        }
-
-        let is_transient = matches!(
-            &outcome,
-            ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff
-        );
-        if !is_transient || self.n_tries >= TRIES {
+        if self.n_tries >= TRIES {
+            let report = Report { retry: Retry::Backoff, ..report };
             return Err(ApplierEnd::Failed { batch: self.batch, report });
         }
 
@@ -759,6 +570,21 @@ impl TransactionRetries {
         sleep(self.pauses.after_failure()).await;
 
         Ok(())
+    }
+}
+
+/// How an applier ends after an outcome that allows no retry.
+fn end_of(outcome: &ApplierOutcome, batch: Option<BatchId>) -> ApplierEnd {
+    if let ApplierOutcome::Fenced { owner } = outcome {
+        warn!(%owner, "fenced");
+        return ApplierEnd::Fenced;
+    }
+
+    let report = report_of(outcome);
+    if outcome.ends_ownership() {
+        ApplierEnd::TakeOverAgain(report)
+    } else {
+        ApplierEnd::Failed { batch, report }
     }
 }
 

@@ -58,7 +58,11 @@ pub(super) fn engine(
 ) -> Result<Config, Failure> {
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
-    let mode = if config.sync.safe_mode { WriteMode::SAFE } else { WriteMode::NORMAL };
+    let mode = match (config.sync.row_by_row, config.sync.safe_mode) {
+        (true, safe) => WriteMode { safe, ..WriteMode::SINGLE },
+        (false, true) => WriteMode::SAFE,
+        (false, false) => WriteMode::NORMAL,
+    };
 
     Ok(Config {
         source: ownership.context.id.source.clone(),

@@ -59,7 +59,8 @@ use self::{
 };
 use crate::{
     applier::{
-        ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared, Turns,
+        AdmissionQueue, ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl,
+        Shared,
     },
     ddl_log::DdlLog,
     running_ddls::DdlStatuses,
@@ -151,7 +152,7 @@ impl Driver {
             source_zone,
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
             max_allowed_packet: ownership.takeover.facts.max_allowed_packet,
-            turns: Turns::new(),
+            admission: AdmissionQueue::new(),
             kill: stop.kill.clone(),
             left_ddls,
             ddl_log,
@@ -367,12 +368,18 @@ impl Driver {
             self.notify(StreamEvent::Doubts(from.spent.doubts));
         }
 
+        // This precedes the acknowledgement too, which starts the next batch.
+        if !from.spent.cascades.is_empty() {
+            self.feed(Input::Cascaded(from.spent.cascades))?;
+        }
+
         match from.answer {
             ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
             ApplierAnswer::Committed(batch) => {
                 dm_subtask::fail_point::pass("ack");
                 self.feed(Input::Ack { applier, batch })
             }
+            ApplierAnswer::Split { batch, .. } => self.feed(Input::Split { applier, batch }),
             ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
                 let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
 

@@ -81,6 +81,11 @@ impl Concurrency {
         self.sent_at.insert(applier, now);
     }
 
+    /// Ends the measurement of a batch that will not be committed.
+    pub fn on_rolled_back(&mut self, applier: u16) {
+        self.sent_at.remove(&applier);
+    }
+
     /// Records the commit of one of `n_running` batches. A batch that is not being measured is
     /// ignored.
     pub fn on_committed(&mut self, now: UnixMillis, applier: u16, n_rows: usize, n_running: usize) {

@@ -69,6 +69,14 @@ pub fn of(number: u16) -> Option<&'static str> {
              (SET GLOBAL max_allowed_packet = …, and in its configuration file for restarts), \
              then `resume-task`."
         }
+        1197 => {
+            "A transaction needs a larger binlog cache than the target allows: raise the limit \
+             (SET GLOBAL max_binlog_cache_size = …), then `resume-task`."
+        }
+        1969 => {
+            "A statement needs more time than the server allows: raise `max_statement_time`, \
+             globally or for the task's user, then `resume-task`."
+        }
         1015 | 1036 | 1290 | 1874 => {
             "If the target is read-only (`read_only`, `super_read_only`, `innodb_read_only`), \
              make it writable, or point `target-database` at the primary. \

@@ -33,14 +33,18 @@ pub trait Script: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// How many rows were not as expected, given the affected rows of each final write.
-    fn n_unexpected_rows(&self, _affected: &[u64]) -> u64 {
-        0
+    /// Tells which of the final writes has failed.
+    fn on_failed_write(&self, _write_idx: usize) {}
+
+    /// The row count that stands for the whole script, given the affected rows of each statement
+    /// that returned no rows.
+    fn row_count(&self, affected: &[u64]) -> u64 {
+        affected.iter().sum()
     }
 }
 
 /// Runs a script to its end or to the first error. `silence` is how long the server may take for
-/// each statement. Returns [`Script::n_unexpected_rows`].
+/// each statement. Returns [`Script::row_count`].
 pub async fn run(
     conn: &mut Conn,
     script: &dyn Script,
@@ -51,46 +55,56 @@ pub async fn run(
     let mut rows = Vec::new();
     let mut unsent = Vec::new();
     let mut n_unsent_bytes = 0;
+    let mut affected = Vec::new();
 
     while let Some(sql) = script.next_statement(std::mem::take(&mut rows)) {
         n_unsent_bytes += sql.len();
         unsent.push(sql);
 
         if script.awaits_rows() || n_unsent_bytes >= max_packet_bytes {
-            (rows, _) = send(conn, &unsent, silence, max_packet_bytes).await?;
+            let mut counts = Vec::new();
+            rows = send(conn, &unsent, silence, max_packet_bytes, &mut counts).await?;
+            let n_writes = unsent.len() - usize::from(script.awaits_rows());
+            affected.extend(counts.into_iter().take(n_writes));
+
             unsent.clear();
             n_unsent_bytes = 0;
         }
     }
 
-    let n_before = unsent.len();
+    let n_before = affected.len() + unsent.len();
     unsent.extend(script.final_writes());
-    let (_, affected) = send(conn, &unsent, silence, max_packet_bytes).await?;
+    if let Err(error) = send(conn, &unsent, silence, max_packet_bytes, &mut affected).await {
+        if let Some(write_idx) = affected.len().checked_sub(n_before) {
+            script.on_failed_write(write_idx);
+        }
+        return Err(error);
+    }
 
-    Ok(script.n_unexpected_rows(affected.get(n_before..).unwrap_or_default()))
+    Ok(script.row_count(&affected))
 }
 
-/// Returns the rows of all statements, and the affected rows of each.
+/// Returns the rows of all statements, and appends the affected rows of each that succeeds.
 async fn send(
     conn: &mut Conn,
     statements: &[Vec<u8>],
     silence: Duration,
     max_packet_bytes: usize,
-) -> mysql_async::Result<(LiteralRows, Vec<u64>)> {
+    affected: &mut Vec<u64>,
+) -> mysql_async::Result<LiteralRows> {
     let packets = packet::pack(statements.iter().map(Vec::as_slice), max_packet_bytes);
     let mut rows = Vec::new();
-    let mut affected = Vec::new();
 
     for (packet, _) in packets {
         let results =
             packet::run_with(conn, packet, silence, |row| rows.push(literals(&row))).await;
+        affected.extend(results.affected);
         if let Some(error) = results.error {
             return Err(error);
         }
-        affected.extend(results.affected);
     }
 
-    Ok((rows, affected))
+    Ok(rows)
 }
 
 fn literals(row: &Row) -> Vec<Option<Vec<u8>>> {

@@ -293,7 +293,7 @@ impl Model {
         Walk::new(
             Arc::clone(&self.cascades),
             uncopied,
-            &name(TABLE_OF[row]),
+            self.cascades.links(&name(TABLE_OF[row])),
             &CascadeAction::Delete,
             key,
         )

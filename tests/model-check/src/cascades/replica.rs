@@ -139,7 +139,7 @@ impl Replica {
         let mut walk = Walk::new(
             Arc::clone(&self.cascades),
             [].into(),
-            &self.names[change.table],
+            self.cascades.links(&self.names[change.table]),
             &action,
             old,
         );

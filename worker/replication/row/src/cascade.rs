@@ -10,6 +10,7 @@
 //! An *action* is the DELETE or UPDATE that a cascade passes down.
 
 mod effects;
+mod order;
 mod replay;
 mod sql;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use std::{
 };
 
 pub use dm_ddl::copy_order::link::{CascadeAction, ChildRows, Link, Literal};
+use dm_ddl::table::Table;
 use dm_model::TableName;
 
 pub(crate) use self::effects::{Effect, Effects};
@@ -60,7 +62,7 @@ impl Cascades {
     pub fn new(links: impl IntoIterator<Item = Link>) -> Self {
         let mut links: Vec<Link> = links.into_iter().collect();
 
-        // Sort as InnoDB does. The order matters if two foreign keys of one child share a column.
+        // InnoDB follows the foreign keys that reference one index in this order.
         links.sort_by(|a, b| (&a.child.schema, &a.key.name).cmp(&(&b.child.schema, &b.key.name)));
         let mut by_parent: BTreeMap<TableName, Vec<Arc<Link>>> = BTreeMap::new();
         for link in links {
@@ -77,6 +79,13 @@ impl Cascades {
     /// The cascading foreign keys that reference `parent`.
     pub fn links(&self, parent: &TableName) -> &[Arc<Link>] {
         self.0.get(parent).map_or(&[], Vec::as_slice)
+    }
+
+    /// The same in the order in which InnoDB follows them. `table_def` is the parent's.
+    pub fn ordered_links(&self, parent: &TableName, table_def: &Table) -> Vec<Arc<Link>> {
+        let mut links = self.links(parent).to_vec();
+        links.sort_by_cached_key(|link| order::referenced_index(link, table_def));
+        links
     }
 
     /// The foreign keys from `child` to `parent`, to update what they derive from the child's

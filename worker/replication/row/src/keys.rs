@@ -104,7 +104,12 @@ impl RowKeys {
             }
         }
 
-        Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: spec.parent_keys }
+        // A foreign key needs an index in both of its tables.
+        let table_def = spec.target_table_def;
+        let is_unrelated = table_def.indexes.is_empty() && table_def.foreign_keys.is_empty();
+        let spans_tables = spec.parent_keys && !is_unrelated;
+
+        Self { keys, table: seed(spec.target, &[]).finish(), spans_tables }
     }
 
     /// Keys whose hash is the same for a parent row and for its children.

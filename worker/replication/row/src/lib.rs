@@ -28,8 +28,9 @@
 //! })?;
 //! let insert = |value| mapping.change(None, Some(&[Value::Int { value, width: 8 }]));
 //!
-//! let dml = statements(&[&insert(1)?, &insert(2)?], WriteMode::NORMAL);
-//! assert_eq!(str::from_utf8(&dml[0].sql)?, "INSERT INTO `shop`.`t` (`id`) VALUES (1),(2)");
+//! let changes = [&insert(1)?, &insert(2)?];
+//! let dml = statements(&changes, WriteMode::NORMAL);
+//! assert_eq!(str::from_utf8(dml[0].sql())?, "INSERT INTO `shop`.`t` (`id`) VALUES (1),(2)");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 

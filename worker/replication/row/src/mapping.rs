@@ -26,7 +26,6 @@ use dm_model::{
 
 pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
-pub(crate) use self::non_strict::from_verb;
 pub(crate) use self::plan::Upsert;
 pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
@@ -380,7 +379,7 @@ impl Mapping {
     }
 
     /// Identifies the target table: changes with different scopes never conflict. `None` if the
-    /// target checks foreign keys, which makes tables depend on each other.
+    /// target checks foreign keys, and the table may be part of one.
     pub(crate) fn conflict_scope(&self) -> Option<u64> {
         self.keys.scope()
     }

@@ -281,6 +281,14 @@ impl Appliers {
         }
     }
 
+    /// The applier's batch will never be committed: its row is unchanged, and the applier is free.
+    /// `sent` stays true, because the batch's transactions are sent again with a watermark.
+    pub(crate) fn roll_back(&mut self, applier: u16) {
+        if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
+            *state = ApplierState { work: ApplierWork::Free, promised: None, gtids: Vec::new() };
+        }
+    }
+
     /// True when the watermark in memory is ahead of everything that was given to appliers.
     pub fn is_behind(&self, watermark: &Watermark) -> bool {
         self.sent.as_ref().is_none_or(|sent| {

@@ -4,6 +4,9 @@
 //! be retried with the same progress and a newer row_version.
 
 mod pick;
+mod sizing;
+
+use std::borrow::Cow;
 
 use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
@@ -15,7 +18,12 @@ use dm_row::{
 };
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 
-pub use self::pick::Limit;
+pub(crate) use self::sizing::{Estimate, Sizing};
+pub use self::{
+    pick::Limit,
+    sizing::{CascadeCount, CascadeCounts},
+};
+use super::fallback::{Attempt, Contents, Strategy};
 pub use crate::source::ddl_session::DdlSession;
 use crate::{
     source::xa::{ArchivedEvents, StoredEvents},
@@ -69,9 +77,23 @@ pub struct Run {
 }
 
 impl Run {
-    fn single_statements(&self, changes: &[RowChange]) -> Vec<Dml> {
-        let mode = WriteMode { safe: self.mode.safe, ..WriteMode::SINGLE };
-        sqlgen::with_cascades(changes, mode, KeyReuse::Expected)
+    fn shares_statements(&self) -> bool {
+        let may_lack_key = |change: &RowChange| !change.mapping().has_row_key();
+        self.mode.multi_row || (self.mode.scans && self.changes.iter().any(may_lack_key))
+    }
+
+    fn statements(&self, strategy: Strategy) -> Vec<Dml<'_>> {
+        let single = WriteMode { safe: self.mode.safe, ..WriteMode::SINGLE };
+        let (mode, reuse) = match strategy {
+            Strategy::Shared => (self.mode, KeyReuse::Unlikely),
+            Strategy::CascadesFirst => (self.mode, KeyReuse::Expected),
+            Strategy::RowByRow => {
+                (WriteMode { scans: self.mode.scans, ..single }, KeyReuse::Expected)
+            }
+            Strategy::WithoutScans => (single, KeyReuse::Expected),
+        };
+
+        sqlgen::with_cascades(&self.changes, mode, reuse)
     }
 }
 
@@ -89,47 +111,35 @@ impl Batch {
 
     /// The statements after the fence, in order. This needs CPU time for each row: call it in the
     /// applier's task, not in the driver.
-    pub fn statements(&self) -> Vec<Dml> {
-        self.statements_for(KeyReuse::Unlikely)
+    pub fn statements(&self, strategy: Strategy) -> Vec<Dml<'_>> {
+        self.runs.iter().flat_map(|run| run.statements(strategy)).collect()
     }
 
-    /// As [`statements`](Self::statements), which assumes [`KeyReuse::Unlikely`].
-    pub fn statements_for(&self, reuse: KeyReuse) -> Vec<Dml> {
-        self.runs
-            .iter()
-            .flat_map(|run| sqlgen::with_cascades(&run.changes, run.mode, reuse))
-            .collect()
-    }
-
-    /// The same effect with one statement for each change, in the source's order, for a target that
-    /// refused the combined statements.
-    pub fn single_statements(&self) -> Vec<Dml> {
-        self.runs.iter().flat_map(|run| run.single_statements(&run.changes)).collect()
-    }
-
-    /// Removes the [transient] rows of shards, whose keys another shard may hold.
-    pub fn remove_transient_rows(&mut self) {
+    pub fn contents(&self) -> Contents {
         // Without compaction, the target may have the rows already, or run the cascades itself.
-        if let [run] = self.runs.as_mut_slice()
-            && run.mode.compact
-            && run.changes.iter().any(|change| change.mapping().is_shard())
-            && let Some(lasting) = transient::remove(&run.changes)
-        {
-            run.changes = lasting;
+        let is_compacted = matches!(self.runs.as_slice(), [run] if run.mode.compact);
+        let has_shards = self.changes().any(|change| change.mapping().is_shard());
+
+        Contents {
+            is_divisible: self.progress.transactions.len() > 1,
+            shares_statements: self.runs.iter().any(Run::shares_statements),
+            has_cascades: self.changes().any(|change| change.children().is_some()),
+            may_have_transient_rows: is_compacted && has_shards,
         }
     }
 
-    /// The change that produced `sql`, one of the [single statements](Self::single_statements).
-    pub fn change_of(&self, sql: &[u8]) -> Option<&RowChange> {
-        self.runs.iter().find_map(|run| {
-            let produces_sql = |change: &&RowChange| {
-                run.single_statements(std::slice::from_ref(*change))
-                    .iter()
-                    .any(|dml| dml.sql == sql)
-            };
+    /// The batch itself, or a copy without the [transient] rows of shards if the attempt omits
+    /// them. That copy must be committed as a whole, and never be split.
+    pub fn for_attempt(&self, attempt: Attempt) -> Cow<'_, Self> {
+        if attempt.omits_transient_rows
+            && let [run] = self.runs.as_slice()
+            && let Some(changes) = transient::remove(&run.changes)
+        {
+            let runs = vec![Run { mode: run.mode, changes }];
+            return Cow::Owned(Self { runs, ..self.clone() });
+        }
 
-            run.changes.iter().find(produces_sql)
-        })
+        Cow::Borrowed(self)
     }
 
     /// The changes in the order in which they must take effect.

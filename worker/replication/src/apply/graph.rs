@@ -262,6 +262,17 @@ impl Graph {
         }
     }
 
+    /// Marks a sent row transaction as unsent, because its batch was rolled back.
+    pub(crate) fn put_back(&mut self, transaction: SequenceNumber) {
+        let Some(node) = self.nodes.get_mut(&transaction) else { return };
+        node.taken = false;
+
+        if node.n_waiting == 0 {
+            let load = node.load;
+            self.make_ready(transaction, load);
+        }
+    }
+
     /// The transaction is committed in the target: its successors wait for one less. Unknown
     /// numbers are ignored.
     pub fn commit(&mut self, transaction: SequenceNumber) {

@@ -5,6 +5,7 @@
 //! definitions. A transaction is *in flight* until an applier acknowledges its commit.
 
 mod answers;
+mod batches;
 mod dispatch;
 mod echoes;
 mod long_ddls;
@@ -20,7 +21,7 @@ use dm_row::literal::Dialect;
 use dm_schema::{ObsoleteVersions, StoredTableDef, schema_versions::SchemaVersions};
 
 pub(super) use self::dispatch::IdleProgress;
-use self::echoes::Echoes;
+use self::{batches::RunningBatch, echoes::Echoes};
 use super::{
     Blocked, Command, Config, Counters, Reached, Start,
     read::{Ddl, Numbered, Read, Work},
@@ -28,12 +29,11 @@ use super::{
 use crate::{
     apply::{
         appliers::Appliers,
-        batch::Metadata,
+        batch::{Metadata, Sizing},
         concurrency,
         graph::{Graph, Relaxed, TransactionLoad},
         watermark::{TransactionOutcome, Watermark},
     },
-    table_stream::TableStream,
     transaction::Transaction,
 };
 
@@ -66,9 +66,9 @@ pub(super) struct Committer {
     /// Old table definitions must not be deleted, because a lagging table may resume at an earlier
     /// binlog position.
     pub(super) keeps_history: bool,
-    /// By applier: the tables that its running batch records as suspended, so that they can catch
-    /// up later.
-    suspending: BTreeMap<u16, Vec<TableStream>>,
+    /// By applier.
+    running: BTreeMap<u16, RunningBatch>,
+    sizing: Sizing,
     /// Committed table definitions and suspensions that `take_committed` has not returned yet.
     committed: Metadata,
     echoes: Echoes,
@@ -119,7 +119,8 @@ impl Committer {
             fresh_pieces: BTreeMap::new(),
             stored,
             keeps_history: true,
-            suspending: BTreeMap::new(),
+            running: BTreeMap::new(),
+            sizing: Sizing::new(config.limits.batch_rows),
             committed: Metadata::default(),
             echoes: Echoes::default(),
             clock: Clock::default(),
@@ -250,7 +251,12 @@ impl Committer {
         // schema version.
         self.unsaved.retain(|copy| !stored.contains(copy));
         self.committed.table_defs.extend(stored);
-        self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
+
+        if let Some(batch) = self.running.remove(&applier) {
+            self.committed.suspended.extend(batch.suspended);
+            self.sizing.on_committed(batch.estimate);
+        }
+
         self.fresh_pieces.remove(&applier);
         self.appliers.finish(applier);
     }

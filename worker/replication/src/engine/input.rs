@@ -16,7 +16,7 @@ use dm_schema::{StoredTableDef, history::LaterStatement};
 
 use super::Reached;
 use crate::{
-    apply::batch::BatchId,
+    apply::batch::{Batch, BatchId, CascadeCounts},
     source::{
         binlog_operator::Operator,
         savepoints::Rollback,
@@ -44,6 +44,12 @@ pub enum Input {
     /// The transaction of `Run` or `IdleProgress` is certainly committed (acknowledged, or found by
     /// a probe). Late and repeated ones are ignored, by batch id.
     Ack { applier: u16, batch: BatchId },
+    /// The batch of `Run` was too large or too slow, and is certainly not committed (rolled back,
+    /// or resolved by a probe). Its transactions are sent again in smaller batches. Late and
+    /// repeated ones are ignored, by batch id.
+    Split { applier: u16, batch: Box<Batch> },
+    /// What the cascades of a batch have affected. It only determines the size of later batches.
+    Cascaded(CascadeCounts),
     /// The applier cannot continue, even after retries. The result is always a
     /// [`RunError`](super::RunError).
     ApplierFailed { applier: u16, batch: Option<BatchId>, report: Report },

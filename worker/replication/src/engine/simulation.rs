@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_ddl::{ParseContext, table::Table, tracker::Tracker};
 use dm_fence::{Progress, SequenceNumber, StreamId, resume};
 use dm_model::{BinlogPosition, TableName, UnixMillis};
-use dm_row::sqlgen::Dml;
+use dm_row::sqlgen::{Dml, Statement};
 use dm_rules::{CaseSensitivity, route};
 use dm_schema::{ObsoleteVersions, StoredTableDef, history::LaterStatement};
 use fastrand::Rng;
@@ -37,7 +37,10 @@ use super::{
     Command, Config, DdlOutcome, Engine, Input, LookAhead, Merges, Start,
     testbed::{config, start, table_def},
 };
-use crate::apply::batch::BatchId;
+use crate::apply::{
+    batch::{Batch, BatchId},
+    fallback::Strategy,
+};
 
 /// Seeds of a normal run; `PROPTEST_CASES` may ask for more.
 const SEEDS: u32 = 2_500;
@@ -83,8 +86,10 @@ enum Todo {
         batch: BatchId,
         progress: Progress,
         table_defs: TableDefs,
-        statements: Vec<Dml>,
+        statements: Vec<Statement>,
     },
+    /// A batch that the target finds too large.
+    Split(u16, Box<Batch>),
     Ddl {
         applier: u16,
         transaction: SequenceNumber,
@@ -237,7 +242,14 @@ impl<'a> World<'a> {
                                 .ok_or("the answers do not fit the batch")?;
                         }
 
-                        let work = note(command);
+                        let work = match command {
+                            Command::Run { applier, batch }
+                                if batch.contents().is_divisible && self.rng.usize(..8) == 0 =>
+                            {
+                                Some(Todo::Split(applier, Box::new(batch)))
+                            }
+                            command => note(command),
+                        };
                         if self.is(Broken::ReadyWhenSent)
                             && let Some(Todo::Run { applier, batch, .. }) = &work
                         {
@@ -370,6 +382,7 @@ impl<'a> World<'a> {
     fn execute(&mut self, work: &Todo) -> Result<Input, String> {
         Ok(match work {
             Todo::Open(applier) => Input::ApplierOpened { applier: *applier },
+            Todo::Split(applier, batch) => Input::Split { applier: *applier, batch: batch.clone() },
             Todo::Run { applier, batch, progress, table_defs, statements } => {
                 if self.is(Broken::TransactionsInHalves) && statements.len() > 1 {
                     let (first, second) = statements.split_at(statements.len() / 2);
@@ -465,11 +478,21 @@ fn apply_ddl(tracker: &mut Tracker, sql: &str) {
     }
 }
 
+/// The statements that have the effect of `dml` without reading the target.
+fn plain(dml: Dml<'_>) -> Vec<Statement> {
+    match dml {
+        Dml::Statement { statement, .. } => vec![statement],
+        Dml::Scan { scan, .. } => scan.writes().0,
+        Dml::Cascade { .. } => unreachable!("the simulated tables have no foreign keys"),
+    }
+}
+
 fn note(command: Command) -> Option<Todo> {
     Some(match command {
         Command::OpenApplier { applier } => Todo::Open(applier),
         Command::Run { applier, batch } => {
-            let statements = batch.statements();
+            let statements =
+                batch.statements(Strategy::Shared).into_iter().flat_map(plain).collect();
             let table_defs = TableDefs { stored: batch.table_defs, obsolete: Vec::new() };
             Todo::Run { applier, batch: batch.id, progress: batch.progress, table_defs, statements }
         }

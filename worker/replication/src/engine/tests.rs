@@ -17,6 +17,7 @@ use crate::source::{
     xa::StoredEvents,
 };
 
+mod batch_sizes;
 mod ddl;
 mod halves;
 mod long_ddls;
@@ -39,6 +40,8 @@ struct Script {
     table_def: Option<Table>,
     /// Answers to DDLs are kept here instead of given at once.
     held: Option<Vec<Input>>,
+    /// Batches are kept here with their appliers, and are not acknowledged.
+    held_batches: Option<Vec<(u16, crate::apply::batch::Batch)>>,
     /// Whether other sources have tables of all names that are asked for.
     others_have_all: bool,
     /// The answer to `ReadRollbacks`.
@@ -57,6 +60,7 @@ impl Script {
             sql: Vec::new(),
             table_def: Some(table_def(create)),
             held: None,
+            held_batches: None,
             others_have_all: false,
             rollbacks: Vec::new(),
             files: Vec::new(),
@@ -82,6 +86,13 @@ impl Script {
 
             while let Some(command) = self.engine.poll() {
                 self.write(&command);
+                if let (Some(held), Command::Run { applier, batch }) =
+                    (&mut self.held_batches, &command)
+                {
+                    held.push((*applier, batch.clone()));
+                    continue;
+                }
+
                 let is_ddl = matches!(command, Command::Ddl(_));
                 let answer = self.answer(command);
                 match &mut self.held {
@@ -141,9 +152,9 @@ impl Script {
             Command::Run { applier, batch } => {
                 self.sql.extend(
                     batch
-                        .statements()
+                        .statements(crate::apply::fallback::Strategy::Shared)
                         .iter()
-                        .map(|it| String::from_utf8_lossy(&it.sql).into_owned()),
+                        .map(|it| String::from_utf8_lossy(it.sql()).into_owned()),
                 );
 
                 let transactions: Vec<String> =

@@ -11,11 +11,8 @@ use dm_fence::SequenceNumber;
 use dm_model::{TableName, TaskName, shell_word};
 use dm_mysql::script::{LiteralRows, Script};
 use dm_replication::{apply::batch::Batch, table_check::TablesToCheck};
-use dm_row::{
-    cascade::{CascadeReplay, CascadeRequest},
-    sqlgen::Dml,
-};
-use dm_store::fence::{FenceTarget, SqlWrite, row_owner, table_check};
+use dm_row::cascade::{CascadeReplay, CascadeRequest, Walk};
+use dm_store::fence::{FenceTarget, row_owner, table_check};
 use parking_lot::Mutex;
 
 /// What the cascades of one batch share.
@@ -44,23 +41,20 @@ pub(super) fn workaround_of_check(task: &TaskName, parent: &TableName) -> String
 
 impl BatchCascades {
     pub(super) fn new(target: &Arc<FenceTarget>, batch: &Batch) -> Arc<Self> {
+        let last = batch.progress.transactions.last();
+
         Arc::new(Self {
             target: Arc::clone(target),
-            transaction: batch.progress.transactions.last().copied().unwrap_or(SequenceNumber(0)),
+            transaction: *last.expect("invariant: a batch has a transaction"),
             doubts: Mutex::default(),
         })
     }
 
-    /// What an applier executes for a statement of the batch.
-    pub(super) fn statement(self: &Arc<Self>, dml: Dml) -> SqlWrite {
-        let script = dml.walk.map(|walk| {
-            let replay = CascadeReplay::new(*walk);
-            Arc::new(Cascade { replay, batch: Arc::clone(self) }) as Arc<dyn Script>
-        });
-        SqlWrite { sql: dml.sql, script }
+    pub(super) fn script(self: &Arc<Self>, walk: Walk) -> Arc<dyn Script> {
+        Arc::new(Cascade { replay: CascadeReplay::new(walk), batch: Arc::clone(self) })
     }
 
-    /// The rows of `dm_table_check` that any try has written, even one whose answer was lost.
+    /// The rows of `dm_table_check` that the attempt has written.
     pub(super) fn doubts(&self) -> TablesToCheck {
         self.doubts.lock().clone()
     }
@@ -81,7 +75,9 @@ impl Script for Cascade {
         Some(match self.replay.next_request(&rows)? {
             CascadeRequest::RowCount => b"SELECT ROW_COUNT()".to_vec(),
             CascadeRequest::CheckCollation(sql) => sql,
-            CascadeRequest::Read(step) => step.read_sql()?,
+            CascadeRequest::Read(step) => {
+                step.read_sql().expect("invariant: a step that is read has columns to read")
+            }
             CascadeRequest::Write(step) => step.write_sql(),
             CascadeRequest::WriteOnly(step, hashes) => step.write_sql_of(&hashes),
             CascadeRequest::ReadOwners(shard, hashes) => {

@@ -1,7 +1,12 @@
 //! Runs a [`Scan`] for rows without a usable key inside an applier's transaction.
 
+use std::sync::{Arc, OnceLock};
+
 use dm_mysql::script::{LiteralRows, Script};
-use dm_row::sqlgen::{Affected, Scan};
+use dm_row::{
+    change::RowChange,
+    sqlgen::{Affected, Scan},
+};
 
 use super::divergence;
 
@@ -12,17 +17,29 @@ const REFUSAL: &[u8] = b"SET @dm_statement_too_large = (SELECT 1 UNION ALL SELEC
 pub(super) struct ScanScript {
     scan: Scan,
     expected: Vec<Affected>,
-    max_allowed_packet: u64,
+    /// The diverged rows that got no statement.
+    n_absent: u64,
+    max_statement_bytes: usize,
+    /// Receives the change whose own statement has failed.
+    refused: Arc<OnceLock<RowChange>>,
 }
 
 impl ScanScript {
-    pub(super) fn new(scan: Scan, max_allowed_packet: u64) -> Self {
-        Self { scan, expected: Vec::new(), max_allowed_packet }
+    pub(super) fn new(
+        mut scan: Scan,
+        max_allowed_packet: u64,
+        refused: Arc<OnceLock<RowChange>>,
+    ) -> Self {
+        // A packet also has the command's byte, and must be smaller than the limit.
+        let max_statement_bytes = max_allowed_packet.saturating_sub(2) as usize;
+        scan.limit_statements(max_statement_bytes);
+
+        Self { scan, expected: Vec::new(), n_absent: 0, max_statement_bytes, refused }
     }
 
     /// A larger statement would end the connection on every try, often without an error number.
     fn refuse_too_large(&self, sql: Vec<u8>) -> Vec<u8> {
-        if sql.len() as u64 + 1 < self.max_allowed_packet { sql } else { REFUSAL.to_vec() }
+        if sql.len() <= self.max_statement_bytes { sql } else { REFUSAL.to_vec() }
     }
 }
 
@@ -36,12 +53,25 @@ impl Script for ScanScript {
     }
 
     fn final_writes(&mut self) -> Vec<Vec<u8>> {
-        let writes = self.scan.writes();
+        let (writes, n_absent) = self.scan.writes();
+        self.n_absent = n_absent;
         self.expected = writes.iter().map(|write| write.affected).collect();
         writes.into_iter().map(|write| self.refuse_too_large(write.sql)).collect()
     }
 
-    fn n_unexpected_rows(&self, affected: &[u64]) -> u64 {
-        divergence::n_rows(&self.expected, affected)
+    fn on_failed_write(&self, write_idx: usize) {
+        // The error of `REFUSAL` says nothing about the row.
+        let (writes, _) = self.scan.writes();
+        let was_sent =
+            writes.get(write_idx).is_some_and(|it| it.sql.len() <= self.max_statement_bytes);
+
+        if was_sent && let Some(change) = self.scan.change_of(write_idx) {
+            self.refused.get_or_init(|| change);
+        }
+    }
+
+    /// The rows that were not as expected.
+    fn row_count(&self, affected: &[u64]) -> u64 {
+        self.n_absent + divergence::n_rows(&self.expected, affected)
     }
 }

@@ -1,14 +1,14 @@
 //! Records the metrics of one stream under DM's metric names. Nothing here affects replication.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     sync::Arc,
     time::Instant,
 };
 
 use dm_insight::profile::{Probe, ReaderState, TargetTimes};
 use dm_model::TableName;
-use dm_replication::{apply::batch::Batch, engine::Counters};
+use dm_replication::engine::Counters;
 use dm_row::{
     change::{ChangeKind, RowChange},
     mapping::Mapping,
@@ -28,6 +28,8 @@ pub(super) struct Meter {
     often: Often,
     /// What each applier is working on.
     jobs: HashMap<u16, Given>,
+    /// The transactions of split batches, until they are sent again.
+    returned: HashSet<u64>,
     idle_since: Instant,
     committed_at: Option<Instant>,
     /// Start times of the pending table definition lookups, which complete in order.
@@ -109,6 +111,7 @@ impl Meter {
             metrics,
             often,
             jobs: HashMap::new(),
+            returned: HashSet::new(),
             idle_since: Instant::now(),
             committed_at: None,
             asked: VecDeque::new(),
@@ -187,7 +190,7 @@ impl Meter {
     /// An applier is given work.
     pub(super) fn given(&mut self, applier: u16, job: &ApplierJob) {
         let (n_rows, counts, is_ddl) = match job {
-            ApplierJob::Run(batch) => (batch.n_rows as u64, counts(batch), false),
+            ApplierJob::Run(batch) => (batch.n_rows as u64, counts(batch.changes()), false),
             ApplierJob::IdleProgress { .. } => (0, vec![Count::plain("flush")], false),
             ApplierJob::Ddl(command) => {
                 let table = command.targets.first();
@@ -205,7 +208,7 @@ impl Meter {
         };
 
         let queue = format!("q_{applier}");
-        for count in &counts {
+        for count in self.without_returned(job).as_ref().unwrap_or(&counts) {
             count.add(&self.metrics, "syncer_added_jobs_total", &queue);
         }
 
@@ -219,6 +222,22 @@ impl Meter {
         self.jobs.insert(applier, given);
     }
 
+    /// The counts of a batch without the changes that were counted as added before a split. `None`
+    /// if there can be no such changes.
+    fn without_returned(&mut self, job: &ApplierJob) -> Option<Vec<Count>> {
+        let ApplierJob::Run(batch) = job else { return None };
+        if self.returned.is_empty() {
+            return None;
+        }
+
+        let new = counts(batch.changes().filter(|it| !self.returned.contains(&it.transaction)));
+        for number in &batch.progress.transactions {
+            self.returned.remove(&number.0);
+        }
+
+        Some(new)
+    }
+
     /// An applier has answered.
     pub(super) fn answered(&mut self, applier: u16, answer: &ApplierAnswer, spent: &Spent) {
         self.spent(spent);
@@ -226,6 +245,11 @@ impl Meter {
         let is_committed = match answer {
             ApplierAnswer::Opened => return,
             ApplierAnswer::Committed(_) | ApplierAnswer::DdlDone { .. } => true,
+            ApplierAnswer::Split { batch, cause } => {
+                self.metrics.add("syncer_batch_splits_total", &[cause.as_str()], 1);
+                self.returned.extend(batch.changes().map(|change| change.transaction));
+                false
+            }
             ApplierAnswer::Ended(_) => false,
         };
 
@@ -269,7 +293,7 @@ impl Meter {
             self.metrics.observe(
                 "syncer_replication_transaction_batch",
                 &[&given.queue, "statements"],
-                spent.n_statements as f64,
+                spent.statements.values().sum::<u64>() as f64,
             );
             self.busy_secs += took;
             self.n_rows += given.n_rows;
@@ -325,6 +349,13 @@ impl Meter {
             self.metrics.add("syncer_diverged_rows_total", &[], diverged.n_rows);
         }
 
+        for (shape, n_statements) in &spent.statements {
+            self.metrics.add("syncer_statements_total", &[shape], *n_statements);
+        }
+        for fallback in &spent.fallbacks {
+            self.metrics.add("syncer_batch_fallbacks_total", &[fallback.as_str()], 1);
+        }
+
         for (part, took) in &spent.parts {
             let histogram = match part {
                 TimedPart::Statements => {
@@ -355,12 +386,12 @@ impl Count {
 
 /// How many changes of each kind each table has. Changes of one kind and table mostly follow each
 /// other, so each costs one comparison.
-fn counts(batch: &Batch) -> Vec<Count> {
+fn counts<'a>(changes: impl Iterator<Item = &'a RowChange>) -> Vec<Count> {
     let mut counts: Vec<Count> = Vec::new();
     let mut known: HashMap<(*const Mapping, ChangeKind), usize> = HashMap::new();
     let mut last: Option<((*const Mapping, ChangeKind), usize)> = None;
 
-    for change in batch.changes() {
+    for change in changes {
         let key = (Arc::as_ptr(change.mapping()), change.kind());
         let index = match last {
             Some((of, index)) if of == key => index,

@@ -45,8 +45,8 @@ use crate::fail_point;
 #[derive(Debug, Clone)]
 pub struct SqlWrite {
     pub sql: Vec<u8>,
-    /// Runs instead of `sql`, which then only stands for it in messages. Its unexpected rows count
-    /// as affected.
+    /// Runs instead of `sql`, which then only stands for it in messages. Its [`Script::row_count`]
+    /// counts as affected.
     pub script: Option<Arc<dyn Script>>,
 }
 

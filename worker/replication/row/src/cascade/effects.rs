@@ -61,6 +61,11 @@ impl Effects {
 
         effects
     }
+
+    /// Whether even the result of a single walk depends on the order in which it visits the rows.
+    pub(super) fn depend_on_row_order(&self) -> bool {
+        !self.commute && self.links.iter().any(|a| self.links.iter().any(|b| a.interferes_with(b)))
+    }
 }
 
 impl Effect {
@@ -70,6 +75,17 @@ impl Effect {
 
     pub(crate) fn sets_value(&self) -> bool {
         assignments(&self.action).iter().any(|(_, value)| value.is_some())
+    }
+
+    /// Whether it may hide a row from `other`, or that row's children.
+    fn interferes_with(&self, other: &Self) -> bool {
+        if self.link.child != other.link.child || self.action == other.action {
+            return false;
+        }
+
+        let is_searched = |name| contains(&other.link.key.columns, name);
+        (self.sets_null() && !self.rekeyed.is_empty())
+            || assignments(&self.action).iter().any(|(name, _)| is_searched(name))
     }
 
     /// Whether it changes which rows another foreign key of the child finds.

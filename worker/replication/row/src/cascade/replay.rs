@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use dm_model::TableName;
 
-use super::{CascadeAction, CascadeStep, Literal, Walk, WalkPurpose};
+use super::{CascadeAction, CascadeStep, Effects, Literal, Walk, WalkPurpose};
 
 /// The hashes in one statement. Even as records they stay below every `max_allowed_packet` default.
 const MAX_HASHES: usize = 5_000;
@@ -39,6 +39,7 @@ pub struct CascadeReplay {
     queue: VecDeque<(CascadeRequest, Awaited)>,
     awaited: Awaited,
     is_parent_changed: bool,
+    depends_on_row_order: bool,
     /// The unmarked tables in which this walk has changed rows.
     changed: BTreeSet<TableName>,
 }
@@ -60,8 +61,14 @@ impl CascadeReplay {
             queue.push_back((CascadeRequest::RowCount, Awaited::RowCount));
         }
 
-        let is_parent_changed = walk.follows_parent;
-        Self { walk, queue, awaited: Awaited::Nothing, is_parent_changed, changed: BTreeSet::new() }
+        Self {
+            queue,
+            awaited: Awaited::Nothing,
+            is_parent_changed: walk.follows_parent,
+            depends_on_row_order: Effects::of(&walk).depend_on_row_order(),
+            changed: BTreeSet::new(),
+            walk,
+        }
     }
 
     /// The next statement, or `None` at the end. `rows` is the result of the one before.
@@ -95,7 +102,9 @@ impl CascadeReplay {
         !matches!(self.awaited, Awaited::Nothing)
     }
 
-    fn begin(&mut self, step: CascadeStep) {
+    fn begin(&mut self, mut step: CascadeStep) {
+        step.is_ordered = self.depends_on_row_order && !step.reads.is_empty();
+
         let is_unmarked = step.link.is_unmarked();
         let cascades = self.walk.purpose == WalkPurpose::Cascade;
         if cascades && is_unmarked && !self.is_parent_changed {

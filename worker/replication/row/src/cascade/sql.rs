@@ -8,14 +8,13 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::table::{DataType, IndexKind, of_collation};
+use dm_ddl::table::{DataType, of_collation};
 use dm_model::quoting::{push_quoted, quote_identifier};
 
-use super::{CascadeAction, CascadeStep};
+use super::{CascadeAction, CascadeStep, order};
 use crate::{
     agreement::{Agreement, between},
     literal::Dialect,
-    mapping_spec::index_columns,
 };
 
 /// Bounds the worker's memory for the children of several parents, to about 5 MiB for each level.
@@ -48,8 +47,9 @@ impl CascadeStep {
         let head = format!("SELECT {}", self.hint()).into_bytes();
         let from = format!(" FROM {}", self.link.target).into_bytes();
         let limit = self.read_limit().map(|n_rows| format!(" LIMIT {n_rows}")).unwrap_or_default();
+        let tail = if self.is_ordered { self.order_by() } else { limit };
 
-        Some([head, columns, from, self.condition(), (limit + " FOR UPDATE").into_bytes()].concat())
+        Some([head, columns, from, self.condition(), (tail + " FOR UPDATE").into_bytes()].concat())
     }
 
     /// A read that returns this many rows is incomplete, and is repeated with fewer parents.
@@ -62,7 +62,9 @@ impl CascadeStep {
         let target = &self.link.target;
         let hint = self.hint();
         let CascadeAction::Set(values) = &self.action else {
-            return [format!("DELETE {hint}FROM {target}").into_bytes(), self.condition()].concat();
+            let head = format!("DELETE {hint}FROM {target}");
+            let tail = if self.takes_one_row() { self.order_by() } else { String::new() };
+            return [head.into_bytes(), self.condition(), tail.into_bytes()].concat();
         };
 
         // The selector must keep its old value until the last assignment.
@@ -120,6 +122,17 @@ impl CascadeStep {
         )
     }
 
+    /// Even without a unique key, the read and the DELETE take rows with the same `reads`.
+    fn order_by(&self) -> String {
+        let mut terms = order::of_children(&self.link);
+        if self.link.row_key().is_none() {
+            terms.extend(self.reads.iter().map(|name| quote_identifier(name)));
+        }
+
+        let limit = if self.takes_one_row() { " LIMIT 1" } else { "" };
+        format!(" ORDER BY {}{limit}", terms.join(", "))
+    }
+
     /// For a hundred keys, TiDB scans a table without statistics, and MySQL a small one. Both
     /// ignore an unknown index.
     fn hint(&self) -> String {
@@ -130,16 +143,10 @@ impl CascadeStep {
             Dialect::TiDb => ("USE_INDEX", format!("{},", self.link.target)),
         };
 
-        let key = &self.link.key.columns;
-        let begins_with_key = |columns: Vec<&str>| {
-            columns.len() >= key.len()
-                && key.iter().zip(columns).all(|(a, b)| a.eq_ignore_ascii_case(b))
-        };
-        let indexes = self.link.table_def.indexes.iter();
+        let mut indexes = self.link.table_def.indexes.iter();
 
         indexes
-            .filter(|index| !index.invisible && index.kind != IndexKind::Fulltext)
-            .find(|index| index_columns(index).is_some_and(begins_with_key))
+            .find(|index| !index.invisible && order::begins_with(index, &self.link.key.columns))
             .map(|index| format!("{table} {}", quote_identifier(&index.name)))
             .filter(|names| !names.contains("*/"))
             .map(|names| format!("/*+ {hint}({names}) */ "))

@@ -15,10 +15,11 @@ fn links(child: &str, columns: &str) -> Vec<Link> {
 fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> Vec<String> {
     let row = [("id", Some("1")), ("tenant", Some("2")), ("code", None)];
     let row = row.map(|(name, value)| (name.to_owned(), value.map(Vec::from))).to_vec();
+    let cascades = Arc::new(Cascades::new(links));
     let mut walk = Walk::new(
-        Arc::new(Cascades::new(links)),
+        Arc::clone(&cascades),
         BTreeSet::new(),
-        &TableName::new("s", "p"),
+        cascades.links(&TableName::new("s", "p")),
         action,
         row,
     );
@@ -91,7 +92,8 @@ fn a_full_read_is_repeated_with_fewer_parents_and_their_own_values() {
     let walks = [("1", "7"), ("2", "8"), ("3", "9")].map(|(old, new)| {
         let id = |value: &str| vec![("id".to_owned(), Some(value.into()))];
         let action = CascadeAction::Set(id(new));
-        Walk::new(Arc::clone(&cascades), [].into(), &TableName::new("s", "p"), &action, id(old))
+        let links = cascades.links(&TableName::new("s", "p"));
+        Walk::new(Arc::clone(&cascades), [].into(), links, &action, id(old))
     });
 
     let mut replay = CascadeReplay::new(Walk::merged(walks.iter()).unwrap());

@@ -45,6 +45,8 @@ pub struct CascadeStep {
     pub(super) new_values: Vec<Vec<Vec<u8>>>,
     /// The key columns in which parents with different new values are equal.
     ambiguous: BTreeSet<usize>,
+    /// The rows are read in InnoDB's order, and the cascade of each ends before the next begins.
+    pub(super) is_ordered: bool,
     pub(super) dialect: Dialect,
     n_update_levels: usize,
 }
@@ -78,18 +80,19 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// Starts a walk for `action` on a row of `parent`. `row` has the old values of the referenced
-    /// columns. Child tables in `left_alone` are skipped.
+    /// Starts a walk for `action` on a parent row. `links` are the [`Cascades::ordered_links`] of
+    /// its table, and `row` has the old values of the referenced columns. Child tables in
+    /// `left_alone` are skipped.
     pub fn new(
         cascades: Arc<Cascades>,
         left_alone: BTreeSet<TableName>,
-        parent: &TableName,
+        links: &[Arc<Link>],
         action: &CascadeAction,
         row: Vec<(String, Literal)>,
     ) -> Self {
         let (columns, values): (Vec<String>, Vec<Literal>) = row.into_iter().unzip();
         let mut walk = Self { cascades, left_alone, ..Self::in_doubt(BTreeSet::new()) };
-        walk.stack = walk.follow(parent, action, &columns, &[values]);
+        walk.stack = walk.follow(links, action, &columns, &[values]);
         walk.stack.reverse();
         walk
     }
@@ -178,14 +181,21 @@ impl Walk {
             return;
         }
 
-        let child = &step.link.child;
-        let steps = if step.new_values.is_empty() {
-            self.follow(child, &step.action, &step.reads, rows)
+        if step.takes_one_row() && !rows.is_empty() {
+            self.stack.push(step.clone());
+        }
+
+        let links = &self.cascades.ordered_links(&step.link.child, &step.link.table_def);
+        let follow = |rows| self.follow(links, &step.action, &step.reads, rows);
+        let steps = if step.is_ordered {
+            rows.chunks(1).flat_map(follow).collect()
+        } else if step.new_values.is_empty() {
+            follow(rows)
         } else {
             combine(rows.iter().flat_map(|row| {
                 let columns = assignments(&step.action).iter().map(|(name, _)| name.clone());
                 let set = columns.zip(row.iter().skip(step.reads.len()).cloned()).collect();
-                self.follow(child, &CascadeAction::Set(set), &step.reads, std::slice::from_ref(row))
+                self.follow(links, &CascadeAction::Set(set), &step.reads, std::slice::from_ref(row))
             }))
         };
 
@@ -208,11 +218,11 @@ impl Walk {
             + values.map(Vec::len).sum::<usize>()
     }
 
-    /// The steps for each foreign key that `action` on `rows` of `parent` triggers.
+    /// The steps for each of `links` that `action` on the parent's `rows` triggers.
     /// `columns` names their values.
     fn follow(
         &self,
-        parent: &TableName,
+        links: &[Arc<Link>],
         action: &CascadeAction,
         columns: &[String],
         rows: &[Vec<Literal>],
@@ -221,7 +231,8 @@ impl Walk {
             |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
         let mut steps = Vec::new();
 
-        for (link, action) in self.cascades.followers(parent, action).filter(is_followed) {
+        let triggered = links.iter().filter_map(|link| Some((link, link.action(action)?)));
+        for (link, action) in triggered.filter(is_followed) {
             let below = self.cascades.followers(&link.child, &action).filter(is_followed);
             let reads: BTreeSet<&String> =
                 below.flat_map(|(link, _)| &link.key.parent_columns).collect();
@@ -259,9 +270,17 @@ impl CascadeStep {
             reads: Vec::new(),
             new_values: Vec::new(),
             ambiguous: BTreeSet::new(),
+            is_ordered: false,
             dialect: Dialect::MySql,
             n_update_levels: 0,
         }
+    }
+
+    /// Whether the step deletes only its first row, and is then repeated. That row's cascade may
+    /// reach the others, whereas InnoDB refuses an update that returns to its table. An unmarked
+    /// child may keep its first row, which would then be found for ever.
+    pub(super) fn takes_one_row(&self) -> bool {
+        self.is_ordered && self.action == CascadeAction::Delete && !self.link.is_unmarked()
     }
 
     /// A key column that alone determines a child's new values. Strings do not qualify, because

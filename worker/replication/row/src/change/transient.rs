@@ -236,8 +236,13 @@ mod tests {
         for (idx, (old, new)) in (0..).zip(images) {
             let children = old.filter(|old| new.is_none_or(|new| new[0] != old[0])).map(|old| {
                 let action = new.map_or(CascadeAction::Delete, |new| CascadeAction::Set(id(new)));
-                let walk =
-                    Walk::new(Arc::clone(&cascades), BTreeSet::new(), name, &action, id(old));
+                let walk = Walk::new(
+                    Arc::clone(&cascades),
+                    BTreeSet::new(),
+                    cascades.links(name),
+                    &action,
+                    id(old),
+                );
                 Box::new(Children { walk, only: false })
             });
 

@@ -2,7 +2,7 @@
 //! stands in for the key of a row that has none.
 //!
 //! Different stored values must never share a fingerprint. The opposite error only costs time,
-//! because a row that is not found by its fingerprint gets a statement of its own.
+//! because a row that is not found by its fingerprint is then searched by its values.
 
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn};
 use dm_model::quoting::quote_identifier;
@@ -129,6 +129,26 @@ impl ScanColumn {
     /// Whether `IN` can compare the column with its literals.
     pub(crate) fn is_comparable(&self) -> bool {
         !matches!(self.encoding, Encoding::Json | Encoding::Geometry | Encoding::Vector)
+    }
+
+    /// Whether `IN` finds the same rows with this literal as `=` does. That is not certain if the
+    /// server has to convert between numbers and strings.
+    pub(crate) fn can_list(&self, literal: &[u8]) -> bool {
+        let is_number = |symbols: &[u8]| {
+            literal.iter().all(|byte| byte.is_ascii_digit() || symbols.contains(byte))
+        };
+
+        match self.encoding {
+            _ if literal == b"NULL" => true,
+            Encoding::Number { .. } => is_number(b"-."),
+            Encoding::Ordinal => is_number(b""),
+            Encoding::Real => is_number(b"+-.e") && literal.contains(&b'e'),
+            Encoding::Names | Encoding::Printed { .. } | Encoding::Text { .. } => {
+                literal.starts_with(b"'")
+            }
+            Encoding::Bytes => literal.ends_with(b"'"),
+            Encoding::Geometry | Encoding::Json | Encoding::Vector => false,
+        }
     }
 
     /// The SQL expression for the literal's encoding, if only the target can compute it.

@@ -114,11 +114,6 @@ impl Strictness {
     }
 }
 
-/// The statement without MariaDB's `SET STATEMENT … FOR` prefix.
-pub(crate) fn from_verb(sql: &[u8]) -> &[u8] {
-    sql.strip_prefix(option(Dialect::MariaDb).as_bytes()).unwrap_or(sql).trim_ascii_start()
-}
-
 fn option(dialect: Dialect) -> String {
     match dialect {
         Dialect::MariaDb => format!("SET STATEMENT sql_mode='{SQL_MODE}' FOR"),
@@ -290,9 +285,7 @@ mod tests {
             let lenient = Strictness::Lenient { dialect, narrow: Vec::new() };
             assert_eq!(lenient.verb("REPLACE"), expected);
             let mut sql = expected.into_bytes();
-            assert!(from_verb(&sql).starts_with(b"REPLACE"));
             lenient.make_strict(&mut sql);
-            assert!(from_verb(&sql).starts_with(b"REPLACE"));
             assert_eq!(sql.trim_ascii(), b"REPLACE");
         }
     }

@@ -191,7 +191,7 @@ fn a_shard_fills_the_columns_that_the_target_needs_and_finds_rows_without_them()
 
     let delete = mapping.change(Some(&[int(1)]), None).expect("change");
     let statements = crate::sqlgen::statements(&[&delete], crate::sqlgen::WriteMode::SINGLE);
-    let sql = String::from_utf8_lossy(&statements[0].sql);
+    let sql = String::from_utf8_lossy(statements[0].sql());
     assert!(sql.contains("`a`") && !sql.contains("`n`"), "{sql}");
 }
 

@@ -5,7 +5,7 @@
 //! statement only if their literals have the same types already.
 
 use super::{
-    Dml,
+    Statement,
     compact::{RowOperation, StepEdit},
     text::{push_any_key, push_condition, push_where, update},
 };
@@ -80,7 +80,7 @@ impl Row<'_> {
 }
 
 /// The statements for updates that do not conflict. Only a key of one column may change.
-pub(super) fn write(mapping: &Mapping, steps: &[&RowOperation<'_>]) -> Vec<Dml> {
+pub(super) fn write(mapping: &Mapping, steps: &[&RowOperation<'_>]) -> Vec<Statement> {
     let mut statements: Vec<Vec<Row<'_>>> = Vec::new();
     for step in steps {
         let StepEdit::Update { before, after, .. } = step.edit else { continue };
@@ -97,11 +97,11 @@ pub(super) fn write(mapping: &Mapping, steps: &[&RowOperation<'_>]) -> Vec<Dml> 
     statements.iter().filter_map(|rows| statement(mapping, rows)).collect()
 }
 
-fn statement(mapping: &Mapping, rows: &[Row<'_>]) -> Option<Dml> {
+fn statement(mapping: &Mapping, rows: &[Row<'_>]) -> Option<Statement> {
     let (first, others) = rows.split_first()?;
-    let mut dml = update(first.step, first.before, first.after);
+    let mut shared = update(first.step, first.before, first.after);
     if others.is_empty() {
-        return Some(dml);
+        return Some(shared);
     }
 
     // Later assignments see the values of earlier ones, so the key changes last.
@@ -131,10 +131,10 @@ fn statement(mapping: &Mapping, rows: &[Row<'_>]) -> Option<Dml> {
     push_any_key(&mut sql, mapping, &Vec::from_iter(rows.iter().map(|row| row.before)));
 
     for row in others {
-        dml.n_rows += row.step.n_changes;
-        dml.affected.min += u64::from(row.step.changes_row);
-        dml.affected.max += 1;
+        shared.n_rows += row.step.n_changes;
+        shared.affected.min += u64::from(row.step.changes_row);
+        shared.affected.max += 1;
     }
 
-    Some(Dml { sql, ..dml })
+    Some(Statement { sql, ..shared })
 }

@@ -23,6 +23,8 @@ use crate::{
 /// The operation on a row, from one or several changes.
 #[derive(Debug, Clone)]
 pub(super) struct RowOperation<'a> {
+    /// The first of its changes.
+    pub(super) change: &'a RowChange,
     pub(super) mapping: &'a Mapping,
     pub(super) edit: StepEdit<'a>,
     pub(super) keys: Cow<'a, [u64]>,
@@ -30,6 +32,8 @@ pub(super) struct RowOperation<'a> {
     pub(super) n_changes: usize,
     /// An UPDATE that certainly changes the row. Combined changes may restore the old values.
     pub(super) changes_row: bool,
+    /// One of its changes may have been reordered with a cascade.
+    may_pass_cascades: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -107,6 +111,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             step.edit = joined;
             step.n_changes += 1;
             step.changes_row = false;
+            step.may_pass_cascades |= change.lineage.is_some();
 
             if *step.keys != *change.keys {
                 step.keys.to_mut().extend_from_slice(&change.keys);
@@ -116,11 +121,13 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
         } else {
             let changes_row = matches!(change.edit, Edit::Update { changes_row: true, .. });
             steps.push(RowOperation {
+                change,
                 mapping,
                 edit,
                 keys: Cow::Borrowed(change.keys()),
                 n_changes: 1,
                 changes_row,
+                may_pass_cascades: change.lineage.is_some(),
             });
 
             steps.len() - 1
@@ -131,10 +138,11 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
         }
     }
 
-    // Omit the DELETE of a shard's row that was never written: a target row with that key belongs
-    // to another shard.
+    // Omit the DELETE of a row that was never written if another row may have its key in the
+    // target: one of another shard, or one whose cascade runs earlier or later than in the source.
     steps.retain(|step| {
-        !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. }))
+        let may_hit_other_row = step.mapping.is_shard() || step.may_pass_cascades;
+        !(may_hit_other_row && matches!(step.edit, StepEdit::Delete { existed: false, .. }))
     });
 
     steps

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Dml, MAX_BYTES, MAX_ROWS, WriteMode, case,
+    MAX_BYTES, MAX_ROWS, Origin, Statement, WriteMode, case,
     compact::{RowOperation, StepEdit},
     text,
 };
@@ -44,11 +44,18 @@ pub(super) struct StatementGroup<'a, 's> {
     n_bytes: usize,
 }
 
-impl StatementGroup<'_, '_> {
-    pub(super) fn write(&self, mode: WriteMode) -> Vec<Dml> {
+impl<'a> StatementGroup<'a, '_> {
+    pub(super) fn origin(&self) -> Origin<'a> {
+        let first = self.steps.first().expect("invariant: a group is created with a step");
+        let n_changes = self.steps.iter().map(|step| step.n_changes).sum();
+        Origin { first: first.change, n_changes }
+    }
+
+    pub(super) fn write(&self, mode: WriteMode) -> Vec<Statement> {
         let steps = self.steps.as_slice();
-        let Some(mapping) = steps.first().map(|step| step.mapping) else { return Vec::new() };
-        let n_rows = steps.iter().map(|step| step.n_changes).sum();
+        let origin = self.origin();
+        let mapping = &*origin.first.mapping;
+        let n_rows = origin.n_changes;
         let put = || text::put(mapping, steps.iter().filter_map(|step| step.after()), n_rows, mode);
 
         match if steps.len() == 1 { StatementShape::Single } else { self.shape } {
@@ -57,7 +64,7 @@ impl StatementGroup<'_, '_> {
             StatementShape::Case => case::write(mapping, steps),
             StatementShape::Reinsert => {
                 let check = text::column_check(mapping).filter(|_| !mode.safe);
-                let delete = text::delete(mapping, steps, 0, mode);
+                let delete = text::delete_old_rows(mapping, steps, mode);
                 std::iter::once(delete).chain(check).chain(put()).collect()
             }
             StatementShape::DeleteByKey => vec![text::delete(mapping, steps, n_rows, mode)],

@@ -2,20 +2,23 @@
 //!
 //! The first scan locks and counts the stored copies of each before image. The changes are then
 //! replayed on these counts, in their order. One DELETE removes the rows that they have used up,
-//! and an UPDATE continues as the INSERT of its after image. A change that finds no row keeps its
-//! own statement, which decides whether the target has diverged (ADR 156).
+//! and an UPDATE continues as the INSERT of its after image. A change that finds no copy keeps its
+//! own statement, unless a further scan proves that this would find no row either (ADR 156).
 
 mod search;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use self::search::{Image, Search};
-use super::{Affected, Dml, WriteMode, text, without_scans};
+use self::search::{Image, Search, UnreadableAnswer, number, only_value};
+use super::{Affected, Shape, Statement, WriteMode, text, with_origins, without_scans};
 use crate::{
     cascade::Literal,
     change::{ChangeKind, Edit, Identity, LiteralRow, RowChange, RowKey},
     literal::write_to,
-    mapping::Mapping,
+    mapping::ColumnComparison,
 };
 
 /// A statement for one row scans half of the table on average.
@@ -27,139 +30,199 @@ const MIN_INDEXED_ROWS: usize = 50;
 const MAX_SPARE_COPIES: usize = 32;
 /// The memory for all rows that are inserted again.
 const MAX_SPARE_BYTES: usize = 8 << 20;
+/// The size of a statement is at most this many times that of its longest list of values.
+const LISTS_PER_STATEMENT: usize = 8;
 
-/// All changes of one target table in a batch. Within one transaction, run each
+/// Consecutive changes of one target table in a batch. Within one transaction, run each
 /// [`next_query`](Self::next_query), and then the [`writes`](Self::writes).
 #[derive(Debug, Clone)]
 pub struct Scan {
     changes: Arc<[RowChange]>,
     mode: WriteMode,
     search: Search,
-    rewrite: Rewrite,
+    awaited: Awaited,
+    /// DELETE and INSERT may stand in for updating a row, or for keeping it.
+    may_rewrite: bool,
+    /// Among the first so many changes, those that find no copy are proven to find no row.
+    n_proven: usize,
+    max_statement_bytes: usize,
 }
 
-/// Whether DELETE and INSERT may stand in for updating a row, or for keeping it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rewrite {
-    Unchecked,
-    Asked,
-    Allowed,
-    Forbidden,
+/// What the next answer of the target contains.
+#[derive(Debug, Clone)]
+enum Awaited {
+    Copies,
+    /// Whether the table has the expected number of columns.
+    Columns,
+    /// The number of rows that the first `n_asked` of the `unmatched` changes would find.
+    Absence {
+        unmatched: Vec<usize>,
+        n_asked: usize,
+    },
+    Nothing,
 }
 
-/// Separates the tables that are worth a scan from the other changes.
-pub(super) fn split<'a>(
-    changes: &[&'a RowChange],
-    mode: WriteMode,
-) -> (Vec<Dml>, Vec<&'a RowChange>) {
-    let mut tables = BTreeMap::<u64, Vec<&RowChange>>::new();
-    if mode.multi_row && changes.iter().any(|change| keyless_before(change).is_some()) {
-        for change in changes {
-            if let Some(table) = change.mapping.conflict_scope() {
-                tables.entry(table).or_default().push(change);
-            }
-        }
-    }
-
-    let scan = |(table, changes): (u64, Vec<_>)| Some((table, Scan::new(&changes, mode)?));
-    let scans = BTreeMap::from_iter(tables.into_iter().filter_map(scan));
-    let is_left = |change: &&RowChange| {
-        change.mapping.conflict_scope().is_none_or(|table| !scans.contains_key(&table))
-    };
-    let left = changes.iter().copied().filter(is_left).collect();
-
-    let statement = |scan: Scan| {
-        let label = write(label(&scan.search.mapping, &scan.changes), 0);
-        Dml { n_rows: scan.changes.len(), scan: Some(Box::new(scan)), ..label }
-    };
-    (scans.into_values().map(statement).collect(), left)
-}
-
-/// Stands for a scan among the statements. For a target that ignores hints, the applier takes the
-/// SQL mode of the whole scan from it, so it is lenient only if every row image allows that.
-fn label(mapping: &Mapping, changes: &[RowChange]) -> Vec<u8> {
-    let verb = mapping.verb("SCAN");
-    let mut sql = format!("{verb} {}", mapping.target()).into_bytes();
-
-    for change in changes {
-        if change.mapping.verb("SCAN") != verb {
-            mapping.make_strict(&mut sql);
-        }
-        if let Some(before) = keyless_before(change) {
-            change.mapping.guard_row(&mut sql, &before.literals);
-        }
-        if let Edit::Insert { after } | Edit::Update { after, .. } = &change.edit {
-            change.mapping.guard_row(&mut sql, after);
-        }
-    }
-
-    sql
+/// The outcome of the changes, given the counted copies.
+struct Replay {
+    /// How many stored copies of each image can be deleted first.
+    n_deleted: Vec<usize>,
+    /// The changes that follow those deletes.
+    remaining: Vec<RowChange>,
+    /// The positions of the changes whose rows are taken to be absent.
+    absent: Vec<usize>,
 }
 
 impl Scan {
-    fn new(changes: &[&RowChange], mode: WriteMode) -> Option<Self> {
+    pub(super) fn new(changes: &[&RowChange], mode: WriteMode) -> Option<Self> {
         let mapping = &changes.first()?.mapping;
         let plan = mapping.scan_plan.as_ref()?;
 
         let gains = |change: &&RowChange| {
             keyless_before(change).is_some()
-                && (change.kind() == ChangeKind::Delete || plan.n_restorable_columns.is_some())
-        };
-        let is_alike = |change: &&RowChange| {
-            change.target() == mapping.target() && change.mapping.scan_plan == mapping.scan_plan
+                && (deletes_row(change, mode) || plan.n_restorable_columns.is_some())
         };
 
         let n_gaining = changes.iter().copied().filter(gains).count();
         let min_rows = if plan.indexes.is_empty() { MIN_ROWS } else { MIN_INDEXED_ROWS };
-        if n_gaining < min_rows || !changes.iter().all(is_alike) {
+        if n_gaining < min_rows {
             return None;
         }
 
         let changes: Arc<[RowChange]> = changes.iter().copied().cloned().collect();
         let search = Search::new(Arc::clone(mapping), Arc::clone(plan), Arc::clone(&changes));
-        Some(Self { changes, mode, search, rewrite: Rewrite::Unchecked })
-    }
-
-    /// The next SELECT, or `None` after the last one. `rows` is the result of the one before.
-    pub fn next_query(&mut self, rows: &[Vec<Literal>]) -> Option<Vec<u8>> {
-        if self.rewrite != Rewrite::Unchecked {
-            let is_allowed = rows == [[Some(b"1".to_vec())]];
-            self.rewrite = if is_allowed { Rewrite::Allowed } else { Rewrite::Forbidden };
-            return None;
-        }
-
-        self.search.next_query(rows).or_else(|| {
-            let needs_rewrite = self.search.images.iter().any(|image| image.n_stored > 1)
-                || self.changes.iter().any(|change| change.kind() == ChangeKind::Update);
-            self.rewrite = Rewrite::Asked;
-
-            // Another shard may have added a column since DM read the table's definition.
-            let n_columns = self.search.plan.n_restorable_columns.filter(|_| needs_rewrite)?;
-            Some(text::column_count_query(&self.search.mapping, n_columns).into_bytes())
+        Some(Self {
+            changes,
+            mode,
+            search,
+            awaited: Awaited::Copies,
+            may_rewrite: false,
+            n_proven: 0,
+            max_statement_bytes: usize::MAX,
         })
     }
 
-    /// The statements that apply the changes. They are correct, but slow, even without the queries.
-    pub fn writes(&self) -> Vec<Dml> {
-        let (n_deleted, remaining) = self.replay();
-        let mut writes = self.deletes(&n_deleted);
-        writes.extend(without_scans(&Vec::from_iter(&remaining), self.mode));
-        writes
+    /// Keeps the statements within this size, unless that of a single row is larger. Call it before
+    /// the first query.
+    pub fn limit_statements(&mut self, max_bytes: usize) {
+        self.max_statement_bytes = max_bytes;
+        self.search.max_bytes = self.search.max_bytes.min(max_bytes / LISTS_PER_STATEMENT);
     }
 
-    /// How many stored copies of each image can be deleted first, and the changes that remain.
-    fn replay(&self) -> (Vec<usize>, Vec<RowChange>) {
-        let mut n_unused = Vec::from_iter(self.search.images.iter().map(|image| image.n_stored));
+    /// The next SELECT, or `None` after the last one. `rows` is the result of the one before. If
+    /// that is unreadable, the next statement is one that fails with error 1242.
+    pub fn next_query(&mut self, rows: &[Vec<Literal>]) -> Option<Vec<u8>> {
+        self.on_answer(rows).unwrap_or_else(|UnreadableAnswer| {
+            Some(Statement::refusal("unreadable_answer", "TRUE").sql)
+        })
+    }
+
+    /// The statements that apply the changes, and the number of diverged rows that get none because
+    /// the target lacks them. The statements are correct, but slow, even without the queries.
+    pub fn writes(&self) -> (Vec<Statement>, u64) {
+        let Replay { n_deleted, remaining, absent } = self.replay(self.n_proven);
+        let mut writes = self.deletes(&n_deleted);
+        writes.extend(self.statements(&remaining, self.mode));
+
+        // Its own statement would have had to affect a row.
+        let has_diverged = |at: &&usize| {
+            !self.mode.safe
+                && !matches!(self.changes[**at].edit, Edit::Update { changes_row: false, .. })
+        };
+        (writes, absent.iter().filter(has_diverged).count() as u64)
+    }
+
+    /// The change for which one of the [`writes`](Self::writes) stands. `None` if rows may share it.
+    pub fn change_of(&self, write_idx: usize) -> Option<RowChange> {
+        if self.mode.multi_row {
+            return None;
+        }
+
+        let Replay { n_deleted, remaining, .. } = self.replay(self.n_proven);
+        let idx = write_idx.checked_sub(self.deletes(&n_deleted).len())?;
+        let remaining: Vec<&RowChange> = remaining.iter().collect();
+        let (origin, _) = with_origins(&remaining, self.mode).into_iter().nth(idx)?;
+
+        origin.only_change().cloned()
+    }
+
+    fn on_answer(&mut self, rows: &[Vec<Literal>]) -> Result<Option<Vec<u8>>, UnreadableAnswer> {
+        let unmatched = match std::mem::replace(&mut self.awaited, Awaited::Nothing) {
+            Awaited::Copies => {
+                if let Some(sql) = self.search.next_query(rows)? {
+                    self.awaited = Awaited::Copies;
+                    return Ok(Some(sql));
+                }
+                if let Some(sql) = self.columns_query() {
+                    self.awaited = Awaited::Columns;
+                    return Ok(Some(sql));
+                }
+                self.unmatched()
+            }
+            Awaited::Columns => {
+                self.may_rewrite = number(only_value(rows)?)? == 1;
+                self.unmatched()
+            }
+            Awaited::Absence { mut unmatched, n_asked } => {
+                // The later changes may depend on the row that one of these finds.
+                if number(only_value(rows)?)? > 0 {
+                    return Ok(None);
+                }
+                self.n_proven = unmatched[n_asked - 1] + 1;
+                unmatched.split_off(n_asked)
+            }
+            Awaited::Nothing => return Ok(None),
+        };
+
+        let Some((sql, n_asked)) = self.search.absence_query(&unmatched) else { return Ok(None) };
+        self.awaited = Awaited::Absence { unmatched, n_asked };
+        Ok(Some(sql))
+    }
+
+    /// Another shard may have added a column since DM read the table's definition.
+    fn columns_query(&self) -> Option<Vec<u8>> {
+        let n_columns = self.search.plan.n_restorable_columns?;
+        let needs_rewrite = self.search.images.iter().any(|image| image.n_stored > 1)
+            || self.changes.iter().any(|change| change.kind() == ChangeKind::Update);
+
+        needs_rewrite.then(|| text::column_count_query(&self.search.mapping, n_columns).into())
+    }
+
+    /// The changes whose rows are neither among the counted copies nor written by an earlier one.
+    fn unmatched(&self) -> Vec<usize> {
+        // After a DDL, a row that the batch has written may come back with other literals.
+        let mut mappings = BTreeMap::new();
+        let keeps_mapping = |change| {
+            let first = mappings.entry(RowChange::source(change)).or_insert(&change.mapping);
+            Arc::ptr_eq(first, &change.mapping)
+        };
+
+        if self.search.lacks_rows() && self.changes.iter().all(keeps_mapping) {
+            self.replay(self.changes.len()).absent
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Among the first `n_proven` changes, one that finds no copy is taken to find no row.
+    fn replay(&self, n_proven: usize) -> Replay {
+        let mut n_unused: Vec<_> = self.search.images.iter().map(|image| image.n_stored).collect();
         let mut n_deleted = vec![0; n_unused.len()];
         let mut remaining: Vec<Option<RowChange>> = Vec::with_capacity(self.changes.len());
-        let mut writers = BTreeMap::<&LiteralRow, Vec<usize>>::new();
+        let mut absent = Vec::new();
+        let mut writers = BTreeMap::<Vec<&[u8]>, Vec<usize>>::new();
+        let mut written_with_json = BTreeSet::new();
 
         // A REPLACE may also remove a row, through a key on an expression.
         let may_cancel = !(self.mode.safe && self.search.plan.has_unique_key);
 
         for (at, change) in self.changes.iter().enumerate() {
-            let writer =
-                keyless_before(change).and_then(|before| writers.get_mut(&before.literals)?.pop());
+            let before = keyless_before(change).map(|before| self.compared(&before.literals));
+            let mut after = match &change.edit {
+                Edit::Insert { after } | Edit::Update { after, .. } => Some(after),
+                Edit::Delete { .. } => None,
+            };
+
+            let writer = before.as_ref().and_then(|before| writers.get_mut(before)?.pop());
             let stored = self.search.image_of(at).filter(|image| n_unused[*image] > 0);
 
             let is_removed = if let Some(writer) = writer {
@@ -167,21 +230,30 @@ impl Scan {
                     .take_if(|writer| may_cancel && writer.kind() == ChangeKind::Insert)
                     .is_some()
             } else if let Some(image) = stored {
-                let deletes =
-                    change.kind() == ChangeKind::Delete || self.rewrite == Rewrite::Allowed;
+                let deletes = deletes_row(change, self.mode) || self.may_rewrite;
                 n_unused[image] -= 1;
                 n_deleted[image] += usize::from(deletes);
                 deletes
+            } else if at < n_proven
+                && let Some(before) = &before
+                && without_json(change, before).is_none_or(|it| !written_with_json.contains(&it))
+            {
+                // Only safe mode writes the after image of an absent row.
+                if !self.mode.safe {
+                    after = None;
+                }
+                absent.push(at);
+                true
             } else {
                 false
             };
 
-            let after = match &change.edit {
-                Edit::Insert { after } | Edit::Update { after, .. } => Some(after),
-                Edit::Delete { .. } => None,
-            };
             if let Some(after) = after {
-                writers.entry(after).or_default().push(at);
+                let values = self.compared(after);
+                if at < n_proven {
+                    written_with_json.extend(without_json(change, &values));
+                }
+                writers.entry(values).or_default().push(at);
             }
 
             remaining.push(if is_removed {
@@ -191,15 +263,31 @@ impl Scan {
             });
         }
 
-        (n_deleted, remaining.into_iter().flatten().collect())
+        Replay { n_deleted, remaining: remaining.into_iter().flatten().collect(), absent }
+    }
+
+    /// The values that identify a row. An after image may also fill columns that its shard lacks.
+    fn compared<'a>(&self, image: &'a LiteralRow) -> Vec<&'a [u8]> {
+        image.iter().take(self.search.plan.columns.len()).collect()
+    }
+
+    /// Rows share statements only if those fit the target's limit.
+    fn statements(&self, changes: &[RowChange], mode: WriteMode) -> Vec<Statement> {
+        let changes: Vec<_> = changes.iter().collect();
+        let shared = without_scans(&changes, mode);
+        if shared.iter().all(|statement| statement.sql.len() <= self.max_statement_bytes) {
+            return shared;
+        }
+
+        without_scans(&changes, WriteMode { multi_row: false, ..mode })
     }
 
     /// Deletes exactly the given number of copies of each image.
-    fn deletes(&self, n_deleted: &[usize]) -> Vec<Dml> {
+    fn deletes(&self, n_deleted: &[usize]) -> Vec<Statement> {
         let mut all_copies: Vec<&Image> = Vec::new();
         let mut limited = Vec::new();
         let mut spare = Vec::new();
-        let mut n_free_bytes = if self.rewrite == Rewrite::Allowed { MAX_SPARE_BYTES } else { 0 };
+        let mut n_free_bytes = if self.may_rewrite { MAX_SPARE_BYTES } else { 0 };
 
         for (image, &n_deleted) in self.search.images.iter().zip(n_deleted) {
             let change = &self.changes[image.change_idx];
@@ -220,15 +308,33 @@ impl Scan {
         }
 
         let mut deletes = self.search.deletes(&all_copies);
-        deletes.extend(without_scans(&Vec::from_iter(&spare), WriteMode::NORMAL));
+        deletes.extend(self.statements(&spare, WriteMode::NORMAL));
         deletes.extend(limited);
         deletes
     }
 }
 
-fn keyless_before(change: &RowChange) -> Option<&RowKey> {
+pub(super) fn keyless_before(change: &RowChange) -> Option<&RowKey> {
     let (Edit::Update { before, .. } | Edit::Delete { before }) = &change.edit else { return None };
     (before.identity == Identity::AllColumns).then_some(before)
+}
+
+/// Whether the change's own statement is a DELETE, as that of an UPDATE is in safe mode.
+fn deletes_row(change: &RowChange, mode: WriteMode) -> bool {
+    change.kind() == ChangeKind::Delete || mode.safe
+}
+
+/// The other values of a row that has JSON, whose literals may differ although the target considers
+/// them equal. `None` if it has no JSON.
+fn without_json<'a>(change: &RowChange, values: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    let is_json = |at: usize| {
+        let equality = change.mapping.column(at).map(|column| column.equality);
+        matches!(equality, Some(ColumnComparison::Json | ColumnComparison::JsonText))
+    };
+
+    let others: Vec<_> =
+        (0..values.len()).filter(|at| !is_json(*at)).map(|at| values[at]).collect();
+    (others.len() < values.len()).then_some(others)
 }
 
 /// The INSERT of one of the change's images.
@@ -238,8 +344,9 @@ fn insert(change: &RowChange, image: &LiteralRow) -> RowChange {
     insert
 }
 
-fn write(sql: Vec<u8>, n_rows: usize) -> Dml {
-    Dml::new(sql, n_rows, Affected { min: n_rows as u64, max: n_rows as u64 })
+fn write(sql: Vec<u8>, n_rows: usize) -> Statement {
+    let affected = Affected { min: n_rows as u64, max: n_rows as u64 };
+    Statement { sql, shape: Shape::Delete, n_rows, affected }
 }
 
 #[cfg(test)]
@@ -251,9 +358,14 @@ mod tests {
         literal::Dialect,
         mapping::{
             fingerprint::fingerprint,
-            sample::{int, mapping},
+            sample::{int, mapping, text},
         },
     };
+
+    /// The fingerprint of a row with one integer, as the target returns it.
+    fn stored(value: &str) -> Literal {
+        Some([b"'", &fingerprint(&[value.into()])[..], b"'"].concat())
+    }
 
     /// The writes for a target that has 1 once, 2 twice, 3 a hundred times and 4 once.
     fn written(may_rewrite: &str) -> String {
@@ -263,20 +375,74 @@ mod tests {
             let image = |value| (value > 0).then(|| vec![int(value)]);
             mapping.change(image(before).as_deref(), image(after).as_deref()).unwrap()
         });
-        let counts = [("1", "1"), ("2", "2"), ("3", "100"), ("4", "1")].map(|(value, count)| {
-            vec![Some([b"'", &fingerprint(&[value.into()])[..], b"'"].concat()), Some(count.into())]
-        });
+        let counts = [("1", "1"), ("2", "2"), ("3", "100"), ("4", "1")]
+            .map(|(value, count)| vec![stored(value), Some(count.into())]);
 
         let mut scan = Scan::new(&changes.each_ref(), WriteMode::NORMAL).unwrap();
-        let head = [vec![Some(b"'another row'".to_vec())]];
+        let head = [vec![stored("99")]];
         assert!([&[][..], &head, &counts].iter().all(|rows| scan.next_query(rows).is_some()));
         assert_eq!(scan.next_query(&[vec![Some(may_rewrite.into())]]), None);
 
-        let line = |write: &Dml| {
+        let line = |write: &Statement| {
             let sql = str::from_utf8(&write.sql).unwrap().split(" AND CAST").next().unwrap();
             format!("{sql}\n")
         };
-        scan.writes().iter().map(line).collect()
+        scan.writes().0.iter().map(line).collect()
+    }
+
+    /// A scan that has sent its first query, for the DELETEs of the rows 1 to 6.
+    fn purge() -> Scan {
+        let mapping = mapping(Dialect::MySql, "CREATE TABLE t (v INT)");
+        let changes = [1, 2, 3, 4, 5, 6].map(|v| mapping.change(Some(&[int(v)]), None).unwrap());
+        let mut scan = Scan::new(&changes.each_ref(), WriteMode::NORMAL).unwrap();
+        scan.next_query(&[]).unwrap();
+        scan
+    }
+
+    #[test]
+    fn only_a_count_of_zero_proves_that_rows_are_absent() {
+        for (count, expected) in [("0", (0, 6)), ("1", (6, 0))] {
+            let mut scan = purge();
+            scan.next_query(&[]).unwrap();
+            assert!(scan.next_query(&[]).unwrap().starts_with(b"SELECT COUNT(*)"));
+            assert_eq!(scan.next_query(&[vec![Some(count.into())]]), None);
+
+            let (writes, n_diverged) = scan.writes();
+            assert_eq!((writes.len(), n_diverged), expected);
+        }
+    }
+
+    #[test]
+    fn an_unreadable_answer_fails_the_transaction() {
+        // The queries read the head, count the copies, and prove absence.
+        for (n_empty_answers, answer) in [
+            (0, vec![vec![None]]),
+            (0, vec![vec![Some("'short'".into())]]),
+            (1, vec![vec![stored("1"), None]]),
+            (1, vec![vec![stored("99"), Some("1".into())]]),
+            (2, vec![]),
+            (2, vec![vec![None]]),
+            (2, vec![vec![Some("''".into())]]),
+        ] {
+            let mut scan = purge();
+            for _ in 0..n_empty_answers {
+                scan.next_query(&[]).unwrap();
+            }
+
+            let next = scan.next_query(&answer).unwrap();
+            assert!(next.starts_with(b"SET @dm_unreadable_answer"), "{answer:?}");
+        }
+    }
+
+    #[test]
+    fn a_row_that_the_batch_writes_with_equal_json_is_not_absent() {
+        let mapping = mapping(Dialect::MySql, "CREATE TABLE t (v INT, j JSON)");
+        let delete = |v| mapping.change(Some(&[int(v), text("1.0")]), None).unwrap();
+        let insert = mapping.change(None, Some(&[int(3), text("1")])).unwrap();
+        let deletes = [1, 2, 3, 4, 5, 6].map(delete);
+
+        let changes: Vec<_> = [&insert].into_iter().chain(&deletes).collect();
+        assert_eq!(Scan::new(&changes, WriteMode::NORMAL).unwrap().unmatched(), [1, 2, 4, 5, 6]);
     }
 
     #[test]

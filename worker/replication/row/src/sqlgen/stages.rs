@@ -11,7 +11,7 @@ use std::{
 
 use dm_model::{TableName, quoting::quote_identifier};
 
-use super::WriteMode;
+use super::{WriteMode, scan::keyless_before};
 use crate::{
     cascade::{Cascades, Effect, Effects, Link, assignments},
     change::{
@@ -64,6 +64,8 @@ struct Stages<'a> {
     rekeyed: Latest<*const Link>,
     /// Cascades into each target table.
     reached: Latest<&'a TableName>,
+    /// Cascades from or into each target table.
+    involved: Latest<&'a TableName>,
     /// The last change whose cascade has outdated the row images of a source table.
     outdated: BTreeMap<&'a TableName, usize>,
     /// The last change that keeps its position among those of related tables.
@@ -81,14 +83,25 @@ pub(super) fn groups(
     reuse: KeyReuse,
 ) -> Vec<Vec<&RowChange>> {
     let is_plain = |change: &RowChange| change.children().is_none();
-    if !mode.multi_row || changes.iter().all(is_plain) {
-        return changes.chunk_by(|a, b| is_plain(a) && is_plain(b)).map(Vec::from_iter).collect();
+    if !(mode.multi_row || mode.scans) || changes.iter().all(is_plain) {
+        return in_source_order(&changes.iter().collect::<Vec<_>>());
     }
 
     let (classes, effects) = classify(changes);
     let parents = changes.iter().filter(|change| !is_plain(change)).map(RowChange::target);
     let children = effects.iter().flat_map(|class| &class.links).map(|effect| &effect.link.target);
     let related = BTreeSet::from_iter(parents.chain(children));
+
+    // Cascades must not cut the scan of a table that none of them reaches into pieces.
+    if !mode.multi_row {
+        let keyless = changes.iter().filter(|change| keyless_before(change).is_some());
+        let scanned: BTreeSet<_> =
+            keyless.map(RowChange::target).filter(|table| !related.contains(table)).collect();
+        let (last, ordered): (Vec<_>, Vec<_>) =
+            changes.iter().partition(|change| scanned.contains(change.target()));
+
+        return [in_source_order(&ordered), in_source_order(&last)].concat();
+    }
 
     let mut stages = Stages { changes, ..Stages::default() };
     let mut groups = BTreeMap::<Slot, Vec<&RowChange>>::new();
@@ -107,6 +120,12 @@ pub(super) fn groups(
     }
 
     groups.into_values().collect()
+}
+
+/// Gives each cascading change a group of its own.
+fn in_source_order<'a>(changes: &[&'a RowChange]) -> Vec<Vec<&'a RowChange>> {
+    let are_plain = |a: &&RowChange, b: &&RowChange| a.children().or(b.children()).is_none();
+    changes.chunk_by(are_plain).map(<[_]>::to_vec).collect()
 }
 
 /// The class of each change, and the effects of each class.
@@ -146,7 +165,7 @@ impl<'a> Stages<'a> {
         let idx = self.slots.len();
         let change = &self.changes[idx];
         let links = effects.map_or(&[][..], |effects| &effects.links);
-        let lineage = self.lineage(change, effects).filter(|_| mode.compact && !mode.safe);
+        let lineage = if mode.compact && !mode.safe { self.lineage(change, effects) } else { None };
         let reached = self.reached.get(&change.target());
 
         let mut floor = conflict.max(self.barrier.map(|barrier| self.slots[barrier]));
@@ -160,15 +179,10 @@ impl<'a> Stages<'a> {
             None => floor = floor.max(self.end),
         }
 
-        let mut slot = Slot::first(floor, class);
-        let needs_own_group = match effects {
-            Some(effects) => floor == Some(slot) && !may_join_dependencies(change, effects),
-            // Combined with its DELETE, an early INSERT would not report a duplicate key.
-            None => {
-                change.kind() == ChangeKind::Delete && conflict == Some(slot) && conflict < reached
-            }
+        let slot = match effects {
+            Some(effects) => self.place_cascade(change, class, effects, floor),
+            None => Slot::first(floor, class),
         };
-        slot.stage += usize::from(needs_own_group);
 
         self.end = self.end.max(Some(slot));
         match lineage {
@@ -176,6 +190,31 @@ impl<'a> Stages<'a> {
             None => self.barrier = Some(idx),
         }
         self.note_cascade(links, slot);
+
+        slot
+    }
+
+    /// No row image shows which rows two cascades have in common. So a cascade never precedes an
+    /// earlier one with which it shares a table. `floor` is its last dependency apart from that.
+    fn place_cascade(
+        &mut self,
+        change: &'a RowChange,
+        class: usize,
+        effects: &'a Effects,
+        floor: Option<Slot>,
+    ) -> Slot {
+        let children = effects.links.iter().map(|effect| &effect.link.target);
+        let tables = children.chain([change.target()]);
+        let last_cascade = tables.clone().filter_map(|table| self.involved.get(&table)).max();
+
+        let mut slot = Slot::first(floor.max(last_cascade), class);
+        if floor == Some(slot) && !may_join_dependencies(change, effects) {
+            slot.stage += 1;
+        }
+
+        for table in tables {
+            self.involved.raise(table, slot);
+        }
 
         slot
     }

@@ -64,12 +64,12 @@ fn written(sql: &str, mode: WriteMode, changes: &[(Option<Image>, Option<Image>)
 }
 
 fn print(changes: &[RowChange], mode: WriteMode) -> String {
-    let line = |statement: super::Dml| {
-        let super::Affected { min, max } = statement.affected;
+    let line = |statement: super::Dml<'_>| {
+        let super::Affected { min, max } = statement.affected();
         format!(
             "{}  -- {} rows, affects {min}..={max}\n",
-            String::from_utf8_lossy(&statement.sql),
-            statement.n_rows
+            String::from_utf8_lossy(statement.sql()),
+            statement.n_rows()
         )
     };
     statements(&changes.iter().collect::<Vec<_>>(), mode).into_iter().map(line).collect()
@@ -105,8 +105,9 @@ fn tables_are_written_in_a_fixed_order_unless_their_rows_may_conflict() {
     let is_reordered = |targets: [&str; 2], parent_keys| {
         let [a, b] = targets
             .map(|target| change(&routed(ONE_KEY, target, parent_keys), None, Some([1, 1, 1])));
-        let first = |changes: [&RowChange; 2]| statements(&changes, WriteMode::NORMAL).remove(0);
-        first([&a, &b]).sql == first([&b, &a]).sql
+        let first =
+            |changes: [&RowChange; 2]| statements(&changes, WriteMode::NORMAL)[0].sql().to_vec();
+        first([&a, &b]) == first([&b, &a])
     };
     assert!(is_reordered(["t", "u"], false));
     assert!(!is_reordered(["t", "u"], true));
@@ -300,7 +301,7 @@ fn statements_are_bounded() {
         .collect();
     let sizes: Vec<usize> = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL)
         .iter()
-        .map(|statement| statement.n_rows)
+        .map(|statement| statement.n_rows())
         .collect();
     assert_eq!(sizes, [super::MAX_ROWS, 1]);
 }

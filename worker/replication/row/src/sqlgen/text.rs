@@ -8,7 +8,7 @@
 use dm_model::quoting::{literal, quote_identifier};
 
 use super::{
-    Affected, Dml, MAX_ROWS, WriteMode,
+    Affected, MAX_ROWS, Shape, Statement, WriteMode,
     compact::{RowOperation, StepEdit},
 };
 use crate::{
@@ -27,17 +27,16 @@ pub(super) fn put<'a>(
     rows: impl Iterator<Item = &'a LiteralRow> + Clone,
     n_changes: usize,
     mode: WriteMode,
-) -> Vec<Dml> {
+) -> Vec<Statement> {
     if !(mode.safe && mapping.may_merge_keys()) {
         return vec![insert(mapping, rows, n_changes, mode.safe)];
     }
 
-    // Uncounted statements run without foreign key checks, as REPLACE does.
     let literals: Vec<Vec<&[u8]>> = rows.clone().map(|row| row.iter().collect()).collect();
     make_room(mapping, &literals)
         .into_iter()
-        .map(Dml::uncounted)
-        .chain([insert(mapping, rows, 0, false)])
+        .map(|sql| Statement::uncounted(Shape::Replace, sql))
+        .chain([Statement { shape: Shape::Replace, ..insert(mapping, rows, 0, false) }])
         .collect()
 }
 
@@ -65,7 +64,7 @@ pub(super) fn insert<'a>(
     rows: impl Iterator<Item = &'a LiteralRow> + Clone,
     n_changes: usize,
     replace: bool,
-) -> Dml {
+) -> Statement {
     let n_bytes: usize = rows.clone().map(|row| row.n_bytes() + row.len() + 2).sum();
     let mut sql = Vec::with_capacity(256 + n_bytes);
     let verb = if replace { "REPLACE" } else { "INSERT" };
@@ -83,10 +82,11 @@ pub(super) fn insert<'a>(
     }
 
     let max = if replace { u64::MAX } else { n_written };
-    Dml::new(sql, n_changes, Affected { min: n_written, max })
+    let shape = if replace { Shape::Replace } else { Shape::Insert };
+    Statement { sql, shape, n_rows: n_changes, affected: Affected { min: n_written, max } }
 }
 
-pub(super) fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml {
+pub(super) fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Statement {
     let mut statement =
         insert(mapping, steps.iter().filter_map(|step| step.after()), n_rows, false);
     statement.sql.extend_from_slice(b" ON DUPLICATE KEY UPDATE ");
@@ -107,8 +107,8 @@ pub(super) fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usi
 
     // An updated row counts as 2 affected rows, and one that keeps its values as 0 or 1.
     let n_sure = steps.iter().filter(|step| step.changes_row).count() as u64;
-    statement.affected = Affected { min: 2 * n_sure, max: 2 * steps.len() as u64 };
-    statement
+    let affected = Affected { min: 2 * n_sure, max: 2 * steps.len() as u64 };
+    Statement { shape: Shape::Upsert, affected, ..statement }
 }
 
 /// An assignment that changes nothing, but fails if the upsert has found a row with another key.
@@ -132,9 +132,9 @@ fn push_guard(sql: &mut Vec<u8>, mapping: &Mapping) {
 
 /// A statement that fails if someone has added a column to the target, whose values a DELETE and
 /// an INSERT would lose. It must follow the DELETE, which takes the metadata lock.
-pub(super) fn column_check(mapping: &Mapping) -> Option<Dml> {
+pub(super) fn column_check(mapping: &Mapping) -> Option<Statement> {
     let is_unchanged = column_count_query(mapping, mapping.n_reinserted_columns?);
-    Some(Dml::refusal("added_column", &format!("NOT ({is_unchanged})")))
+    Some(Statement::refusal("added_column", &format!("NOT ({is_unchanged})")))
 }
 
 /// Selects 1 if the target table has `n_columns`, including invisible ones. The answer stays true
@@ -155,7 +155,7 @@ pub(super) fn delete(
     steps: &[&RowOperation<'_>],
     n_rows: usize,
     mode: WriteMode,
-) -> Dml {
+) -> Statement {
     let keys = Vec::from_iter(steps.iter().filter_map(|step| step.before()));
     let hint = match keys.as_slice() {
         [first, _, ..] if !uses_in(mapping, first) => index_hint(mapping),
@@ -172,7 +172,16 @@ pub(super) fn delete(
         Affected { min: n_existed, max: n_existed }
     };
 
-    Dml::new(sql, n_rows, affected)
+    Statement { sql, shape: Shape::Delete, n_rows, affected }
+}
+
+/// The first half of UPDATEs that are written as a DELETE and an INSERT.
+pub(super) fn delete_old_rows(
+    mapping: &Mapping,
+    steps: &[&RowOperation<'_>],
+    mode: WriteMode,
+) -> Statement {
+    Statement { shape: Shape::Replace, ..delete(mapping, steps, 0, mode) }
 }
 
 /// Keeps MySQL from scanning a small table, and testing each row against all alternatives of an OR.
@@ -185,7 +194,7 @@ fn index_hint(mapping: &Mapping) -> String {
     format!("/*+ INDEX({table}) */ ")
 }
 
-pub(super) fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
+pub(super) fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Statement> {
     let replace = |after| put(step.mapping, std::iter::once(after), step.n_changes, mode);
     match step.edit {
         StepEdit::Insert { after } => replace(after),
@@ -196,14 +205,14 @@ pub(super) fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
             (false, _) => vec![update(step, before, after)],
             // Without a unique key, REPLACE cannot replace anything.
             (true, false) if before.identity != Identity::AllColumns => replace(after),
-            (true, false | true) => std::iter::once(delete(step.mapping, &[step], 0, mode))
+            (true, false | true) => std::iter::once(delete_old_rows(step.mapping, &[step], mode))
                 .chain(replace(after))
                 .collect(),
         },
     }
 }
 
-pub(super) fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
+pub(super) fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Statement {
     let mut sql = Vec::with_capacity(128 + after.n_bytes());
     write_to(
         &mut sql,
@@ -222,7 +231,7 @@ pub(super) fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRo
     sql.extend_from_slice(b" LIMIT 1");
 
     let affected = Affected { min: u64::from(step.changes_row), max: 1 };
-    Dml::new(sql, step.n_changes, affected)
+    Statement { sql, shape: Shape::Update, n_rows: step.n_changes, affected }
 }
 
 /// Appends the WHERE of an UPDATE that assigns `after`. TiDB's fast plan for a key (8.5) takes the

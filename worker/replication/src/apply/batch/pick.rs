@@ -18,7 +18,7 @@ use crate::apply::graph::{Graph, TransactionLoad};
 /// With a backlog, a batch may grow to this multiple of the configured row count.
 const MAX_GROWTH: usize = 8;
 /// The same for a chain. It bounds the work that a deadlock or a refused row rolls back.
-const MAX_CHAIN_GROWTH: usize = 64;
+pub(super) const MAX_CHAIN_GROWTH: usize = 64;
 /// A batch grows to at most 1/`SHARES` of the ready rows, so that the other appliers get work too.
 const SHARES: usize = 4;
 
@@ -34,6 +34,15 @@ impl Graph {
     /// Takes the next batch from the ready transactions; they count as sent. Empty when nothing is
     /// ready.
     pub fn batch(&mut self, limit: Limit) -> Vec<SequenceNumber> {
+        self.batch_while(limit, |_| true)
+    }
+
+    /// As [`batch`](Self::batch), but ends before the first transaction that `admit` rejects.
+    pub(crate) fn batch_while(
+        &mut self,
+        limit: Limit,
+        mut admit: impl FnMut(SequenceNumber) -> bool,
+    ) -> Vec<SequenceNumber> {
         let mut batch = Vec::new();
 
         // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them,
@@ -74,7 +83,7 @@ impl Graph {
             let is_chain = has_backlog && n_follower_rows < limit.n_rows;
             let max_rows = if is_chain { most_of_chain } else { most };
             let is_full = n_rows >= max_rows || n_bytes + transaction_bytes > limit.n_bytes;
-            if is_full && !batch.is_empty() {
+            if (is_full && !batch.is_empty()) || !admit(transaction) {
                 break;
             }
 

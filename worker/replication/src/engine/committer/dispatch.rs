@@ -8,16 +8,12 @@
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;
-use dm_row::{literal::Dialect, sqlgen::WriteMode};
+use dm_row::literal::Dialect;
 
 use super::{Command, Committer};
-use crate::{
-    apply::{
-        appliers::{ApplierWork, SentBatch},
-        batch::{Batch, DdlCommand, Limit, Run, SkipDdl},
-    },
-    source::xa::StoredEvents,
-    transaction::Transaction,
+use crate::apply::{
+    appliers::ApplierWork,
+    batch::{DdlCommand, SkipDdl},
 };
 
 /// When a progress row is updated although no rows are written.
@@ -198,127 +194,12 @@ impl Committer {
             return false;
         }
 
-        let limit = Limit { n_rows: limits.batch_rows.max(1), n_bytes: limits.batch_bytes };
-        let numbers = self.graph.batch(limit);
-        if numbers.is_empty() {
-            return false;
+        let is_sent = self.send_batch(applier);
+        if is_sent {
+            self.clock.progress_at = Some(now);
         }
 
-        self.clock.progress_at = Some(now);
-        self.send_batch(applier, numbers);
-        true
-    }
-
-    fn send_batch(&mut self, applier: u16, numbers: Vec<SequenceNumber>) {
-        let mut transactions: Vec<(SequenceNumber, Box<Transaction>)> =
-            Vec::with_capacity(numbers.len());
-        for number in numbers {
-            transactions
-                .extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
-        }
-
-        let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last())
-        else {
-            return;
-        };
-
-        let start = first.start.clone();
-        let end = last.end.clone();
-        let src_ts = last.src_ts;
-        let marks = transactions
-            .iter_mut()
-            .map(|(number, transaction)| (*number, transaction.gtid.take()))
-            .collect();
-
-        let id = self.appliers.batch();
-        let batch = SentBatch {
-            batch: id,
-            transactions: transactions.iter().map(|(number, _)| *number).collect(),
-            n_rows: transactions.iter().map(|(_, transaction)| transaction.changes.len()).sum(),
-            n_bytes: transactions.iter().map(|(_, transaction)| transaction.n_bytes).sum(),
-            start: start.clone(),
-            end: end.clone(),
-        };
-
-        let n_rows = batch.n_rows;
-        let n_bytes = batch.n_bytes;
-        let is_full = n_rows >= self.config.limits.batch_rows
-            || n_bytes >= self.config.limits.batch_bytes / 2;
-
-        // A raised limit has no effect until its appliers have connected.
-        if is_full && self.appliers.n_opening() == 0 {
-            self.concurrency.on_sent(self.clock.dispatch_at, applier);
-        }
-
-        let progress =
-            self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
-        let mut runs: Vec<Run> = Vec::new();
-
-        // Metadata that commits with the rows: events of prepared XA transactions to store or
-        // delete (`xa`), events of committed ones that lagging tables will need (`archived`), and
-        // tables whose replication is `suspended`.
-        let mut xa = Vec::new();
-        let mut archived = Vec::new();
-        let mut suspended = Vec::new();
-
-        // Row events have the values of ignored columns. If they are not stored, a reader finds
-        // them in the binlog.
-        let stores_events = self.config.ignored_columns.is_empty();
-        for (number, mut transaction) in transactions {
-            transaction.changes.iter_mut().for_each(|change| change.transaction = number.0);
-            archived.extend(transaction.archived.filter(|_| stores_events).map(|events| *events));
-            if let Some(metadata) = transaction.metadata {
-                self.unsaved.extend(metadata.table_defs);
-                suspended.extend(metadata.suspended);
-            }
-
-            if let Some(stored) = transaction
-                .xa
-                .filter(|it| stores_events || matches!(it, StoredEvents::Delete { .. }))
-            {
-                // An XA PREPARE and its COMMIT in the same batch cancel out, so the events are not
-                // stored.
-                crate::source::xa::follow(&mut xa, stored);
-            }
-
-            if transaction.changes.is_empty() {
-                continue;
-            }
-
-            let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
-
-            // If the target checks foreign keys (`parent_keys`), its cascades change rows that no
-            // conflict key covers. So each change gets its own statement, in source order.
-            let mode = if self.config.parent_keys {
-                WriteMode { safe: mode.safe, ..WriteMode::SINGLE }
-            } else {
-                mode
-            };
-
-            match runs.last_mut() {
-                Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
-                Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
-            }
-        }
-
-        let table_defs = std::mem::take(&mut self.unsaved);
-        self.stored.send(applier, &table_defs);
-        self.suspending.insert(applier, suspended.clone());
-
-        let batch = Batch {
-            id,
-            progress,
-            table_defs,
-            xa,
-            archived,
-            suspended,
-            runs,
-            n_rows,
-            n_bytes,
-            start,
-            end,
-        };
-        self.commands.push_back(Command::Run { applier, batch });
+        is_sent
     }
 
     /// No applier got work for a while, so all of them are busy with something long.

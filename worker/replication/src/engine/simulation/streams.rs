@@ -303,7 +303,16 @@ impl World {
                 self.trace.extend(traced(stream, &command));
             }
 
-            match self.target.execute(stream, command.clone(), &self.source)? {
+            let answer = match command.clone() {
+                Command::Run { applier, batch }
+                    if batch.contents().is_divisible && self.rng.usize(..8) == 0 =>
+                {
+                    Some(Input::Split { applier, batch: Box::new(batch) })
+                }
+                command => self.target.execute(stream, command, &self.source)?,
+            };
+
+            match answer {
                 Some(answer) => run.answers.push(answer),
                 None => run.commands.push(command),
             }

@@ -9,7 +9,7 @@ use std::{
 use dm_ddl::tracker::Tracker;
 use dm_fence::{CommittedAbove, Progress, ProgressRow, Restart, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
-use dm_row::sqlgen::Dml;
+use dm_row::sqlgen::Statement;
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 
 use super::{
@@ -99,13 +99,8 @@ impl Target {
     }
 
     /// The rows of a transaction: all of them, or an error.
-    pub(super) fn write(&mut self, statements: &[Dml]) -> Result<(), String> {
+    pub(super) fn write(&mut self, statements: &[Statement]) -> Result<(), String> {
         for statement in statements {
-            if let Some(scan) = &statement.scan {
-                self.write(&scan.writes())?;
-                continue;
-            }
-
             let sql = String::from_utf8_lossy(&statement.sql);
             let n_affected =
                 self.server.execute(&sql).map_err(|error| format!("{error}, for {sql}"))?;

@@ -57,7 +57,8 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
             script.engine.handle(script.now, input).unwrap();
             while let Some(command) = script.engine.poll() {
                 if let Command::Run { batch, .. } = command {
-                    n_statements.push(batch.statements().len());
+                    n_statements
+                        .push(batch.statements(crate::apply::fallback::Strategy::Shared).len());
                     n_rows += batch.n_rows;
                 } else {
                     inputs.extend(script.answer(command));

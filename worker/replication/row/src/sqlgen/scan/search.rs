@@ -9,6 +9,8 @@
 //! A selective index leaves few *candidates*. The worker then counts their fingerprints itself,
 //! which costs the target a quarter of a GROUP BY.
 
+mod absence;
+
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +27,7 @@ use crate::{
         Mapping,
         fingerprint::{N_DIGITS, ScanPlan, fingerprint},
     },
-    sqlgen::{Dml, MAX_BYTES},
+    sqlgen::{MAX_BYTES, Statement},
 };
 
 /// The index lookups of one statement.
@@ -63,6 +65,10 @@ enum Matching {
     Fingerprints,
 }
 
+/// The target's answer does not fit its query, so it proves nothing about any row.
+#[derive(Debug)]
+pub(super) struct UnreadableAnswer;
+
 /// A distinct before image.
 #[derive(Debug, Clone)]
 pub(super) struct Image {
@@ -79,6 +85,8 @@ pub(super) struct Search {
     pub(super) mapping: Arc<Mapping>,
     pub(super) plan: Arc<ScanPlan>,
     pub(super) images: Vec<Image>,
+    /// The limit for the longest list of values in a statement.
+    pub(super) max_bytes: usize,
     changes: Arc<[RowChange]>,
     /// Positions in `images`: for each change so far, and for each fingerprint.
     by_change: Vec<Option<usize>>,
@@ -101,6 +109,7 @@ impl Search {
             mapping,
             plan,
             images: Vec::new(),
+            max_bytes: MAX_BYTES,
             changes,
             by_change: Vec::new(),
             by_fingerprint: BTreeMap::new(),
@@ -117,33 +126,39 @@ impl Search {
     }
 
     /// The next SELECT, or `None` after the last one. `rows` is the result of the one before.
-    pub(super) fn next_query(&mut self, rows: &[Vec<Literal>]) -> Option<Vec<u8>> {
+    pub(super) fn next_query(
+        &mut self,
+        rows: &[Vec<Literal>],
+    ) -> Result<Option<Vec<u8>>, UnreadableAnswer> {
         if let Some((expressions, end)) = self.asked.take() {
-            let list = rows.first().and_then(|row| string(row.first()?)).unwrap_or_default();
-            let values = Vec::from_iter(list.split(|byte| *byte == b','));
+            let list = string(only_value(rows)?)?;
+            let values: Vec<_> = list.split(|byte| *byte == b',').collect();
 
             // CONCAT_WS omits NULL, after which no value could be attributed.
-            let is_complete = values.len() == expressions.len();
-            self.add_images(
-                end,
-                &expressions.into_iter().zip(values).filter(|_| is_complete).collect(),
-            );
+            let mut computed = BTreeMap::new();
+            if !list.is_empty() && values.len() == expressions.len() {
+                computed.extend(expressions.into_iter().zip(values));
+            }
+            self.add_images(end, &computed);
         } else if let Extent::Head { n_rows } = self.extent {
-            self.count_head(rows, n_rows);
+            self.count_head(&self.images_in(rows)?, n_rows);
         } else if let Extent::Candidates { n_images } = self.extent {
-            self.count_candidates(rows, n_images);
-        } else if rows.iter().try_for_each(|row| self.count(row)).is_none() {
-            // The target has matched a row that nobody asked for, so no count can be trusted.
-            self.by_change.clear();
-            return None;
+            self.count_candidates(&self.images_in(rows)?, n_images);
+        } else {
+            for (image, row) in self.images_in(rows)?.into_iter().zip(rows) {
+                let (Some(image), [_, count]) = (image, row.as_slice()) else {
+                    return Err(UnreadableAnswer);
+                };
+                self.images[image].n_stored = number(count)?;
+            }
         }
 
-        self.encodings_query().or_else(|| self.counts_query())
+        Ok(self.encodings_query().or_else(|| self.counts_query()))
     }
 
     /// Deletes the counted copies of the images. Without gap locks, another shard may have added
-    /// one meanwhile: then a statement fails, and the batch is repeated row by row.
-    pub(super) fn deletes(&self, mut images: &[&Image]) -> Vec<Dml> {
+    /// one meanwhile: then a statement fails, and the batch is repeated.
+    pub(super) fn deletes(&self, mut images: &[&Image]) -> Vec<Statement> {
         // The statements then repeat the conditions of the queries, which matched no other row.
         let takes_all = !self.has_other_candidates && images.len() == self.images.len();
         let matching = match self.extent {
@@ -157,7 +172,7 @@ impl Search {
             let n_rows = now.iter().map(|image| image.n_stored).sum();
 
             deletes.push(write(self.statement("DELETE", "", now, matching), n_rows));
-            deletes.push(Dml::refusal("uncounted_row", &format!("ROW_COUNT()<>{n_rows}")));
+            deletes.push(Statement::refusal("uncounted_row", &format!("ROW_COUNT()<>{n_rows}")));
             images = later;
         }
 
@@ -173,7 +188,7 @@ impl Search {
         let mut expressions = BTreeSet::new();
         let mut n_bytes = 0;
         let mut end = self.by_change.len();
-        while end < self.changes.len() && n_bytes < MAX_BYTES {
+        while end < self.changes.len() && n_bytes < self.max_bytes {
             let values =
                 self.plan.columns.iter().zip(self.row(end).into_iter().flat_map(LiteralRow::iter));
             for sql in values.filter_map(|(column, literal)| column.encoding_sql(literal)) {
@@ -256,23 +271,16 @@ impl Search {
         Some(sql)
     }
 
-    fn count(&mut self, row: &[Literal]) -> Option<()> {
-        let [_, Some(count)] = row else { return None };
-        let at = self.image_in(row)?;
-        self.images[at].n_stored = str::from_utf8(count).ok()?.parse().ok()?;
-        Some(())
-    }
-
     /// Counts the copies among the candidates. If there are too many, the target has to count.
-    fn count_candidates(&mut self, rows: &[Vec<Literal>], n_images: usize) {
+    fn count_candidates(&mut self, rows: &[Option<usize>], n_images: usize) {
         if rows.len() >= MAX_CANDIDATES * n_images {
             self.extent = Extent::Table;
             return;
         }
 
         let searched = self.n_counted..self.n_counted + n_images;
-        for row in rows {
-            match self.image_in(row).filter(|at| searched.contains(at)) {
+        for image in rows {
+            match image.filter(|at| searched.contains(at)) {
                 Some(at) => self.images[at].n_stored += 1,
                 None => self.has_other_candidates = true,
             }
@@ -281,14 +289,22 @@ impl Search {
         self.n_counted = searched.end;
     }
 
-    /// The position in `images` of the fingerprint with which a result row begins.
-    fn image_in(&self, row: &[Literal]) -> Option<usize> {
-        self.by_fingerprint.get(&string(row.first()?)?).copied()
+    /// For each result row, the position in `images` of the fingerprint with which it begins.
+    fn images_in(&self, rows: &[Vec<Literal>]) -> Result<Vec<Option<usize>>, UnreadableAnswer> {
+        let image = |row: &Vec<Literal>| {
+            let fingerprint = string(row.first().ok_or(UnreadableAnswer)?)?;
+            if fingerprint.len() != N_DIGITS {
+                return Err(UnreadableAnswer);
+            }
+            Ok(self.by_fingerprint.get(&fingerprint).copied())
+        };
+
+        rows.iter().map(image).collect()
     }
 
     /// Keeps the counts of the head if it has a copy for each change, or else widens the search.
-    fn count_head(&mut self, rows: &[Vec<Literal>], n_rows: usize) {
-        let mut found = Vec::from_iter(rows.iter().filter_map(|row| self.image_in(row)));
+    fn count_head(&mut self, rows: &[Option<usize>], n_rows: usize) {
+        let mut found: Vec<usize> = rows.iter().flatten().copied().collect();
         let wanted = Vec::from_iter(self.by_change.iter().flatten().copied());
 
         let mut n_spare = vec![0_isize; self.images.len()];
@@ -312,6 +328,10 @@ impl Search {
 
     /// How many of the images one statement can search for; at least one.
     fn n_fitting(&self, images: &[&Image]) -> usize {
+        self.n_fitting_changes(images.iter().map(|image| image.change_idx))
+    }
+
+    fn n_fitting_changes(&self, change_idxs: impl Iterator<Item = usize>) -> usize {
         let mut prefixes = BTreeSet::new();
         let mut n_bytes = 0;
         let fits = |row: &&LiteralRow| {
@@ -323,10 +343,10 @@ impl Search {
                 prefixes.insert((name, values.join(&b',')));
             }
 
-            n_bytes <= MAX_BYTES && prefixes.len() <= MAX_ALTERNATIVES
+            n_bytes <= self.max_bytes && prefixes.len() <= MAX_ALTERNATIVES
         };
 
-        let rows = images.iter().filter_map(|image| self.row(image.change_idx));
+        let rows = change_idxs.filter_map(|change_idx| self.row(change_idx));
         rows.take(MAX_RANGES / self.plan.indexes.len().max(1)).take_while(fits).count().max(1)
     }
 
@@ -339,19 +359,7 @@ impl Search {
     ) -> Vec<u8> {
         let indexes = &self.plan.indexes;
         let table = self.mapping.target();
-        let verb = match self.mapping.dialect() {
-            // MariaDB would turn a long list into a join.
-            Dialect::MariaDb => format!(
-                "/*M!100318 SET STATEMENT in_predicate_conversion_threshold=0 FOR */ {verb}"
-            ),
-            // In a table scan, TiDB would compare each row with each value of the index.
-            Dialect::TiDb if !indexes.is_empty() => {
-                let names = Vec::from_iter(indexes.iter().map(|(name, _)| name.as_str()));
-                let hint = format!("{table},{}", names.join(","));
-                format!("{verb} /*+ USE_INDEX({}) */", hint.replace("*/", ""))
-            }
-            Dialect::MySql | Dialect::TiDb => verb.to_owned(),
-        };
+        let verb = self.hinted(verb);
 
         let rows = Vec::from_iter(images.iter().filter_map(|image| self.row(image.change_idx)));
         let list =
@@ -365,8 +373,10 @@ impl Search {
             return [start.as_bytes(), &list, format!("') LIMIT {n_rows}").as_bytes()].concat();
         }
 
+        let is_short = |at: usize| rows.iter().all(|row| row.get(at).len() <= N_DIGITS);
+
         // The target evaluates the conditions in this order.
-        let mut conditions = self.filters(&rows);
+        let mut conditions = self.filters(&rows, is_short);
         match matching {
             Matching::Candidates => conditions.truncate(1),
             Matching::Fingerprints => conditions.push([stored.as_bytes(), &list, b"')"].concat()),
@@ -380,13 +390,33 @@ impl Search {
         .concat()
     }
 
-    /// Conditions on the columns without an index that have the most distinct values.
-    fn filters(&self, rows: &[&LiteralRow]) -> Vec<Vec<u8>> {
+    /// The beginning of a statement that has lists of values.
+    fn hinted(&self, verb: &str) -> String {
+        let indexes = &self.plan.indexes;
+        let table = self.mapping.target();
+
+        match self.mapping.dialect() {
+            // MariaDB would turn a long list into a join.
+            Dialect::MariaDb => format!(
+                "/*M!100318 SET STATEMENT in_predicate_conversion_threshold=0 FOR */ {verb}"
+            ),
+            // In a table scan, TiDB would compare each row with each value of the index.
+            Dialect::TiDb if !indexes.is_empty() => {
+                let names = Vec::from_iter(indexes.iter().map(|(name, _)| name.as_str()));
+                let hint = format!("{table},{}", names.join(","));
+                format!("{verb} /*+ USE_INDEX({}) */", hint.replace("*/", ""))
+            }
+            Dialect::MySql | Dialect::TiDb => verb.to_owned(),
+        }
+    }
+
+    /// Conditions on the eligible columns without an index that have the most distinct values.
+    fn filters(&self, rows: &[&LiteralRow], is_eligible: impl Fn(usize) -> bool) -> Vec<Vec<u8>> {
         let is_tidb = self.mapping.dialect() == Dialect::TiDb;
         let is_candidate = |at: &usize| {
             self.plan.columns[*at].is_comparable()
                 && self.plan.indexes.iter().all(|(_, columns)| !columns.contains(at))
-                && rows.iter().all(|row| row.get(*at).len() <= N_DIGITS)
+                && is_eligible(*at)
         };
         let values = |at: usize| BTreeSet::from_iter(rows.iter().map(|row| row.get(at)));
 
@@ -438,6 +468,17 @@ fn any(conditions: &[Vec<u8>]) -> Vec<u8> {
     [b"(", &conditions.join(&b" OR "[..])[..], b")"].concat()
 }
 
-fn string(value: &Literal) -> Option<Vec<u8>> {
-    bytes_of(value.as_ref()?)
+pub(super) fn only_value(rows: &[Vec<Literal>]) -> Result<&Literal, UnreadableAnswer> {
+    let [row] = rows else { return Err(UnreadableAnswer) };
+    let [value] = row.as_slice() else { return Err(UnreadableAnswer) };
+    Ok(value)
+}
+
+pub(super) fn number(value: &Literal) -> Result<usize, UnreadableAnswer> {
+    let digits = value.as_deref().ok_or(UnreadableAnswer)?;
+    String::from_utf8_lossy(digits).parse().or(Err(UnreadableAnswer))
+}
+
+fn string(value: &Literal) -> Result<Vec<u8>, UnreadableAnswer> {
+    value.as_deref().and_then(bytes_of).ok_or(UnreadableAnswer)
 }

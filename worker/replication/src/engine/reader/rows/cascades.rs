@@ -33,6 +33,8 @@ use crate::{
 pub(super) struct Parent {
     table: TableName,
     referred: Vec<Referred>,
+    /// The foreign keys that reference it, in InnoDB's order.
+    links: Vec<Arc<Link>>,
     /// The links below it along which a cascade could change another shard's rows.
     unproven: Vec<Arc<Link>>,
     purpose: WalkPurpose,
@@ -107,9 +109,11 @@ impl CascadePlanner<'_> {
         }
 
         let unproven = self.unproven(table)?;
-        let referred = self.referred(table, self.schemas.table_defs.table(table))?;
+        let table_def = self.schemas.table_defs.table(table);
+        let referred = self.referred(table, table_def)?;
+        let links = self.links(table, table_def);
 
-        Ok(Parent { table: table.clone(), referred, unproven, purpose })
+        Ok(Parent { table: table.clone(), referred, links, unproven, purpose })
     }
 
     /// As [`parent`](Self::parent), for a copy of a reference table. `None` if `table_def` lacks a
@@ -121,8 +125,15 @@ impl CascadePlanner<'_> {
     ) -> Result<Option<Parent>, Blocked> {
         let unproven = self.unproven(table)?;
         let Ok(referred) = self.referred(table, table_def) else { return Ok(None) };
+        let links = self.links(table, table_def);
 
-        Ok(Some(Parent { table: table.clone(), referred, unproven, purpose: WalkPurpose::Cascade }))
+        Ok(Some(Parent {
+            table: table.clone(),
+            referred,
+            links,
+            unproven,
+            purpose: WalkPurpose::Cascade,
+        }))
     }
 
     /// The links below `table` for which a parent row does not prove the shard of its children.
@@ -154,6 +165,12 @@ impl CascadePlanner<'_> {
         }
 
         Ok(self.schemas.target_table_def(&target)?.is_some_and(|parent| link.is_unique_in(&parent)))
+    }
+
+    /// [`referred`](Self::referred) has refused a table that has links but no definition.
+    fn links(&self, table: &TableName, table_def: Option<&Table>) -> Vec<Arc<Link>> {
+        let cascades = self.foreign_keys.cascades();
+        table_def.into_iter().flat_map(|it| cascades.ordered_links(table, it)).collect()
     }
 
     fn referred(
@@ -233,7 +250,7 @@ impl CascadePlanner<'_> {
         self.use_whole(reach.targets.iter());
 
         let row = self.literals(parent, old, |_| true)?;
-        let mut walk = Walk::new(Arc::clone(&cascades), reach.skipped, &parent.table, &action, row);
+        let mut walk = Walk::new(Arc::clone(&cascades), reach.skipped, &parent.links, &action, row);
         walk.doubts = doubts;
         walk.purpose = parent.purpose;
 

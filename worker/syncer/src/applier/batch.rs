@@ -1,0 +1,126 @@
+//! Commits a batch. After each failed attempt, [`dm_replication::apply::fallback`] decides whether
+//! it is repeated, written with other statements, split or reported.
+
+use std::time::{Duration, Instant};
+
+use dm_model::error::Retry;
+use dm_mysql::error_number::{self, FailureKind};
+use dm_replication::apply::{
+    batch::Batch,
+    contention::{Admission, Contention},
+    fallback::{Attempt, Cause, Decision, Failure, SplitCause, Strategy},
+};
+use dm_store::fence::ApplierOutcome;
+use tracing::{debug, warn};
+
+use super::{
+    ApplierAnswer, ApplierEnd, ApplierTask, DUPLICATE_KEY, TransactionRetries, end_of,
+    refusal::{Refusal, Repairs},
+    report_of,
+    statements::BatchStatements,
+    undecided,
+};
+
+pub(super) async fn run(
+    task: &mut ApplierTask,
+    mut batch: Batch,
+) -> Result<ApplierAnswer, ApplierEnd> {
+    let decided = undecided::decide(&mut batch, &task.shared.source, &mut task.source).await;
+    decided.map_err(|report| ApplierEnd::Failed { batch: Some(batch.id), report })?;
+
+    Ok(match commit(task, &batch).await? {
+        None => ApplierAnswer::Committed(batch.id),
+        Some(cause) => ApplierAnswer::Split { batch: Box::new(batch), cause },
+    })
+}
+
+/// Returns `None` once the batch is committed, or why it has to be split.
+async fn commit(task: &mut ApplierTask, batch: &Batch) -> Result<Option<SplitCause>, ApplierEnd> {
+    let shared = task.shared.clone();
+    let update = task.update(Some(batch.id), batch.progress.clone())?;
+    let contents = batch.contents();
+    let start = Instant::now();
+
+    let mut attempt = Attempt::first(contents);
+    let mut contention = Contention::default();
+    let mut retries = TransactionRetries::new(Some(batch.id));
+    let mut repairs = Repairs::default();
+
+    loop {
+        // A split needs all rows, because a row's INSERT and DELETE may then commit separately.
+        let written = batch.for_attempt(attempt);
+        let since = Instant::now();
+        let dmls = repairs.insert_into(written.statements(attempt.strategy));
+        let statements = BatchStatements::new(&shared, &written, dmls);
+        task.spent.writing = Some(since.elapsed());
+
+        let permits = shared.admission.enter(contention.admission(), &mut task.applier).await;
+        let granted =
+            if permits.is_some() { contention.admission() } else { Admission::Concurrent };
+        let (outcome, took) = task.execute(&update, statements.writes()).await;
+        drop(permits);
+
+        if let ApplierOutcome::Committed { affected, .. } = &outcome {
+            statements.measure(affected, &mut task.spent);
+            return Ok(None);
+        }
+
+        let Some(cause) = cause_of(&outcome, took) else {
+            return Err(end_of(&outcome, Some(batch.id)));
+        };
+        let refused = statements.refused(&outcome, cause);
+        let is_in_scan = refused.is_some_and(|statement| statement.is_shared_scan());
+        contention.on_failure(cause, granted, start.elapsed());
+
+        let error = report_of(&outcome);
+        match attempt.after(Failure { cause, is_in_scan }, contents) {
+            Decision::Retry => {
+                if cause == Cause::TimedOut {
+                    warn!(%error, "a single transaction has timed out: trying it again");
+                }
+                retries.back_off(error).await?;
+            }
+            Decision::FallBack(next) => {
+                let fallback = next.strategy.as_str();
+                if next.strategy == Strategy::CascadesFirst {
+                    debug!(%error, fallback, "a row may have taken a key too early");
+                } else {
+                    warn!(%error, fallback, "the target refused a batch: trying other statements");
+                }
+
+                task.spent.fallbacks.push(next.strategy);
+                attempt = next;
+                repairs = Repairs::default();
+            }
+            Decision::Split(cause) => {
+                let n_transactions = batch.progress.transactions.len();
+                warn!(%error, n_transactions, cause = cause.as_str(), "splitting a batch");
+                return Ok(Some(cause));
+            }
+            Decision::Stop => {
+                let refusal = Refusal { batch: &written, outcome, cause, statement: refused };
+                Box::pin(repairs.find(&refusal, &shared)).await?;
+            }
+        }
+    }
+}
+
+/// Why an attempt that `took` so long is certainly not committed. `None` if the applier must not
+/// try anything else, for example because it is fenced, or could not resolve its COMMIT.
+fn cause_of(outcome: &ApplierOutcome, took: Duration) -> Option<Cause> {
+    let (ApplierOutcome::Data { error, .. } | ApplierOutcome::NotCommitted { error }) = outcome
+    else {
+        return None;
+    };
+    let is_refusal = matches!(outcome, ApplierOutcome::Data { .. });
+
+    Some(match error.number() {
+        Some(number) if error_number::is_timeout(number) => Cause::TimedOut,
+        Some(number) if error_number::is_too_large(number) => Cause::TooLarge,
+        Some(number) if error_number::kind(number) == FailureKind::Conflict => Cause::Conflict,
+        Some(DUPLICATE_KEY) if is_refusal => Cause::DuplicateKey,
+        _ if is_refusal => Cause::Refused,
+        _ if error.retry() == Retry::Backoff => Cause::Interrupted { after: took },
+        _ => return None,
+    })
+}
