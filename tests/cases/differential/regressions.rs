@@ -34,28 +34,44 @@ impl Group {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_on_mariadb() -> Result<()> {
-    play_all(Group::MariaDb).await
+    play_all(read_scripts(Group::MariaDb)?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_on_other_versions() -> Result<()> {
-    play_all(Group::OtherVersions).await
+    play_all(read_scripts(Group::OtherVersions)?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_on_mysql_9() -> Result<()> {
-    play_all(Group::MySql9).await
+    play_all(read_scripts(Group::MySql9)?).await
+}
+
+/// For CI, which does not depend on Debian unstable and therefore has no MySQL 9.
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_for_mysql_9_on_8_4() -> Result<()> {
+    let mut scripts = read_scripts(Group::MySql9)?;
+    for History { servers, .. } in scripts.values_mut() {
+        for version in [&mut servers.source, &mut servers.target] {
+            if *version == Version::MYSQL_9_7 {
+                *version = Version::MYSQL_8_4;
+            }
+        }
+    }
+
+    play_all(scripts).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
 async fn scripts_into_tidb() -> Result<()> {
-    play_all(Group::TiDb).await
+    play_all(read_scripts(Group::TiDb)?).await
 }
 
-async fn play_all(group: Group) -> Result<()> {
+/// The scripts of a group, by their names.
+fn read_scripts(group: Group) -> Result<BTreeMap<String, History>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/regressions");
-    let mut by_servers: BTreeMap<String, Vec<(String, History)>> = BTreeMap::new();
+    let mut scripts = BTreeMap::new();
     for file in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
         let path = file?.path();
         let name = path.file_stem().context("a name")?.to_string_lossy().into_owned();
@@ -64,10 +80,17 @@ async fn play_all(group: Group) -> Result<()> {
         }
 
         let history = History::parse(&fs::read_to_string(&path)?).with_context(|| name.clone())?;
-        if Group::of(&history) != group {
-            continue;
+        if Group::of(&history) == group {
+            scripts.insert(name, history);
         }
+    }
 
+    Ok(scripts)
+}
+
+async fn play_all(scripts: BTreeMap<String, History>) -> Result<()> {
+    let mut by_servers: BTreeMap<String, Vec<(String, History)>> = BTreeMap::new();
+    for (name, history) in scripts {
         let pair = format!("{} to {}", history.servers.source, history.servers.target);
         by_servers.entry(pair).or_default().push((name, history));
     }
