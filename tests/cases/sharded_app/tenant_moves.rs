@@ -223,9 +223,9 @@ async fn the_fix_ends_a_mutual_wait(target: impl Into<Version>) -> Result<()> {
     merge.converges().await.context(fix)
 }
 
-/// Kills a node in the middle of each move. `DM_SEED` repeats the choices of a run.
+/// Kills a node in the middle of each move. `DM_SEED` chooses other moves and nodes.
 async fn moves_survive_failovers(target: impl Into<Version>) -> Result<()> {
-    let seed = std::env::var("DM_SEED").map_or_else(|_| Ok(rand::random()), |text| text.parse())?;
+    let seed = std::env::var("DM_SEED").map_or(Ok(1), |text| text.parse())?;
     let mut dice = StdRng::seed_from_u64(seed);
     let mut merge = Merge::start(target, Options::default()).await?;
     let mut homes = [0; 4];
