@@ -84,11 +84,22 @@ test-ci: setup
 
 # Reads only: what a change must pass before it is proposed.
 ## Start: Check a change before you propose it: format, lints and `make test`
-verify: setup deny
-	cargo fmt --all --check
-	cargo clippy --locked --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
+verify: deny lint rustdoc
 	$(MAKE) test
+
+# Uses your toolchain. A newer clippy than that of .github/workflows/ci.yml may find more.
+.PHONY: lint rustdoc
+## Develop: Check the code with rustfmt and clippy
+lint:
+	@.ci/setup demo
+	cargo fmt --all --check
+	cargo clippy --locked --workspace --all-targets --keep-going -- -D warnings
+
+## Develop: Check the doc comments, and run their examples
+rustdoc:
+	@.ci/setup demo
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
+	cargo test --locked --workspace --doc
 
 MSRV = $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 .PHONY: msrv

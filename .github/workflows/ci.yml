@@ -20,7 +20,8 @@ jobs:
     timeout-minutes: 150
     container:
       # The tests use Debian's MariaDB. Some create namespaces and mount file systems.
-      image: rust:1-bookworm
+      # The version is pinned, because each new clippy has new warnings. The nightly workflow uses the latest Rust.
+      image: rust:1.95.0-bookworm
       options: --init --privileged --shm-size 4g
     steps:
       - uses: actions/checkout@v5
@@ -30,7 +31,24 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - run: rustup component add clippy rustfmt
       - run: .ci/run
+
+  rustdoc:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      # Pinned like clippy, because warnings are errors.
+      image: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make rustdoc
 
   # The minimum supported Rust version, which is `rust-version` in Cargo.toml.
   msrv:
@@ -80,7 +98,7 @@ jobs:
 
   # The only job with write access. It compiles nothing, so no dependency's build script runs here.
   publish:
-    needs: [test, msrv, nightly, dist]
+    needs: [test, rustdoc, msrv, nightly, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -30,7 +30,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      # As in ci.yml.
+      # As in ci.yml, but with the latest Rust.
       image: rust:1-bookworm
       options: --init --privileged --shm-size 4g
     env:

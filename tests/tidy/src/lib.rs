@@ -7,6 +7,7 @@ pub mod dependencies;
 pub mod folders;
 pub mod import_cycles;
 mod outline;
+pub mod selection;
 pub mod sizes;
 pub mod stored_names;
 pub mod tree;

@@ -8,8 +8,8 @@ use std::{
 
 use cargo_metadata::{Dependency, DependencyKind};
 use dm_tidy::{
-    citations, code_map, dependencies, folders, import_cycles, sizes, stored_names, tree,
-    type_sizes, unused,
+    citations, code_map, dependencies, folders, import_cycles, selection, sizes, stored_names,
+    tree, type_sizes, unused,
 };
 
 fn root() -> PathBuf {
@@ -154,6 +154,19 @@ fn types_and_folders_stay_small() {
 #[test]
 fn public_items_are_used() {
     let found = unused::violations(&tree::sources(&root()).unwrap(), &crates(|_| true));
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn ci_selects_or_excludes_every_test_module() {
+    let packages = metadata().packages;
+    let programs = packages.iter().flat_map(|package| &package.targets).filter(|it| it.is_test());
+    let modules = programs
+        .flat_map(|program| selection::modules(&program.name, program.src_path.as_ref()).unwrap())
+        .collect();
+
+    let lines = std::fs::read_to_string(root().join(".ci/selection")).unwrap();
+    let found = selection::violations(&lines, &modules);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
