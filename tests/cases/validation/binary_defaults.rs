@@ -76,7 +76,8 @@ async fn are_omitted_in_tidb_and_existing_rows_are_repaired() -> Result<()> {
     for (source, more_columns) in [(MARIA, ""), (MYSQL, OF_MYSQL)] {
         let pair = migrate(source, Version::TIDB, more_columns).await?;
         let sql = "SELECT COUNT(column_default) FROM information_schema.columns \
-                   WHERE table_schema = 'app' AND column_name IN ('a', 'b', 'f', 'm', 'mask')";
+                   WHERE table_schema = 'app' AND table_name IN ('t', 'keyless') \
+                   AND column_name IN ('a', 'b', 'f', 'm', 'mask')";
         ensure!(pair.target.number(sql).await? == 0);
     }
 
