@@ -170,7 +170,9 @@ impl RowsHandler<'_> {
 
                 // After a source failover, sequence number and GTID must agree on whether this
                 // change is committed.
-                self.detached.check_table_order(self.cursor, &source)?;
+                let slices = || slices_of(self.cursor, rows, &table);
+                self.detached.check_slice_order(self.cursor, &source, slices)?;
+
                 self.table_rows(rows, &table, &source, src_ts).map_err(|error| match &error {
                     // The error of a cascade names the child.
                     Interrupt::Fail(failed) if !failed.tables.is_empty() => error,

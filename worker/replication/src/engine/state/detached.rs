@@ -293,16 +293,27 @@ impl DetachedTables {
         cursor: &Cursor,
         table: &TableName,
     ) -> Result<(), RunError> {
-        let transaction = cursor.number();
+        self.check_slice_order(cursor, table, || [cursor.number()])
+    }
+
+    /// The same for a row event, which may span several `slices`. They share one GTID, so the first
+    /// may agree although a later one has a number that the former server gave to another
+    /// transaction.
+    pub(in crate::engine) fn check_slice_order<I: IntoIterator<Item = SequenceNumber>>(
+        &self,
+        cursor: &Cursor,
+        table: &TableName,
+        slices: impl FnOnce() -> I,
+    ) -> Result<(), RunError> {
         let row = self
             .rows
             .get(table)
             .filter(|row| self.has_other_order && row.stream() == Some(self.stream));
-        match row.zip(cursor.stream.gtid()) {
-            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
-                Err(cursor.error(&Error::OtherOrder { transaction }))
-            }
-            Some(_) | None => Ok(()),
+        let Some((row, gtid)) = row.zip(cursor.stream.gtid()) else { return Ok(()) };
+
+        match slices().into_iter().find(|slice| !row.progress.agrees(*slice, gtid)) {
+            Some(transaction) => Err(cursor.error(&Error::OtherOrder { transaction })),
+            None => Ok(()),
         }
     }
 
