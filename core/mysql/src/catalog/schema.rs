@@ -7,12 +7,13 @@ use dm_ddl::{ParseContext, byte_string::to_utf8};
 use dm_model::{
     BinlogPosition, Flavor, GtidSet, Location, TableName,
     error::{Class, Code, Coded, Level, Retry, Scope},
+    gtid::mariadb,
     quoting::{self, quote_identifier},
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, Result, ServerFacts, pipeline, query::typed, read_replica};
+use crate::{Error, Result, ServerFacts, pipeline, query::typed};
 
 /// Schemas that belong to the server.
 pub const SYSTEM_SCHEMAS: [&str; 8] = [
@@ -456,10 +457,20 @@ pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
             .await
             .map_err(Error::query("read the executed GTIDs"))?;
 
-    read_replica::rules::parse_gtids(flavor, &state).ok_or_else(|| Error::Query {
+    parse_gtid_state(&state).ok_or_else(|| Error::Query {
         doing: "read the executed GTIDs",
         source: mysql_async::Error::Other(format!("`{state}` is not a list of GTIDs").into()),
     })
+}
+
+/// Keeps the highest GTID of each server, because `gtid_slave_pos` may be older than the binlog.
+fn parse_gtid_state(state: &str) -> Option<GtidSet> {
+    let mut set = mariadb::Set::default();
+    for part in state.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        set.insert(&mariadb::parse_gtid(part)?);
+    }
+
+    Some(GtidSet::MariaDb(set))
 }
 
 /// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request
@@ -517,6 +528,13 @@ fn without_counter(create: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_replica_position_hides_no_gtid_and_garbage_is_no_state() {
+        assert_eq!(parse_gtid_state("0-1-619,0-1-3").unwrap().to_string(), "0-1-619");
+        assert!(parse_gtid_state(",").is_some());
+        assert!(parse_gtid_state("0-1-619,0-1").is_none());
+    }
 
     #[test]
     fn the_counter_is_not_part_of_the_definition() {
