@@ -377,6 +377,12 @@ impl MigrationRun {
             self.screen.print("Reference", &printable(&rule.to_string()));
         }
 
+        match self.migration.row_by_row {
+            Some(true) => self.screen.print("Batching", "off, until you give --row-by-row=false"),
+            Some(false) => self.screen.print("Batching", "on"),
+            None => {}
+        }
+
         let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
         let remote =
             self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));

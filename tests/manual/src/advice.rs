@@ -57,7 +57,10 @@ fn texts(file: &Source) -> Result<Vec<String>> {
         return Ok(file.text.lines().map(str::to_owned).collect());
     }
 
-    let is_comment = |group: &tokens::Group| matches!(group.tokens.first(), Some(TokenTree::Ident(name)) if name == "doc");
+    let is_comment = |group: &tokens::Group| {
+        let first = group.tokens.first();
+        matches!(first, Some(TokenTree::Ident(name)) if name == "doc")
+    };
     let string = |token| match token {
         TokenTree::Literal(literal) => tokens::string(&literal.to_string()),
         TokenTree::Group(_) | TokenTree::Ident(_) | TokenTree::Punct(_) => None,
@@ -89,7 +92,7 @@ mod tests {
             ("a.rs", r#"fn a() { advise("Set `compact: true` and raise `batch`."); }"#, 1),
             ("a.rs", "/// Like `compact`.\nconst A: &str = \"Please remove `compact`.\";", 0),
             ("alerts.yml", "description: Enable compact in the task.", 1),
-            ("a.md", "| `hot-rows` | Set `compact`, raise `batch` |", 1),
+            ("README.md", "| `hot-rows` | Set `compact`, raise `batch` |", 1),
         ] {
             let files = [Source { path: path.into(), text: text.to_owned() }];
             assert_eq!(violations(&files, &["compact"].into()).unwrap().len(), n_found, "{text}");

@@ -56,7 +56,12 @@ pub async fn run(
         if is_copying {
             ownership.context.cell.announce(|view| status::begin(view, &begin.resume));
         }
-        info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
+        info!(
+            location = %begin.resume.location,
+            low = %begin.resume.low_watermark,
+            row_by_row = ownership.config.sync.row_by_row,
+            "sync begins"
+        );
         Streams::new(Arc::clone(&ownership), begin, copier, stop).await
     };
 

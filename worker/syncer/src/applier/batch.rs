@@ -72,13 +72,16 @@ async fn commit(task: &mut ApplierTask, batch: &Batch) -> Result<Option<SplitCau
         let is_in_scan = refused.is_some_and(|statement| statement.is_shared_scan());
         contention.on_failure(cause, granted, start.elapsed());
 
-        let error = report_of(&outcome);
+        // Where DM avoids the error by itself, the log omits the report's workaround.
+        let report = report_of(&outcome);
+        let error = format!("{}: {}", report.message, report.raw_cause);
+
         match attempt.after(Failure { cause, is_in_scan }, contents) {
             Decision::Retry => {
                 if cause == Cause::TimedOut {
-                    warn!(%error, "a single transaction has timed out: trying it again");
+                    warn!(error = %report, "a single transaction has timed out: trying it again");
                 }
-                retries.back_off(error).await?;
+                retries.back_off(report).await?;
             }
             Decision::FallBack(next) => {
                 let fallback = next.strategy.as_str();

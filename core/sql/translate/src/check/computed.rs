@@ -66,13 +66,16 @@ fn is_filled(ddl: SourceDdl<'_>, column: &Column) -> bool {
         // statement's timestamp.
         Some(DefaultValue::Expression(expression)) => expression != "now",
         Some(DefaultValue::Constant(_)) => {
+            // Which bytes these characters stand for depends on the client's charset.
+            let depends_on_charset =
+                is_bytes(column) && column.default.as_ref().is_some_and(|it| !it.is_ascii());
+
             // An ENUM or SET default is matched by collation, so only an exact member in strict
             // mode is safe.
             let is_default = |member: &String| column.default == Some(format!("'{member}'"));
             members(column).is_some_and(|all| !(ddl.is_strict() && all.iter().any(is_default)))
                 || ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL)
-// Which bytes these characters stand for depends on the client's charset.
-|| (is_bytes(column) && column.default.as_ref().is_some_and(|it| !it.is_ascii()))
+                || depends_on_charset
         }
         None => is_stored(column),
     }

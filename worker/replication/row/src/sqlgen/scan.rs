@@ -131,7 +131,7 @@ impl Scan {
         (writes, absent.iter().filter(has_diverged).count() as u64)
     }
 
-    /// The change for which one of the [`writes`](Self::writes) stands. `None` if rows may share it.
+    /// The change for which one of the [`writes`](Self::writes) stands. `None` if it is shared.
     pub fn change_of(&self, write_idx: usize) -> Option<RowChange> {
         if self.mode.multi_row {
             return None;

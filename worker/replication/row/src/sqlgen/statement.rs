@@ -40,7 +40,7 @@ pub struct Affected {
     pub max: u64,
 }
 
-/// The changes for which a statement was generated. For a cascade, they are those of the parent rows.
+/// The changes for which a statement was generated. For a cascade, those of the parent rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin<'a> {
     pub first: &'a RowChange,

@@ -22,7 +22,9 @@ fn batches(mode: WriteMode, combines: bool, fan_out: usize, capacity: usize) -> 
         binlog.commit();
     }
 
-    let config = Config { cascades: true, mode, ..config(Shape::MariaDb) };
+    let mut config = Config { cascades: true, mode, ..config(Shape::MariaDb) };
+    config.limits.batch_rows = 100;
+
     let mut start = Start { children: vec![t()], ..start(Shape::MariaDb, &config) };
     start.role.combines = combines;
 

@@ -401,7 +401,7 @@ impl Applier {
                 applier = self.applier,
                 number,
                 transaction = %piece.transaction,
-                "the DDL has its effect already"
+                "a step of a DDL has ended with an expected error, and counts as done"
             );
             return Executed::Yes;
         }
