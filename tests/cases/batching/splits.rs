@@ -39,7 +39,11 @@ async fn a_backlog_fits(target: Version, variable: &str, limit: u64, n_users: u6
     let run = pair.begin().await?;
 
     delete_in_a_backlog(&pair, &run, n_users).await?;
-    pair.settle_same(&run, &["app"]).await?;
+    pair.settle(&run).await?;
+
+    // Reading all rows would exceed TiDB's quota too, so that waits until the end.
+    let anonymous = "SELECT COUNT(*) FROM app.posts WHERE author IS NULL";
+    assert_eq!(pair.number_on_target(anonymous).await?, 10 * n_users);
     assert_eq!(run.view().counts.n_rows_diverged, 0);
 
     // Later batches are neither refused again and again, nor reduced to single transactions.
