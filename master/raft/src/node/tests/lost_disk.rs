@@ -65,6 +65,15 @@ async fn a_wiped_founder_ends_when_the_others_answer_late() {
         applied(node, last.revision).await;
     }
 
+    // If m3 leads, m2 may not have heard of the store of m1 yet, and could not notice its loss.
+    let m1 = cluster.nodes["m1"].node_id();
+    let store_is_known = async {
+        while cluster.nodes["m2"].shared.peers.log().peer_store(m1).is_none() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(LIMIT, store_is_known).await.unwrap();
+
     cluster.stop("m2").await;
     cluster.stop("m3").await;
     cluster.lose_disk("m1").await;
