@@ -57,11 +57,11 @@ FULL_DEMO = --rows 130000 --tx-rate 40 $(if $(filter tidb,$(TARGET)),,--proof)
 demo: build
 	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(if $(FULL),$(FULL_DEMO)) $(if $(TARGET),--target $(TARGET)) $(DEMO_ARGS)
 
-# Fault runs: PROFILE=smoke, disks, routes, proxies, ci or soak (TIME=seconds); SEED chooses another plan. jepsen/README.md says how to read them.
+# Fault runs: PROFILE=smoke, disks, routes, proxies, restores, ci or soak (TIME=seconds); SEED chooses another plan. jepsen/README.md says how to read them.
 PROFILE ?= smoke
 SEED ?= 1
 TIME ?= 3600
-## Test: Inject faults into a cluster (PROFILE=smoke, disks, routes, ci or soak)
+## Test: Inject faults into a cluster (PROFILE=smoke, disks, routes, restores, ci or soak)
 jepsen: setup
 	$(BUILD) -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)

@@ -98,7 +98,7 @@ struct App {
     /// Act only on these source IDs, comma separated
     #[arg(short = 's', long = "source", value_delimiter = ',', global = true)]
     source: Vec<String>,
-    /// Exit with 1 if dm-master refuses the command (`"result": false`)
+    /// Exit with 1 if the command is refused, or fails on a source
     #[arg(long, global = true)]
     strict_exit: bool,
     /// Print the version

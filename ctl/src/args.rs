@@ -282,6 +282,9 @@ pub(crate) struct TaskArgs {
     /// Without a task name: number of tasks to process concurrently
     #[arg(long, default_value_t = 5)]
     pub(crate) batch_size: usize,
+    /// First fence whoever owns the task in the target, such as a restored copy of this cluster
+    #[arg(long)]
+    pub(crate) take_over: bool,
     /// Task name, or the path of its task file [default: all tasks of the source in -s]
     pub(crate) task: Option<String>,
 }

@@ -42,7 +42,7 @@ use crate::{
 /// The output of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    /// The answer's own `result`.
+    /// The command has succeeded, and on each of its sources.
     pub(crate) ok: bool,
     pub(crate) text: String,
 }
@@ -50,6 +50,7 @@ pub(crate) struct CommandOutput {
 impl CommandOutput {
     /// A response as JSON; `name` is its protobuf name.
     fn json<M: Message>(message: &M, name: &str, ok: bool) -> Result<Self> {
+        let ok = ok && !json::has_failed_source(message, name)?;
         Ok(Self { ok, text: json::render(message, name)? })
     }
 

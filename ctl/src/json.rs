@@ -1,9 +1,9 @@
 //! Prints a response as DM's dmctl does. Scripts parse this text, so the layout must not change.
 
 use anyhow::{Context, Result};
-use dm_proto::json;
+use dm_proto::{json, pb::CommonWorkerResponse};
 use prost::Message;
-use prost_reflect::DynamicMessage;
+use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 
 const INDENT: &str = "    ";
 
@@ -13,12 +13,33 @@ const INDENT: &str = "    ";
 /// # Errors
 /// The message is not in the descriptors this program was built with.
 pub(crate) fn render<M: Message>(message: &M, name: &str) -> Result<String> {
+    Ok(json::render(&reflect(message, name)?, INDENT))
+}
+
+/// Whether a command has failed on one of its sources. As in DM, the `result` of the whole response
+/// can be true nevertheless.
+///
+/// # Errors
+/// As [`render`].
+pub(crate) fn has_failed_source<M: Message>(message: &M, name: &str) -> Result<bool> {
+    let message = reflect(message, name)?;
+    let elements = message.fields().filter_map(|(_, value)| value.as_list()).flatten();
+
+    for element in elements.filter_map(Value::as_message) {
+        if element.descriptor().full_name() == "pb.CommonWorkerResponse"
+            && !element.transcode_to::<CommonWorkerResponse>()?.result
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn reflect<M: Message>(message: &M, name: &str) -> Result<DynamicMessage> {
     let descriptor = json::descriptors()
         .get_message_by_name(name)
         .with_context(|| format!("find message {name}"))?;
-    let message = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice())
-        .context("reflect message")?;
-    Ok(json::render(&message, INDENT))
+    DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()).context("reflect message")
 }
 
 #[cfg(test)]
@@ -27,6 +48,20 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+
+    #[test]
+    fn a_failure_on_one_source_is_found_in_any_response() {
+        let source = |result| CommonWorkerResponse { result, ..Default::default() };
+
+        for has_failed in [false, true] {
+            let sources = vec![source(true), source(!has_failed)];
+            let start = pb::StartTaskResponse { sources: sources.clone(), ..Default::default() };
+            let skip = pb::HandleErrorResponse { sources, ..Default::default() };
+
+            assert_eq!(has_failed_source(&start, "pb.StartTaskResponse").unwrap(), has_failed);
+            assert_eq!(has_failed_source(&skip, "pb.HandleErrorResponse").unwrap(), has_failed);
+        }
+    }
 
     #[test]
     fn every_field_is_printed_and_empty_lists_take_two_lines() {

@@ -18,6 +18,7 @@ mod failure;
 mod inventory;
 mod lookout;
 mod migration;
+pub mod primary;
 pub mod proof;
 pub mod repair;
 pub mod reverse;

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_model::human::short_list;
-use dm_mysql::{error_number::SPECIFIC_ACCESS_DENIED, inspector::Inspector};
+use dm_mysql::{connector::background, error_number::SPECIFIC_ACCESS_DENIED, inspector::Inspector};
 use tokio::time::sleep;
 
 use crate::{Blockers, Migration, Side};
@@ -122,7 +122,9 @@ impl<'a> Lookout<'a> {
     async fn read(&mut self) -> dm_mysql::Result<Vec<OpenTransaction>> {
         let mut server = match self.connection.take() {
             Some(server) => server,
-            None => Box::pin(Inspector::connect(&self.config.without_function_check())).await?,
+            None => {
+                background::run(Inspector::connect(&self.config.without_function_check())).await?
+            }
         };
         let sql = if server.facts().is_tidb { OF_TIDB } else { OF_INNODB };
         let open = server.query(sql).await?;

@@ -50,6 +50,18 @@ groups:
         labels: {level: warning}
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.member }} runs, but is unhealthy. `list-member` has the reason."
+      # The last value counts, because Prometheus cannot scrape a port whose certificate has expired.
+      - alert: DM_certificate_expires
+        expr: max by (instance) (last_over_time(dm_certificate_warning_time_seconds[1d])) <= time()
+        labels: {level: critical}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires soon, or has expired. See `list-member`."
+      - alert: DM_password_refused
+        expr: max(dm_master_refused_passwords) > 0
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: "A database refuses a password of DM, so replication cannot reconnect. See `list-member`."
       # This alert and the next ignore a cluster that was built without redundancy.
       - alert: DM_no_master_may_fail
         expr: max(dm_master_failure_tolerance and dm_raft_voters > 2) == 0
@@ -130,6 +142,14 @@ groups:
         labels: {level: warning}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value | humanizeDuration }} behind."
+      - alert: DM_task_fenced
+        expr: max by (task) (dm_master_subtask_fenced) > 0
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: >-
+            Task {{ $labels.task }} was fenced by other masters, and does not replicate.
+            To take it back, run `dmctl resume-task {{ $labels.task }} --take-over`.
       - alert: DM_reverse_task_unhealthy
         expr: max by (task) (dm_master_reverse_task_state) > 0
         for: 5m

@@ -214,7 +214,7 @@ impl RunningMaster {
             serve::listen_if_set(options.access.proxy_port.as_ref().map(|(addr, _)| addr.as_str()))
                 .await?;
         let status = serve::listen_if_set(options.status_addr.as_deref()).await?;
-        let metrics = Metrics::new();
+        let metrics = Metrics::with_certificates(tls::CertificateSource::of(options.tls.as_ref()));
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
 
@@ -252,6 +252,7 @@ impl RunningMaster {
             "leader",
             leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
         );
+        duties.spawn("links", grpc::links::maintain(context.clone(), stop_duties.clone()));
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         {
             // A log file on a hanging disk blocks every thread that logs. As long as this master
@@ -360,7 +361,7 @@ async fn hand_leadership_over(context: &Context) {
     if !node.leadership().borrow().is_leader() {
         return;
     }
-    let Some(to) = node.best_successor(&evict::evicted_nodes(&context.cluster)) else { return };
+    let Some(to) = evict::successor(context) else { return };
 
     info!(to, "handing leadership over before the end");
     match timeout(HAND_OVER_LIMIT, node.transfer_leader(to)).await {

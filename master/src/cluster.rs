@@ -6,6 +6,7 @@
 
 pub mod cluster_version;
 pub(crate) mod history;
+pub(crate) mod links;
 
 use dm_model::{MasterName, Revision};
 use dm_raft::{
@@ -38,11 +39,12 @@ pub fn client_address(state: &State, member: &RaftMember) -> String {
 #[derive(Clone)]
 pub struct Cluster {
     node: Node,
+    pub(crate) links: links::Links,
 }
 
 impl Cluster {
     pub fn new(node: Node) -> Self {
-        Self { node }
+        Self { links: links::Links::new(node.clone()), node }
     }
 
     /// For everything about Raft itself: members, transfer, statistics, shutdown.

@@ -10,6 +10,7 @@ mod completion;
 mod driver;
 mod evaluation;
 mod handover;
+mod outdated;
 mod primaries;
 mod problem;
 pub(crate) mod proxies;
@@ -24,8 +25,7 @@ mod undo;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_cutover_machine::{Cause, Event, Step};
-use dm_runtime::clock;
+use dm_cutover_machine::{Cause, Cutover, Event, Step};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +42,7 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
                     biased;
                     () = leading.cancel.cancelled() => {}
                     () = drive_all(&context, &leading) => {}
+                    never = Box::pin(outdated::check_all(&context, &leading)) => match never {},
                     never = Box::pin(revocable::watch_targets(&context, &leading)) => {
                         match never {}
                     }
@@ -61,10 +62,12 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
 /// other master.
 pub(crate) async fn wind_down(context: &Context) {
     let Some(leading) = context.leading.borrow().clone() else { return };
+    let needs_decision =
+        |cutover: &Cutover| outdated::needs_decision(context, cutover, leading.token.term);
 
     for record in leading.cluster.local().cutovers() {
         if record.cutover.step.is_some_and(Step::precedes_commit)
-            && !record.cutover.needs_decision(leading.token.term, clock::wall())
+            && !needs_decision(&record.cutover)
         {
             let _refused =
                 run::propose(&leading, &record.cutover, Event::Undo(Cause::LeaderChanged)).await;
@@ -74,7 +77,7 @@ pub(crate) async fn wind_down(context: &Context) {
     let is_busy = || {
         let state = leading.cluster.local();
         let mut cutovers = state.cutovers().map(|record| &record.cutover);
-        cutovers.any(|it| !it.is_settled() && !it.needs_decision(leading.token.term, clock::wall()))
+        cutovers.any(|it| !it.is_settled() && !needs_decision(it))
     };
     let mut applied = leading.cluster.node().revision();
     while is_busy() && applied.changed().await.is_ok() {}

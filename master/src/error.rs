@@ -5,6 +5,7 @@
 //! (603xx where DM has no such case).
 
 mod kind;
+pub(crate) mod unfit_target;
 
 use dm_model::{
     MasterName, Provider, SourceId, TaskName, WorkerName,
@@ -92,6 +93,8 @@ pub enum Error {
     Busy { task: TaskName },
     #[error("{key} of a task or source in use cannot change like this: {workaround}")]
     Unchangeable { key: &'static str, workaround: &'static str },
+    #[error("the task cannot continue on {address}: {reason}")]
+    NewTarget { address: String, reason: unfit_target::UnfitTarget },
     #[error(
         "task {opposite} replicates in the opposite direction, so changes would return \
          to their origin"
@@ -460,6 +463,7 @@ impl Coded for Error {
             Self::Unchangeable { .. } => {
                 master(60321, Level::Medium, "Please do as the message says.")
             }
+            Self::NewTarget { reason, .. } => reason.code(),
             Self::Circular { .. } => master(
                 60968,
                 Level::Medium,
@@ -501,7 +505,8 @@ impl Coded for Error {
                 Class::Database,
                 Scope::Downstream,
                 Level::High,
-                "Please check `target-database` in the task file.",
+                "Please check `target-database` in the task file. If the target has a new address, \
+                 change it there, and run `dmctl config task update FILE`.",
             ),
             Self::LeadershipLost => {
                 master(60305, Level::Medium, "Please look at the status and repeat the request.")
@@ -538,8 +543,8 @@ impl Coded for Error {
             Self::DrillFailed { .. } => master(
                 60373,
                 Level::High,
-                "Check `dmctl list-member` and `dmctl query-status`. Every worker must be able to \
-                 reach the `advertise-addr` of every master.",
+                "Check `dmctl list-member` and `dmctl query-status`. Start the workers that are \
+                 offline. Every worker must reach the `advertise-addr` of every master.",
             ),
             Self::RefusedElsewhere { .. } => {
                 master(60313, Level::Medium, "Please repeat the request.")

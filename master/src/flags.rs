@@ -140,6 +140,9 @@ struct RestoreFlags {
     /// the file that `dmctl backup` wrote
     #[arg(long)]
     from: String,
+    /// only check the file and list its contents; connects to nothing, and writes nothing
+    #[arg(long)]
+    dry_run: bool,
     /// let the tasks run that ran when the backup was made; without it they are paused
     #[arg(long)]
     resume: bool,
@@ -176,6 +179,8 @@ pub enum MasterInvocation {
     Print(String),
     Run(Box<RunCommand>),
     Restore(Box<RunCommand>, Restore),
+    /// `restore --dry-run`, with the path of the backup.
+    CheckBackup(String),
     Recover(Box<RunCommand>, Recover),
 }
 
@@ -228,14 +233,18 @@ impl RunCommand {
 /// Reads a command line; the first element is the program. The error has clap's text, which may
 /// also be the help.
 pub fn parse(mut args: Vec<String>) -> Result<MasterInvocation, clap::Error> {
-    const OWN: [&str; 4] = ["from", "resume", "min-incarnation", "accept-data-loss"];
+    const OWN: [&str; 5] = ["from", "dry-run", "resume", "min-incarnation", "accept-data-loss"];
 
     let normalize = |args| normalize_args(args, &[LONG_FLAGS, &OWN].concat());
     match args.get(1).map(String::as_str) {
         Some("restore") => {
             args.remove(1);
-            let RestoreFlags { from, resume, min_incarnation, flags } =
+            let RestoreFlags { from, dry_run, resume, min_incarnation, flags } =
                 RestoreFlags::try_parse_from(normalize(args))?;
+            if dry_run {
+                return Ok(MasterInvocation::CheckBackup(from));
+            }
+
             let restore = Restore { from, resume, min_incarnation };
             with_command(flags, true, |command| MasterInvocation::Restore(command, restore))
         }

@@ -6,6 +6,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod encoded;
+pub(crate) mod links;
 mod member_config;
 mod meta;
 mod proxy;
@@ -20,6 +21,7 @@ use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
     pb::{
         audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer,
+        links_server::LinksServer,
         route_check_server::RouteCheckServer,
     },
     proxy::proxies_server::ProxiesServer,
@@ -50,6 +52,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
 
     let audit = AuditLogServer::new(service.clone());
+    let links = LinksServer::new(service.clone());
     let route_check = RouteCheckServer::new(service.clone());
     let proxies =
         ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -60,7 +63,7 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     Routes::new(master)
         .add_service(meta)
         .add_service(audit)
-        .add_service(route_check)
+        .add_service(links).add_service(route_check)
         .add_service(session)
         .add_service(proxies)
         .into_axum_router()

@@ -7,6 +7,7 @@
 //! workers continue.
 
 pub mod assignments;
+mod credentials;
 pub mod evict;
 pub mod fence;
 pub mod heartbeat;
@@ -40,8 +41,9 @@ use crate::{
     context::{Context, lanes::Lane},
     error::Error,
     leader_state::{
-        LeaderState, logins, now, placements::Placements, progress, progress::ProgressQueue,
-        proxies::Proxies, routes::Routes, sessions::Sessions, statuses::Statuses,
+        LeaderState, credentials::Credentials, logins, now, placements::Placements, progress,
+        progress::ProgressQueue, proxies::Proxies, routes::Routes, sessions::Sessions,
+        statuses::Statuses,
     },
 };
 
@@ -124,6 +126,7 @@ async fn begin(
         sessions: Sessions::new(now(), grace),
         statuses: Statuses::default(),
         placements: Placements::new(now()),
+        credentials: Credentials::default(),
         logins: logins::Logins::default(),
         progress: ProgressQueue::default(),
         proxies: Proxies::default(),
@@ -156,6 +159,7 @@ async fn lead(
     {
         // The survey parses task files, which must not delay a lease.
         let _entered = context.lanes.runtime(Lane::Commands).enter();
+        duties.spawn("credentials", credentials::run(context.clone(), Arc::clone(&leading)));
         duties.spawn("routes", routes::survey::run(context.clone(), Arc::clone(&leading)));
     }
 

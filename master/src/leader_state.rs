@@ -4,6 +4,7 @@
 //! In memory only, and only for one leadership. A new leader learns it again from the workers. The
 //! leader's duties are in [`leader`](crate::leader).
 
+pub mod credentials;
 pub mod logins;
 pub(crate) mod observation;
 pub mod placements;
@@ -46,6 +47,7 @@ pub struct LeaderState {
     pub sessions: Sessions,
     pub statuses: Statuses,
     pub placements: Placements,
+    pub credentials: credentials::Credentials,
     pub logins: logins::Logins,
     pub progress: ProgressQueue,
     pub statements: dm_statement_check::Jobs,

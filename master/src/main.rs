@@ -77,6 +77,7 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
         MasterInvocation::Restore(command, asked) => {
             print!("{}", restore::restore(&configure(*command)?, asked).await?)
         }
+        MasterInvocation::CheckBackup(path) => print!("{}", restore::dry_run(path)?),
         MasterInvocation::Recover(command, asked) => {
             print!("{}", restore::unsafe_recover(&configure(*command)?, asked).await?)
         }

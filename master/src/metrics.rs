@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_cutover::reverse::Trouble;
-use dm_model::{TaskName, WorkerStage};
+use dm_model::{SubtaskId, TaskName, WorkerStage};
 use dm_raft::node::NodeStats;
 use dm_runtime::metrics::{CpuUsage, Metrics};
 use dm_state::{
@@ -116,7 +116,9 @@ struct Inner {
     member_health: Family<MemberLabel, Gauge>,
     failure_tolerance: Gauge,
     sources_without_standby: Gauge,
+    refused_passwords: Gauge,
     reverse_task_state: Family<TaskLabel, Gauge>,
+    subtask_fenced: Family<SubtaskLabel, Gauge>,
     cluster_version: Gauge,
     epoch: Family<SubtaskLabel, Gauge>,
     webhook_requests: Family<OutcomeLabel, Counter>,
@@ -232,12 +234,22 @@ impl MasterMetrics {
                 "sources that no other worker could take over",
                 m.sources_without_standby.clone(),
             );
+            registry.register(
+                "master_refused_passwords",
+                "database accounts whose background logins have stopped after a refused password",
+                m.refused_passwords.clone(),
+            );
 
             registry.register(
                 "master_reverse_task_state",
                 "reverse replication of a task that was cut over, 0: current or not in use, 1: \
                  behind, 2: broken",
                 m.reverse_task_state.clone(),
+            );
+            registry.register(
+                "master_subtask_fenced",
+                "1 for a subtask whose target has an epoch that these masters have not issued",
+                m.subtask_fenced.clone(),
             );
             registry.register(
                 "epoch",
@@ -471,6 +483,15 @@ impl MasterMetrics {
         }
     }
 
+    /// Only the leader shows the subtasks that somebody else has fenced.
+    pub(crate) fn show_fenced(&self, subtasks: &[SubtaskId]) {
+        self.inner.subtask_fenced.clear();
+        for SubtaskId { task, source } in subtasks {
+            let label = SubtaskLabel { task: task.to_string(), source_id: source.to_string() };
+            self.inner.subtask_fenced.get_or_create(&label).set(1);
+        }
+    }
+
     /// Only the leader shows what the cluster can survive.
     pub(crate) fn show_survival(&self, masters: &survival::Masters, workers: &survival::Workers) {
         let m = &self.inner;
@@ -496,12 +517,19 @@ impl MasterMetrics {
         }
     }
 
+    /// Only the leader shows them.
+    pub(crate) fn show_refused_passwords(&self, n_accounts: usize) {
+        self.inner.refused_passwords.set(i64::try_from(n_accounts).unwrap_or(i64::MAX));
+    }
+
     pub fn hide_workers(&self) {
+        self.inner.refused_passwords.set(0);
         self.inner.member_health.clear();
         self.inner.failure_tolerance.set(UNKNOWN);
         self.inner.sources_without_standby.set(0);
 
         self.inner.reverse_task_state.clear();
+        self.inner.subtask_fenced.clear();
         self.inner.ddl_state.clear();
         self.inner.worker_state.clear();
         self.inner.epoch.clear();

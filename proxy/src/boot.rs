@@ -24,7 +24,7 @@ use dm_runtime::{
     Shutdown, Tasks,
     metrics::Metrics,
     probes, serve, telemetry,
-    tls::{PemFiles, Tls},
+    tls::{CertificateSource, Certificates, PemFiles, Tls},
     token::{self, Bearer},
     version,
 };
@@ -118,20 +118,21 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let tasks = Tasks::new();
     let view = watch::Sender::<View>::default();
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let authenticator = Authenticator::new(client_tls(flags)?)?;
+    let (client_tls, listener_certificates) = client_tls(flags)?;
+    let authenticator = Authenticator::new(client_tls)?;
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
 
     let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
     let recording = Recording::start(!flags.no_workload && store.has_lost_statements())
         .context("start a thread")?;
-    let tls = cluster_tls(flags)?;
+    let certificates = CertificateSource { tls: cluster_tls(flags)?, fixed: listener_certificates };
 
     let Ports { application: listener, status: status_listener, is_successor } =
         open_ports(flags, store).await?;
     let offer = Offer::new(&listener, status_listener.as_ref())?;
     let addr = listener.local_addr()?;
-    let registry = Metrics::new();
+    let registry = Metrics::with_certificates(certificates.clone());
     let seen = view.subscribe();
     metrics::register(&registry, view.subscribe());
 
@@ -162,7 +163,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         );
     }
 
-    let mut leader = Leader::new(hello, flags, tls, bearer);
+    let mut leader = Leader::new(hello, flags, certificates, bearer);
     let first = Box::pin(first_side(&mut leader, store, &listener, is_successor));
     let Some((welcome, resumed)) = shutdown.drain.run_until_cancelled(first).await.transpose()?
     else {
@@ -313,11 +314,19 @@ async fn first_side(
     listener: &TcpListener,
     is_successor: bool,
 ) -> Result<(Welcome, Option<Directive>)> {
+    let stored = store.read();
+    if let Some(Stored { welcome, directive }) = &stored
+        && let Ok(servers) = Servers::decode(welcome.clone())
+    {
+        leader.announce(&servers, directive.side);
+    }
+
     // A leader takes precedence, because an operator may have removed this proxy while it was down.
+    // One that lacks a cutover does not welcome it.
     if !is_successor && let Some(welcome) = leader.try_attach().await? {
         return Ok((welcome, None));
     }
-    if let Some(Stored { welcome, directive }) = store.read() {
+    if let Some(Stored { welcome, directive }) = stored {
         leader.resume(&welcome);
         return Ok((welcome, Some(directive)));
     }
@@ -366,6 +375,7 @@ fn hello(flags: &Flags, host: &str, addr: SocketAddr) -> Hello {
         },
         task: flags.task.clone(),
         cluster_id: String::new(),
+        server: String::new(),
         version: version::VERSION.to_owned(),
     }
 }
@@ -386,14 +396,16 @@ fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
     tls.transpose().context("set up TLS to the masters")
 }
 
-fn client_tls(flags: &Flags) -> Result<ClientTls> {
+fn client_tls(flags: &Flags) -> Result<(ClientTls, Certificates)> {
     let (Some(cert), Some(key)) = (&flags.listen_ssl_cert, &flags.listen_ssl_key) else {
-        return Ok(ClientTls::SelfSigned);
+        return Ok((ClientTls::SelfSigned, Certificates::default()));
     };
 
-    let chain = CertificateDer::pem_file_iter(cert)
+    let chain: Vec<_> = CertificateDer::pem_file_iter(cert)
         .and_then(Iterator::collect)
         .context("read --listen-ssl-cert")?;
+    let certificates = Certificates::of_listener(&chain);
+
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(
         rustls::crypto::ring::default_provider(),
     ))
@@ -402,5 +414,5 @@ fn client_tls(flags: &Flags) -> Result<ClientTls> {
     .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?)
     .context("use --listen-ssl-cert with --listen-ssl-key")?;
 
-    Ok(ClientTls::Certificate(Arc::new(config)))
+    Ok((ClientTls::Certificate(Arc::new(config)), certificates))
 }

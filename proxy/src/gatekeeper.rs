@@ -200,7 +200,7 @@ impl Gatekeeper {
         if status.is_contradicted {
             error!(
                 "the masters were restored from a backup or replaced; \
-                 restart this proxy only if they miss no cutover"
+                 restart this proxy, so that the leader checks its side again"
             );
         } else if status.phase == Phase::Forwarding {
             info!(

@@ -12,7 +12,7 @@ use dm_proto::proxy::{
 use dm_proxy_gate::Side;
 use dm_runtime::{
     channel::{ChannelLimits, Dialer},
-    tls::Tls,
+    tls::CertificateSource,
     token::{self, Bearer},
 };
 use tokio::{
@@ -50,12 +50,16 @@ pub(crate) struct Leader {
     /// then.
     masters: Vec<String>,
     dialer: Dialer,
+    certificates: CertificateSource,
     token_file: Option<String>,
     /// Sent if there is no `token_file`.
     bearer: Bearer,
     stream: Option<Stream>,
     /// From now on, a refusal must not end the process.
     is_serving: bool,
+    /// The last master has refused because it may lack a cutover. Each attempt makes it log in to
+    /// both servers.
+    is_outdated: bool,
     /// The failures that were logged since the last welcome.
     logged: BTreeSet<String>,
 }
@@ -66,9 +70,16 @@ struct Stream {
 }
 
 impl Leader {
-    pub(crate) fn new(hello: Hello, flags: &Flags, tls: Option<Tls>, bearer: Bearer) -> Self {
-        let dialer =
-            Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
+    pub(crate) fn new(
+        hello: Hello,
+        flags: &Flags,
+        certificates: CertificateSource,
+        bearer: Bearer,
+    ) -> Self {
+        let dialer = Dialer::new(
+            ChannelLimits { connect: SILENCE, ..ChannelLimits::default() },
+            certificates.tls.clone(),
+        );
         let masters = flags.master_addr.clone();
         let token_file = flags.token_file.clone();
 
@@ -77,10 +88,12 @@ impl Leader {
             configured: masters.clone(),
             masters,
             dialer,
+            certificates,
             token_file,
             bearer,
             stream: None,
             is_serving: false,
+            is_outdated: false,
             logged: BTreeSet::new(),
         }
     }
@@ -98,6 +111,9 @@ impl Leader {
             if let Some(welcome) = self.try_next(reach_by).await? {
                 return Ok(Some(welcome));
             }
+            if self.is_outdated {
+                break;
+            }
         }
 
         Ok(None)
@@ -113,7 +129,7 @@ impl Leader {
             if let Some(welcome) = self.try_next(Instant::now() + SILENCE).await? {
                 return Ok(welcome);
             }
-            sleep(pauses.after_failure()).await;
+            sleep(if self.is_outdated { REFUSAL_PAUSE } else { pauses.after_failure() }).await;
         }
     }
 
@@ -125,8 +141,14 @@ impl Leader {
         self.is_serving = true;
     }
 
+    /// Reports the proxy's side in its attempts to attach, until one succeeds.
+    pub(crate) fn announce(&mut self, servers: &Servers, side: Side) {
+        self.hello.server = servers.address(side).to_owned();
+    }
+
     /// Tries the next master, and the leader that it names.
     async fn try_next(&mut self, reach_by: Instant) -> Result<Option<Welcome>> {
+        self.is_outdated = false;
         self.masters.rotate_left(1);
         let mut addr = self.masters.last().cloned().unwrap_or_default();
         let mut is_hinted = false;
@@ -141,7 +163,10 @@ impl Leader {
                 {
                     (addr, is_hinted) = (it.leader_addr, true);
                 }
-                Ok(Ok((Down::Rejected(it), _))) => break (it.message, it.permanent),
+                Ok(Ok((Down::Rejected(it), _))) => {
+                    self.is_outdated = it.outdated;
+                    break (it.message, it.permanent);
+                }
                 Ok(Err(error)) => match error.downcast_ref::<tonic::Status>() {
                     Some(status) => {
                         break (
@@ -182,13 +207,18 @@ impl Leader {
         loop {
             if let Some(stream) = &mut self.stream {
                 view.send_modify(|it| it.is_attached = true);
-                let Err(error) = stream.converse(orders, view.subscribe()).await;
+                let Err(error) =
+                    stream.converse(orders, view.subscribe(), &self.certificates).await;
                 warn!(
                     reason = error.root_cause().to_string(),
                     "lost the leader; sessions stay as they are"
                 );
                 view.send_modify(|it| it.is_attached = false);
                 self.stream = None;
+            }
+
+            if let Some(directive) = view.borrow().status.resumable() {
+                self.announce(servers, directive.side);
             }
 
             let welcomed = self.attach().await.and_then(|welcome| {
@@ -300,6 +330,7 @@ impl Leader {
         let others: BTreeSet<_> =
             welcome.master_addrs.iter().chain(&self.configured).filter(|it| **it != addr).collect();
         self.masters = others.into_iter().cloned().chain([addr]).collect();
+        self.hello.server.clear();
         self.hello.cluster_id.clone_from(&welcome.cluster_id);
         (self.stream, self.is_serving) = (Some(stream), true);
         self.logged.clear();
@@ -311,6 +342,7 @@ impl Stream {
         &mut self,
         orders: &mpsc::Sender<Input>,
         mut view: watch::Receiver<View>,
+        certificates: &CertificateSource,
     ) -> Result<Infallible> {
         let mut heard_at = Instant::now();
         view.mark_changed();
@@ -335,7 +367,9 @@ impl Stream {
                     orders.send(input).await?;
                 }
                 Ok(()) = view.changed() => {
-                    self.outbox.try_send(Up::Report(view.borrow_and_update().report.clone()))?
+                    let mut report = view.borrow_and_update().report.clone();
+                    report.certificates = certificates.current().encode().into();
+                    self.outbox.try_send(Up::Report(report))?
                 }
                 () = sleep_until(heard_at + SILENCE) => bail!("it is silent"),
             }

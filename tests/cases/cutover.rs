@@ -8,6 +8,7 @@ mod objects;
 mod prepare;
 mod programs;
 mod proof;
+mod restored;
 mod reverse;
 mod safeguards;
 mod sick_leader;

@@ -3,5 +3,6 @@
 mod cleartext;
 mod external;
 mod fixture;
+mod lockout;
 mod storage;
 mod token_gateway;

@@ -6,5 +6,6 @@ mod changed_command;
 mod cutover;
 mod fixture;
 mod key_sample;
+mod reverted_target;
 mod task_changes;
 mod tenant_moves;

@@ -2,6 +2,19 @@
 rule_files: [../../deploy/prometheus/alerts.yml]
 evaluation_interval: 1m
 tests:
+  # A task that a restored copy of the cluster has fenced.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_master_subtask_fenced{task="shop", source_id="s1"}', values: '1+0x3'}
+      - {series: 'dm_master_subtask_fenced{task="shop", source_id="s2"}', values: '1+0x3'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: DM_task_fenced, exp_alerts: []}
+      - eval_time: 1m
+        alertname: DM_task_fenced
+        exp_alerts:
+          - exp_labels: {level: critical, task: shop}
+            exp_annotations:
+              summary: "Task shop was fenced by other masters, and does not replicate. To take it back, run `dmctl resume-task shop --take-over`."
   # A reverse task that stays behind or broken, also across a change of the leader.
   - interval: 1m
     input_series:
@@ -466,3 +479,25 @@ tests:
     alert_rule_test:
       - {eval_time: 6m, alertname: DM_no_master_may_fail, exp_alerts: []}
       - {eval_time: 6m, alertname: DM_source_without_standby, exp_alerts: []}
+
+  # The first worker's certificate is renewed. The second one's expires, which ends its scrapes.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_certificate_warning_time_seconds{instance="w1"}', values: '120+0x3 9000+0x9'}
+      - {series: 'dm_certificate_warning_time_seconds{instance="w2"}', values: '120+0x3 stale'}
+      - {series: 'dm_master_refused_passwords{instance="m1"}', values: '0 1 0 1+0x9'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DM_certificate_expires, exp_alerts: []}
+      - {eval_time: 1m, alertname: DM_password_refused, exp_alerts: []}
+      - eval_time: 10m
+        alertname: DM_certificate_expires
+        exp_alerts:
+          - exp_labels: {level: critical, instance: w2}
+            exp_annotations:
+              summary: "A certificate of w2 expires soon, or has expired. See `list-member`."
+      - eval_time: 4m
+        alertname: DM_password_refused
+        exp_alerts:
+          - exp_labels: {level: critical}
+            exp_annotations:
+              summary: "A database refuses a password of DM, so replication cannot reconnect. See `list-member`."

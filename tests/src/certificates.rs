@@ -4,7 +4,9 @@
 
 use std::{
     fs,
+    ops::Range,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use anyhow::{Context, Result};
@@ -29,11 +31,7 @@ pub struct Signed {
 
 impl Authority {
     pub fn create(folder: &Path, name: &str) -> Result<Self> {
-        let mut params = CertificateParams::new(Vec::<String>::new())?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.distinguished_name.push(DnType::CommonName, name);
-
+        let params = authority_params(name);
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?;
         let authority = Self {
@@ -61,7 +59,25 @@ impl Authority {
     /// for both ends of a connection. A second one of the same common name replaces the files.
     pub fn sign(&self, common_name: &str, hosts: &[&str]) -> Result<Signed> {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let mut params = CertificateParams::new(hosts)?;
+        self.issue(common_name, CertificateParams::new(hosts)?)
+    }
+
+    /// As [`Self::sign`] for 127.0.0.1, but valid only during `period`.
+    pub fn sign_for(&self, common_name: &str, period: Range<SystemTime>) -> Result<Signed> {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()])?;
+        params.not_before = period.start.into();
+        params.not_after = period.end.into();
+        self.issue(common_name, params)
+    }
+
+    /// Replaces the authority's own certificate by one with the same key that expires at `end`.
+    pub fn expire_at(&self, end: SystemTime) -> Result<()> {
+        let mut params = authority_params(&self.name);
+        params.not_after = end.into();
+        write(&self.ca(), &params.self_signed(self.issuer.key())?.pem())
+    }
+
+    fn issue(&self, common_name: &str, mut params: CertificateParams) -> Result<Signed> {
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -74,6 +90,14 @@ impl Authority {
 
         Ok(signed)
     }
+}
+
+fn authority_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {

@@ -13,6 +13,7 @@ pub mod options;
 pub mod process;
 pub mod replica;
 pub mod s3;
+pub mod snapshot;
 pub mod source_proxy;
 pub mod stand_in;
 pub mod tidb;

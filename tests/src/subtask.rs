@@ -61,6 +61,7 @@ impl Subtask {
             operators: self.operators.clone(),
             table_commands: self.table_commands.clone(),
             take_over: false,
+            issuer: Default::default(),
         }
     }
 

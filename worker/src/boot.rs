@@ -118,7 +118,7 @@ async fn run(
     // on the main thread, which polls the session and runs no task.
     let session_threads = Threads::start("session", 1).context("start the session's thread")?;
     let tasks = Tasks::new();
-    let metrics = Metrics::new();
+    let metrics = Metrics::with_certificates(tls::CertificateSource::of(tls.as_ref()));
     let board = Board::new();
     let counted = Arc::new(ProcessMetrics::default());
     crate::metrics::register(&metrics, &config.name, &board, &counted);
@@ -151,6 +151,8 @@ async fn run(
         secret_key,
     );
 
+    let links =
+        session::links::report(config.name.clone(), tls.clone(), session.masters(), session.desired());
     let proxies = session.proxy_certificates();
     let api = crate::api::routes(
         &config,
@@ -192,6 +194,12 @@ async fn run(
         drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop),
     );
 
+    let reporting = {
+        // Busy subtasks must not look like a broken link.
+        let _entered = session_threads.handle().enter();
+        tasks.spawn("links", drained.clone().run_until_cancelled_owned(links).map(drop))
+    };
+
     let supervise = tasks.spawn("supervisor", {
         let shutdown = shutdown.clone();
         let drained = drained.clone();
@@ -219,7 +227,7 @@ async fn run(
         shutdown.kill.cancel();
     }
 
-    for task in [supervise, http, asking] {
+    for task in [supervise, http, reporting, asking] {
         task.await.context("a part of the worker panicked")?;
     }
 

@@ -16,6 +16,7 @@ use std::{
 
 use dm_config::SecretKey;
 use dm_model::{ClusterId, Pauses, WorkerName};
+use dm_mysql::connector::background;
 use dm_proto::session::{
     self as wire, WorkerMessage, leader_message::Body, rejected::Reason,
     session_client::SessionClient, worker_message::Body as Up,
@@ -24,7 +25,7 @@ use dm_runtime::{
     Shutdown,
     channel::{self, Dialer},
     clock,
-    tls::Tls,
+    tls::{CertificateSource, Tls},
     token::Bearer,
     version,
 };
@@ -37,6 +38,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Streaming, transport::Channel};
 use tracing::{debug, info, warn};
 
+mod credentials;
+pub(crate) mod links;
 mod newest_leader;
 mod pace;
 mod prober;
@@ -106,7 +109,7 @@ pub struct SessionService {
     /// be useless.
     join: Vec<String>,
     /// As the masters sent them last.
-    masters: Vec<String>,
+    masters: watch::Sender<Vec<String>>,
     /// What is logged only once: connection errors, and the addresses of masters that refuse this
     /// worker.
     logged: BTreeSet<String>,
@@ -175,7 +178,7 @@ impl SessionService {
     ) -> Self {
         Self {
             identity,
-            masters: join.clone(),
+            masters: watch::Sender::new(join.clone()),
             join,
             logged: BTreeSet::new(),
             is_answered: false,
@@ -212,6 +215,11 @@ impl SessionService {
     /// The names that the leader has sent last.
     pub(crate) fn proxy_certificates(&self) -> ProxyCertificates {
         self.proxies.clone()
+    }
+
+    /// The client addresses of the masters.
+    pub(crate) fn masters(&self) -> watch::Receiver<Vec<String>> {
+        self.masters.subscribe()
     }
 
     /// The newest desired state; `None` until a leader has answered.
@@ -292,7 +300,8 @@ impl SessionService {
 
     /// The last known leader first, then all masters, then the configured addresses.
     fn candidates(&self) -> Vec<(String, Reserve)> {
-        let known = self.leader_hint.iter().chain(&self.masters).map(|addr| (addr, Reserve::No));
+        let masters = self.masters.borrow();
+        let known = self.leader_hint.iter().chain(&*masters).map(|addr| (addr, Reserve::No));
         let mut all: Vec<(String, Reserve)> = Vec::new();
         for (addr, reserve) in known.chain(self.join.iter().map(|addr| (addr, Reserve::Yes))) {
             if all.iter().all(|(other, _)| other != addr) {
@@ -304,9 +313,9 @@ impl SessionService {
     }
 
     fn learn_masters(&mut self, addrs: Vec<String>) {
-        if !addrs.is_empty() && addrs != self.masters {
+        if !addrs.is_empty() && addrs != *self.masters.borrow() {
             debug!(addrs = log_field::list(&addrs), "masters changed");
-            self.masters = addrs;
+            self.masters.send_replace(addrs);
         }
     }
 
@@ -339,7 +348,14 @@ impl SessionService {
         };
 
         let (outbox, queue) = mpsc::channel(OUTBOX);
+        let (held_revision, held_subtasks) = match &*self.desired.borrow() {
+            Some(assignments) => (assignments.revision, assignments.held()),
+            None => (0, Vec::new()),
+        };
+
         let hello = wire::Hello {
+            held_revision,
+            held_subtasks,
             worker: self.identity.name.to_string(),
             instance_uuid: self.identity.instance_uuid.clone(),
             advertise_addr: self.identity.advertise_addr.clone(),
@@ -403,7 +419,7 @@ impl SessionService {
                 Ok(Some((outbox, stream)))
             }
             Some(Body::Rejected(rejected)) => self.on_rejected(addr, rejected).map(|()| None),
-            Some(Body::Ack(_) | Body::Assignments(_)) | None => Ok(None),
+            Some(Body::Ack(_) | Body::Assignments(_) | Body::Refusals(_)) | None => Ok(None),
         }
     }
 
@@ -569,6 +585,8 @@ impl SessionService {
         shutdown: &Shutdown,
     ) -> SessionStreamEnd {
         let mut seq = 0;
+        let certificates = CertificateSource::of(self.dialer.tls());
+        let mut reporting = Box::pin(credentials::report(certificates, outbox.downgrade()));
 
         // Until its first heartbeat, the leader takes a worker for one that accepts sources.
         let is_staying = !self.acted.is_handing_over() && !self.acted.is_leaving();
@@ -625,6 +643,7 @@ impl SessionService {
                                     Err(error) => SessionStreamEnd::Fatal(error),
                                 };
                             }
+                            Some(Body::Refusals(refusals)) => background::import(&refusals),
                             Some(Body::Welcome(_)) | None => {}
                         }
                     }
@@ -637,6 +656,7 @@ impl SessionService {
                         return SessionStreamEnd::Lost;
                     }
                 },
+                never = &mut reporting => match never {},
                 () = news(&self.board, &self.acted, pace.pause_end()) => {
                     seq += 1;
                     let n_reports = offer(&outbox, self.heartbeat(seq));
@@ -691,6 +711,7 @@ impl SessionService {
             match assignment::parse(one) {
                 Ok((id, mut assignment)) => {
                     assignment.peer_source_yamls.clone_from(&peer_source_yamls);
+                    assignment.issuer.raft_group.clone_from(&wire.raft_group);
                     former.extend(known.map(|known| (id.clone(), known)));
                     subtasks.insert(id, assignment);
                 }

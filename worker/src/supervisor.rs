@@ -340,6 +340,7 @@ mod tests {
             operators: Vec::new(),
             table_commands: Vec::new(),
             take_over: false,
+            issuer: Default::default(),
         }
     }
 

@@ -8,10 +8,11 @@
 //! most (exactly-once.md rule 4).
 
 pub(crate) mod addresses;
+pub(crate) mod dump_watch;
 mod gap_watch;
-mod ignored_columns;
 pub mod paused;
 pub mod retention;
+mod stored_rules;
 mod throttle;
 mod validation;
 
@@ -44,7 +45,8 @@ const TARGET_SILENT: Code = Code::new(
     Scope::Downstream,
     Level::High,
     "The task reconnects automatically. If the error persists, check the target and any proxy or \
-     load balancer in front of it.",
+     load balancer in front of it. If the target has a new address, change the task file, and run \
+     `dmctl config task update FILE`.",
 );
 
 /// Runs the units of a subtask one after the other.
@@ -127,7 +129,7 @@ async fn run_ownership(
     let begin = Box::pin(async {
         let mut ownership = Ownership::begin(context, resolved, validator).await?;
         dm_subtask::selection::recall_removed_sources(&mut ownership).await?;
-        ignored_columns::record(&mut ownership).await.map(|()| ownership)
+        stored_rules::reconcile(&mut ownership, resolved).await.map(|()| ownership)
     });
     let ownership = tokio::select! {
         biased;
@@ -137,6 +139,7 @@ async fn run_ownership(
     };
 
     dm_subtask::fail_point::pass("taken-over");
+    context.cell.owner_watch().on_takeover(&ownership.target);
     context.cell.announce(|view| {
         view.stage = Stage::Running;
         // the takeover has ended all earlier connections of this subtask

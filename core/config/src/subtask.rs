@@ -6,6 +6,7 @@
 
 pub mod copy_rules;
 mod unsupported;
+pub mod write_rules;
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -66,7 +66,7 @@ pub enum Measured<'a> {
 pub fn explain(measured: &Measured<'_>) -> Bottleneck {
     match measured {
         Measured::Unassigned => Bottleneck::new(Cause::NoWorker, "No worker runs this source.")
-            .advise("Start a dm-worker, or find out why none takes the source.")
+            .advise("Check that a dm-worker runs, is not drained, and can connect to the leader.")
             .suggest(NextCommand::ListWorkers),
         Measured::Unreported => {
             Bottleneck::new(Cause::Measuring, "No report of the worker is available.")

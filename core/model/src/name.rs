@@ -172,6 +172,11 @@ pub fn matches_pattern(pattern: &str, database: &str) -> bool {
     ends.contains(&text.len())
 }
 
+/// The name of the task for the other direction. Reversing twice gives the first name again.
+pub fn reverse_name(task: &str) -> String {
+    task.strip_suffix("-back").map_or_else(|| format!("{task}-back"), str::to_owned)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,12 +10,14 @@
 
 pub mod addresses;
 pub mod attempts;
+pub mod background;
 pub mod invoker_functions;
 pub mod liveness;
 pub mod login_probe;
 pub mod packet_buffers;
 pub mod password;
 pub mod session_setup;
+pub mod witness;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -158,21 +160,17 @@ impl Connector {
                 .map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
 
-        let login = password::current(&self.inner.config).await?;
+        let login = background::Login::begin(&self.inner.config).await?;
+        let inner = Arc::clone(&self.inner);
 
         // The library panics on some answers to a login. In a separate task, that becomes an error
-        // like others.
-        let connected = tokio::spawn(log_in(Arc::clone(&self.inner), login.clone())).await;
-        let unreadable = |_| {
-            mysql_async::Error::from(std::io::Error::other(
-                "the server's answer to the login cannot be read",
-            ))
-        };
-        let mut conn = connected
-            .map_err(unreadable)
-            .and_then(|conn| conn)
-            .map_err(|it| password::login_failed(&login, it))?;
-        password::forget_refusal(&login);
+        // like others. The task also records a refusal that arrives after the caller has given up.
+        let connected = tokio::spawn(async move {
+            let answer = log_in(inner, login.config.clone()).await;
+            login.end(answer)
+        });
+        let unreadable = std::io::Error::other("the server's answer to the login cannot be read");
+        let mut conn = connected.await.map_err(|_| failed(unreadable.into()))??;
 
         let (version, comment): (String, Option<String>) =
             typed::one(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;

@@ -16,8 +16,15 @@ const CHECK: &str =
     "Please check the database connection and the database config in configuration file.";
 
 /// A database that cannot be reached or does not answer.
-pub const BAD_CONNECTION: Code =
-    Code::new(10002, Class::Database, Scope::NotSet, Level::High, CHECK);
+pub const BAD_CONNECTION: Code = Code::new(
+    10002,
+    Class::Database,
+    Scope::NotSet,
+    Level::High,
+    "Check the database and the connection to it. If it has a new address, change its file, and \
+     run `dmctl config task update FILE` for a target, or `dmctl operate-source update FILE` for a \
+     source.",
+);
 
 /// A database that speaks no safe version of TLS.
 pub const OLD_TLS: Code = Code::new(
@@ -163,6 +170,18 @@ impl Error {
             | Self::Caller(_)
             | Self::Timeout { .. } => None,
         }
+    }
+
+    /// Whether the server has refused the password of a login, now or earlier.
+    pub fn is_refused_password(&self) -> bool {
+        if let Self::Connect { .. } = self {
+            return self.number().is_some_and(crate::error_number::refuses_password);
+        }
+
+        matches!(
+            self,
+            Self::Password(PasswordError::Denied { .. } | PasswordError::Withheld { .. })
+        )
     }
 
     /// Whether the same operation may succeed later without an operator.

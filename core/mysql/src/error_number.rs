@@ -138,6 +138,11 @@ pub fn ends_connection(number: u16) -> bool {
     )
 }
 
+/// True when a login has a wrong password, or the account is blocked after several such logins.
+pub(crate) fn refuses_password(number: u16) -> bool {
+    matches!(number, ACCESS_DENIED | 1698 | 3955 | 4150)
+}
+
 /// The row violates a primary or unique key.
 pub fn is_duplicate_key(number: u16) -> bool {
     matches!(number, 1062 | 1586)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dm_model::{BinlogPosition, Flavor};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, error_number};
+use crate::{Error, Result, ServerFacts, error_number, query::typed};
 
 const DOING: &str = "read the replica status";
 /// A replica gets two seconds to apply what it has received. MySQL's parallel applier reports only
@@ -44,11 +44,21 @@ pub struct Channel {
 
 /// The state of a server's replication channels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Replication {
+pub enum Replication {
     None,
     Stopped,
     /// A thread runs, or tries to connect.
     Running,
+}
+
+/// Whether the server accepts the writes of ordinary users. A TiDB only has to answer.
+pub async fn is_writable(conn: &mut Conn, facts: &ServerFacts) -> Result<bool> {
+    // The readers of Aurora have only the second variable on.
+    let sql = "SELECT CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') \
+               AND CONCAT(@@GLOBAL.innodb_read_only) IN ('0', 'OFF')";
+    let answer = typed::first(conn, if facts.is_tidb { "SELECT 1" } else { sql }).await;
+
+    Ok(answer.map_err(Error::query("read whether the server is writable"))? == Some(1_u8))
 }
 
 /// Whether a replication channel is configured. If the user may not list the channels, only running
@@ -57,7 +67,8 @@ pub(crate) async fn is_replica(conn: &mut Conn, facts: &ServerFacts) -> Result<b
     Ok(replication(conn, facts).await? != Replication::None)
 }
 
-pub(crate) async fn replication(conn: &mut Conn, facts: &ServerFacts) -> Result<Replication> {
+/// If the user may not list the channels, only running ones are seen, and only in MariaDB.
+pub async fn replication(conn: &mut Conn, facts: &ServerFacts) -> Result<Replication> {
     Ok(match channels(conn, facts).await? {
         Some(channels) if channels.is_empty() => Replication::None,
         Some(channels) if channels.iter().all(|it| it.is_stopped) => Replication::Stopped,

@@ -1,15 +1,16 @@
 //! gRPC channels to other processes of the cluster.
 
+pub mod links;
+
 use std::{io, time::Duration};
 
 use hyper::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
-use crate::tls::Tls;
+use crate::tls::{ClientStream, Tls};
 
 /// Limits of a connection attempt and of silence on an open one.
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +67,11 @@ impl Dialer {
         Self { limits, tls, request_limit: None }
     }
 
+    /// The identity with which it dials.
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
     /// Every request on these channels ends within this time.
     pub fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = Some(limit);
@@ -116,9 +122,8 @@ pub fn connect_lazy(endpoint: &Endpoint, tls: Option<&Tls>) -> Channel {
 /// TCP, then TLS. The endpoint's scheme stays `http`, because encryption happens here.
 fn connector(
     tls: Tls,
-) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send>
-+ Send
-+ 'static {
+) -> impl Service<Uri, Response = TokioIo<ClientStream>, Error = io::Error, Future: Send> + Send + 'static
+{
     tower::service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {

@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
 use tokio::time::Instant;
 
+use crate::tls::CertificateSource;
+
 /// Of `/metrics`.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The kernel counts a process's time in these (Linux's USER_HZ, the same on every architecture).
@@ -31,6 +33,7 @@ pub struct Metrics {
     /// Metrics of libraries that DM shows under their own names.
     of_tools: Arc<Mutex<Registry>>,
     started: SystemTime,
+    certificates: CertificateSource,
     /// The length of the last text. A worker with hundreds of subtasks has tens of megabytes, which
     /// a growing buffer would copy several times.
     last_size_bytes: Arc<AtomicUsize>,
@@ -48,8 +51,14 @@ impl Metrics {
             registry: Arc::new(Mutex::new(Registry::with_prefix("dm"))),
             of_tools: Arc::default(),
             started: SystemTime::now(),
+            certificates: CertificateSource::default(),
             last_size_bytes: Arc::default(),
         }
+    }
+
+    /// Also shows when these certificates expire.
+    pub fn with_certificates(certificates: CertificateSource) -> Self {
+        Self { certificates, ..Self::new() }
     }
 
     /// Registers metrics; called once per part at its start.
@@ -98,6 +107,24 @@ impl Metrics {
         }
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
             put("process_open_fds", "gauge", "Open file descriptors.", files.count() as f64);
+        }
+
+        let certificates = self.certificates.current();
+        if let Some((expiry, warning)) =
+            certificates.first_expiry().zip(certificates.first_warning())
+        {
+            put(
+                "dm_certificate_expiry_time_seconds",
+                "gauge",
+                "When the first certificate in use expires, since 1970. Only with TLS.",
+                expiry as f64,
+            );
+            put(
+                "dm_certificate_warning_time_seconds",
+                "gauge",
+                "When the warning about a certificate's expiry begins, since 1970. Only with TLS.",
+                warning as f64,
+            );
         }
     }
 }

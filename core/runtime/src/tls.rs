@@ -9,6 +9,8 @@
 //! Without an authority, a client can pin the server's certificate by its [`Fingerprint`].
 
 mod client_name;
+mod expiry;
+mod failures;
 mod files;
 mod pinned;
 mod server_name;
@@ -19,13 +21,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
-use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 use tracing::{info, warn};
 
 pub use client_name::common_name;
+pub use expiry::Certificates;
+pub use failures::ClientStream;
+use failures::Failures;
 use files::{FileVersions, Loaded};
 pub use files::{PemFiles, TlsError};
 pub use pinned::Fingerprint;
@@ -34,6 +39,8 @@ pub use pinned::Fingerprint;
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// A peer that has not finished its handshake by then is closed.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// How long a refused peer may take to read the reason.
+const LINGER: Duration = Duration::from_secs(1);
 /// The names of a certificate must fit into a header of a forwarded request.
 const MAX_NAMES: usize = 24;
 
@@ -46,11 +53,37 @@ pub struct Tls {
     server_name: Option<Arc<str>>,
 }
 
+/// Where the certificates of a process come from.
+#[derive(Debug, Clone, Default)]
+pub struct CertificateSource {
+    pub tls: Option<Tls>,
+    /// Those that are read only at the start.
+    pub fixed: Certificates,
+}
+
+impl CertificateSource {
+    /// For a process that has no other certificates than those of `tls`.
+    pub fn of(tls: Option<&Tls>) -> Self {
+        Self { tls: tls.cloned(), fixed: Certificates::default() }
+    }
+
+    /// The certificates that a new connection would use.
+    pub fn current(&self) -> Certificates {
+        let mut all = self.fixed.clone();
+        if let Some(tls) = &self.tls {
+            all.extend(tls.newest().certificates.clone());
+        }
+
+        all
+    }
+}
+
 #[derive(Debug)]
 struct Inner {
     /// `None` for a pinned certificate, which is never renewed.
     files: Option<PemFiles>,
     state: Mutex<TlsState>,
+    failures: Failures,
 }
 
 #[derive(Debug)]
@@ -58,6 +91,7 @@ struct TlsState {
     /// `None` in a process that has no certificate.
     server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
+    certificates: Certificates,
     /// The state of the files when they were last read, whether they could be used or not.
     stamp: FileVersions,
     looked: Instant,
@@ -71,10 +105,10 @@ impl Tls {
     /// the file.
     pub fn load(files: PemFiles) -> Result<Self, TlsError> {
         let stamp = files.stamp();
-        let Loaded { server, client } = files.load()?;
+        let Loaded { server, client, certificates } = files.load()?;
         Ok(Self::new(
             Some(files),
-            TlsState { server: Some(server), client, stamp, looked: Instant::now() },
+            TlsState { server: Some(server), client, certificates, stamp, looked: Instant::now() },
         ))
     }
 
@@ -97,13 +131,23 @@ impl Tls {
         let client = Arc::new(pinned::client(fingerprint));
         Self::new(
             None,
-            TlsState { server, client, stamp: FileVersions::new(), looked: Instant::now() },
+            TlsState {
+                server,
+                client,
+                certificates: Certificates::default(),
+                stamp: FileVersions::new(),
+                looked: Instant::now(),
+            },
         )
     }
 
     fn new(files: Option<PemFiles>, state: TlsState) -> Self {
         Self {
-            inner: Arc::new(Inner { files, state: Mutex::new(state) }),
+            inner: Arc::new(Inner {
+                files,
+                state: Mutex::new(state),
+                failures: Failures::default(),
+            }),
             verifies_clients: true,
             server_name: None,
         }
@@ -138,8 +182,16 @@ impl Tls {
             config = Arc::new(open);
         }
 
-        let acceptor = TlsAcceptor::from(config);
-        limited(HANDSHAKE_LIMIT, acceptor.accept(stream)).await
+        let peer = stream.peer_addr()?.ip();
+        let handshake = TlsAcceptor::from(config).accept(stream).into_fallible();
+        match limited(HANDSHAKE_LIMIT, async { Ok(handshake.await) }).await? {
+            Ok(stream) => Ok(stream),
+            Err((error, stream)) => {
+                let error = self.inner.failures.explain(peer, error);
+                let _closed = limited(LINGER, linger(stream)).await;
+                Err(error)
+            }
+        }
     }
 
     /// Begins TLS on a connection to `host`, for which the peer's certificate must be valid.
@@ -147,27 +199,44 @@ impl Tls {
     /// # Errors
     /// The peer's certificate is of another authority or for another host, or the peer refuses
     /// ours.
-    pub async fn connect(
-        &self,
-        host: &str,
-        stream: TcpStream,
-    ) -> io::Result<client::TlsStream<TcpStream>> {
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<ClientStream> {
         let host = self.server_name.as_deref().unwrap_or(host);
         let bare = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(bare)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let connector = TlsConnector::from(self.configs().1);
-        limited(HANDSHAKE_LIMIT, connector.connect(name, stream)).await
+
+        let peer = stream.peer_addr()?.ip();
+        let failures = self.inner.failures.clone();
+        let connected = limited(HANDSHAKE_LIMIT, connector.connect(name, stream)).await;
+        let stream = connected.map_err(|error| failures.explain(peer, error))?;
+
+        // This follows the handshake, so that the server logs the failure too.
+        let fault = self.newest().certificates.leaf_fault();
+        match fault {
+            Some(fault) => Err(failures.note(peer, format!("the client is refused: {fault}"))),
+            None => Ok(ClientStream { stream, peer, failures }),
+        }
+    }
+
+    /// The failed handshakes of the last minute, each with its fix.
+    pub fn recent_failures(&self) -> Vec<String> {
+        self.inner.failures.recent()
+    }
+
+    fn configs(&self) -> (Option<Arc<ServerConfig>>, Arc<ClientConfig>) {
+        let state = self.newest();
+        (state.server.clone(), Arc::clone(&state.client))
     }
 
     /// The newest files that can be used.
-    fn configs(&self) -> (Option<Arc<ServerConfig>>, Arc<ClientConfig>) {
+    fn newest(&self) -> MutexGuard<'_, TlsState> {
         let mut state = self.inner.state.lock();
         if state.looked.elapsed() >= LOOK_PERIOD {
             state.looked = Instant::now();
             self.look(&mut state);
         }
-        (state.server.clone(), Arc::clone(&state.client))
+        state
     }
 
     fn look(&self, state: &mut TlsState) {
@@ -179,10 +248,11 @@ impl Tls {
 
         state.stamp = stamp;
         match files.load() {
-            Ok(Loaded { server, client }) => {
+            Ok(Loaded { server, client, certificates }) => {
                 info!(cert = %files.cert, "renewed certificates are in use");
                 state.server = Some(server);
                 state.client = client;
+                state.certificates = certificates;
             }
             Err(error) => {
                 let cause =
@@ -200,6 +270,12 @@ pub fn peer_names(connection: &rustls::CommonState) -> Option<Vec<String>> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let alternatives = parsed.valid_dns_names().chain(parsed.valid_uri_names()).map(str::to_owned);
     Some(common_name(certificate).into_iter().chain(alternatives).take(MAX_NAMES).collect())
+}
+
+/// Closing a socket with unread data resets the connection, and the peer may then lose our alert.
+async fn linger(mut stream: TcpStream) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
 async fn limited<T>(

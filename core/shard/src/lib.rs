@@ -15,6 +15,7 @@ mod error;
 mod group;
 mod history;
 mod join;
+mod lineage;
 mod locks;
 mod operator;
 mod protocol;
@@ -25,6 +26,7 @@ mod tests;
 pub use self::error::Error;
 pub use self::history::History;
 pub use self::join::{Conflict, join};
+pub use self::lineage::{Lineage, Provenance, ReportId, ReportIds, Reporter};
 pub use self::locks::Locks;
 pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::group::{Group, Members, TaskSettings};
+use crate::lineage::{Provenance, ReportIds};
 use crate::operator::{DataLoss, Grid, LockView, Mode, Unlock, shortened};
 use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
 
@@ -22,6 +23,10 @@ pub struct Locks {
     pub(crate) sources: BTreeMap<SourceId, Option<(Epoch, u64)>>,
     /// By the quoted name of the target.
     groups: BTreeMap<String, Group>,
+    /// All that the locks know comes from these reports, and from those before them in their
+    /// lineages. A source that has left the task stays here, as its records do in `groups`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    basis: ReportIds,
 }
 
 impl Locks {
@@ -33,7 +38,7 @@ impl Locks {
             gone: BTreeSet::new(),
             has_rules_of_version_7: false,
         };
-        Self { task, sources: BTreeMap::new(), groups: BTreeMap::new() }
+        Self { task, sources: BTreeMap::new(), groups: BTreeMap::new(), basis: ReportIds::new() }
     }
 
     pub fn mode(&self) -> Mode {
@@ -96,6 +101,7 @@ impl Locks {
             return;
         }
 
+        self.update_basis(source, report.provenance.as_ref());
         self.sources.insert(source.clone(), Some((epoch, report.version)));
 
         // A source that was silent or gone affects every group, even those in which its report
@@ -136,7 +142,7 @@ impl Locks {
 
     /// The answer to the source's newest report.
     pub fn answer(&self, source: &SourceId) -> LockAnswer {
-        let mut answer = LockAnswer::default();
+        let mut answer = LockAnswer { basis: self.basis.clone(), ..LockAnswer::default() };
         self.groups.values().for_each(|group| group.answer(&self.task, source, &mut answer));
         answer.verdicts.sort_by(|(one, _), (other, _)| one.cmp(other));
         answer
@@ -296,6 +302,25 @@ impl Locks {
             "If it returns, its shards of the tables that have changed meanwhile need a new copy."
                 .to_owned(),
         ])
+    }
+
+    /// Notes the source's newest report. If that shows that the target has gone back in time,
+    /// everything is learnt again from all sources.
+    fn update_basis(&mut self, source: &SourceId, provenance: Option<&Provenance>) {
+        if provenance.is_some_and(|it| it.contradicts(source, &self.basis)) {
+            // A worker sends a new report when the basis lacks its last one, so repeated and late
+            // reports stay ignored. Only an older worker has to repeat its report.
+            let mut newest = self.sources.clone();
+            newest.retain(|id, _| self.basis.contains_key(id) || self.task.silent.contains(id));
+
+            self.forget_reports();
+            self.sources.extend(newest);
+        }
+
+        match provenance.and_then(|it| it.lineage.newest()) {
+            Some(id) => self.basis.insert(source.clone(), id),
+            None => self.basis.remove(source),
+        };
     }
 
     fn knows_table_defs(&self, member: &Member) -> bool {

@@ -11,6 +11,7 @@ use dm_model::{BinlogPosition, TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
+use crate::lineage::{Provenance, ReportIds};
 
 /// [`Table::hash`] of a definition.
 pub type TableDefId = String;
@@ -24,6 +25,9 @@ pub struct ShardReport {
     pub members: Vec<Member>,
     pub table_defs: BTreeMap<TableDefId, Table>,
     pub merged_tables: Vec<MergedTable>,
+    /// `None` from an older worker, and below cluster version 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Provenance>,
 }
 
 /// A source table. All members with the same target are a shard group.
@@ -150,4 +154,7 @@ pub struct LockAnswer {
     /// [`Record::version`] of this subtask's targets that have several members or a record; 0
     /// without a record.
     pub versions: Vec<(TableName, u64)>,
+    /// The newest reports that the lock knows. The answer is valid only for a target that has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub basis: ReportIds,
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use dm_config::{db::DbConfig, task::throttle::Throttle};
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{connector::background, inspector::Inspector};
 use futures::future::join_all;
 use tokio::{
     sync::watch,
@@ -76,7 +76,7 @@ struct Activity {
 
 impl Activity {
     async fn is_idle(&mut self, db: &DbConfig) -> bool {
-        Box::pin(self.sample(db)).await.is_ok()
+        background::run(self.sample(db)).await.is_ok()
             && self.samples.iter().filter(|is_busy| **is_busy).count() <= 1
     }
 

@@ -7,6 +7,7 @@ use dm_config::{db::DbConfig, task::throttle::Throttle};
 use dm_insight::throttle::{Gauge, Measure};
 use dm_mysql::{
     Connector, Purpose,
+    connector::background,
     source::load::{LoadProbe, Measurement},
 };
 use futures::future::join_all;
@@ -115,7 +116,7 @@ impl Server {
 
     /// The readers of `own` do not count as load.
     pub(crate) async fn measure(&mut self, own: &Limiter, origin: Instant) -> Gauge {
-        let sample = match timeout(SAMPLE_LIMIT, Box::pin(self.sample(own))).await {
+        let sample = match timeout(SAMPLE_LIMIT, background::run(self.sample(own))).await {
             Ok(Ok(measurement)) => measurement.map_err(str::to_owned),
             Ok(Err(error)) => Err(root_cause(&error)),
             Err(_) => Err("it does not answer".to_owned()),

@@ -117,7 +117,14 @@ pub(crate) enum Verb {
     Continue(Takeover),
     /// Deletes the record of a cutover or rollback, and leaves the servers as they are
     #[command(after_help = "Examples:\n  dmctl cutover forget shop")]
-    Forget(Subject),
+    Forget {
+        #[command(flatten)]
+        subject: Subject,
+        /// If restored masters lack a cutover or rollback: the side that the application writes to.
+        /// DM records it, stops the outdated task, and sends the proxies there
+        #[arg(long, value_name = "SIDE", value_parser = ["source", "target"])]
+        primary: Option<String>,
+    },
     /// Reports that you have run an outstanding traffic command by hand
     #[command(after_help = "Examples:\n  dmctl cutover done shop switch")]
     Done {
@@ -240,7 +247,9 @@ impl CutoverArgs {
         Some(match &self.verb {
             None => self.subject.as_ref()?,
             Some(Verb::Rehearse { subject, .. } | Verb::Done { subject, .. }) => subject,
-            Some(Verb::Status(subject) | Verb::Forget(subject) | Verb::Reverse(subject)) => subject,
+            Some(Verb::Status(subject) | Verb::Forget { subject, .. } | Verb::Reverse(subject)) => {
+                subject
+            }
             Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &takeover.subject,
         })
     }
@@ -251,7 +260,7 @@ impl CutoverArgs {
             Some(Verb::Rehearse { traffic, .. }) => traffic,
             Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &mut takeover.traffic,
             None
-            | Some(Verb::Status(_) | Verb::Forget(_) | Verb::Done { .. } | Verb::Reverse(_)) => {
+            | Some(Verb::Status(_) | Verb::Forget { .. } | Verb::Done { .. } | Verb::Reverse(_)) => {
                 &mut self.traffic
             }
         }

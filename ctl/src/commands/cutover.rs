@@ -23,6 +23,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
+use dm_fence::primary::OUTDATED;
 use dm_proto::{
     cutover::{StepState, UndoCause},
     pb::{
@@ -141,6 +142,7 @@ impl<'a> Invocation<'a> {
                 let last = self.existing().await?;
                 let is_healthy = |status: &CutoverStatus| {
                     accepts_writes(status)
+                        && status.findings.iter().all(|it| it.code != OUTDATED.number)
                         && !has_lasting_finding(status)
                         && !status.is_reverse_broken()
                 };
@@ -148,7 +150,12 @@ impl<'a> Invocation<'a> {
             }
             Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
             Some(Verb::Continue(_)) => CutoverOp::ContinueCutover,
-            Some(Verb::Forget(_)) => CutoverOp::ForgetCutover,
+            Some(Verb::Forget { primary: Some(primary), .. }) => {
+                let response = self.link.name_primary(primary).await?;
+                let json = CommandOutput::json(&response, "pb.CutoverResponse", true)?;
+                return Ok(json.or_view(self.globals, || response.msg));
+            }
+            Some(Verb::Forget { primary: None, .. }) => CutoverOp::ForgetCutover,
             Some(Verb::Done { .. }) => CutoverOp::CommandSucceeded,
             Some(Verb::Reverse(_)) => CutoverOp::AddReverse,
         };
@@ -161,8 +168,12 @@ impl<'a> Invocation<'a> {
 
     /// The task's last cutover, which the verb needs.
     async fn existing(&mut self) -> Result<CutoverStatus> {
-        let last = self.link.last().await?;
-        last.ok_or_else(|| Refused(format!("task {} has no cutover", self.link.task)).into())
+        if let Some(last) = self.link.last().await? {
+            return Ok(last);
+        }
+
+        self.link.check_servers().await?;
+        Err(Refused(format!("task {} has no cutover", self.link.task)).into())
     }
 
     /// `rollback`: the method, if it is a rollback that is checked.

@@ -46,7 +46,8 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
             }
         });
 
-    page(parts.chain([response.msg.clone()]))
+    let warnings = list("Warnings", response.warnings().lines().map(one_line));
+    page(parts.chain([warnings, response.msg.clone()]))
 }
 
 pub(super) fn proxies(all: &[ProxyInfo]) -> String {

@@ -33,7 +33,8 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         let source = one.source_status.clone().unwrap_or_default();
         errors.extend(errors_of(&source.source, source.result.as_ref()));
         notes.extend((!one.msg.is_empty()).then(|| format!("{}: {}", source.source, one.msg)));
-        notes.extend(source.move_reason.iter().map(|why| format!("{}: {why}", source.source)));
+        let remarks = source.move_reason.iter().chain(&source.password_warning);
+        notes.extend(remarks.map(|why| format!("{}: {why}", source.source)));
 
         if let Some(relay) = &source.relay_status {
             errors.extend(errors_of(

@@ -1,6 +1,7 @@
 //! The names of the *reverse task*, which replicates from the target back to the former source
 //! after a cutover.
 
+pub use dm_model::name::reverse_name;
 use dm_model::shell_word;
 use sha2::{Digest, Sha256};
 
@@ -9,11 +10,6 @@ pub const HEADER: &str = "# A reverse task, written by dmctl cutover.";
 
 /// The limit of a `SourceId`.
 const MAX_SOURCE_ID_BYTES: usize = 32;
-
-/// The name of the task for the other direction. Reversing twice gives the first name again.
-pub fn reverse_name(task: &str) -> String {
-    task.strip_suffix("-back").map_or_else(|| format!("{task}-back"), str::to_owned)
-}
 
 /// The dmctl command that moves the application to the target of `task`. In a rollback, `task` is
 /// the reverse task.

@@ -74,6 +74,7 @@ pub async fn possible_loss(
                 Some(target_position(&mut target).await.ok().and_then(|(end, _)| end))
             }
             // A server that refuses DM may well serve the application.
+            Err(error) if error.is_refused_password() => Some(None),
             Err(error) => error.number().map(|_| None),
         }
     });

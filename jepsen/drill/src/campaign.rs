@@ -20,6 +20,7 @@ use super::{
         generate::{Ground, Setup},
     },
     report::{self, Outcome},
+    restores::{self, script::Script},
     run::{self, Options},
 };
 
@@ -30,6 +31,7 @@ const MAX_BROKEN_OFF: usize = 3;
 #[derive(Debug, Clone)]
 pub enum What {
     Profile { profile: Profile, seed: u64, setup: Setup },
+    Restores { seed: u64, n_runs: u64 },
     Replay { plan: PathBuf, times: u64 },
 }
 
@@ -52,6 +54,7 @@ pub async fn play(request: &Request, say: &(dyn Fn(&str) + Sync)) -> Result<bool
 
     let ground = if request.loopback { Ground::Loopback } else { Ground::Namespaces };
     match ground {
+        _ if matches!(request.what, What::Restores { .. }) => {}
         Ground::Namespaces => net::probe().context(
             "fault runs need root, network namespaces (CAP_SYS_ADMIN, CAP_NET_ADMIN), \
              iproute2 and nftables; --loopback runs without cuts in the network",
@@ -84,6 +87,14 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
                 } else {
                     ends.push(play_one(request, plan, number, say).await?);
                 }
+            }
+        }
+        What::Restores { seed, n_runs } => {
+            for seed in *seed..seed + n_runs {
+                if is_hopeless(&ends) {
+                    bail!("{MAX_BROKEN_OFF} runs in a row broke off");
+                }
+                ends.push(play_restores(request, seed, say).await?);
             }
         }
         What::Replay { plan, times } => {
@@ -129,10 +140,7 @@ async fn play_one(
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<End> {
     let name = format!("{}-{number}-seed{}", plan.profile, plan.seed);
-    let out = std::path::absolute(request.out.join(&name)).context("find the folder of runs")?;
-    if out.exists() {
-        std::fs::remove_dir_all(&out).with_context(|| format!("empty {}", out.display()))?;
-    }
+    let out = empty_folder(request, &name)?;
 
     report::write_plan(&out, &plan)?;
     let n_faults = plan.steps.len() + plan.cutover_faults.len() + plan.round_trips.len();
@@ -150,11 +158,39 @@ async fn play_one(
     })
 }
 
+async fn play_restores(request: &Request, seed: u64, say: &(dyn Fn(&str) + Sync)) -> Result<End> {
+    let name = format!("restores-seed{seed}");
+    let out = empty_folder(request, &name)?;
+    let script = Script::generate(seed);
+    say(&format!("{name}: {:?}", script.topology));
+
+    let begun = Instant::now();
+    let (end, text) = match Box::pin(restores::run(&script, &out, say)).await {
+        Ok(found) if found.iter().all(Finding::passed) => (End::Passed, report::verdicts(&found)),
+        Ok(found) => (End::NotPassed, report::verdicts(&found)),
+        Err(error) => (End::BrokeOff, format!("{error:#}")),
+    };
+
+    let word = if end == End::Passed { "PASS" } else { "NOT A PASS" };
+    say(&format!("{text}\n{word} after {} s: {}", begun.elapsed().as_secs(), out.display()));
+
+    Ok(end)
+}
+
+/// The path of a run's folder, without what an earlier run has left there.
+fn empty_folder(request: &Request, name: &str) -> Result<PathBuf> {
+    let out = std::path::absolute(request.out.join(name)).context("find the folder of runs")?;
+    if out.exists() {
+        std::fs::remove_dir_all(&out).with_context(|| format!("empty {}", out.display()))?;
+    }
+    Ok(out)
+}
+
 fn summary(outcome: &Outcome, out: &Path) -> String {
     let word = if outcome.is_pass() { "PASS" } else { "NOT A PASS" };
     format!(
         "{}\n{word} after {:.0} s: {}",
-        outcome.verdicts(),
+        report::verdicts(&outcome.findings),
         outcome.seconds,
         out.join("index.html").display()
     )

@@ -5,6 +5,7 @@
 //! the checkers ([`check`]), numbers ([`measurements`]) and the report ([`report`]). The others do:
 //! namespaces ([`net`]), processes ([`nodes`], [`environment`]), clients ([`workload`]), samples
 //! ([`samples`]), faults ([`nemesis`]), and the execution of a run ([`play`], [`run`]).
+//! The profile [`restores`] has steps and an oracle of its own.
 //! jepsen/README.md explains how to use it.
 
 pub mod campaign;
@@ -21,6 +22,7 @@ pub mod plan;
 pub mod play;
 pub mod random;
 pub mod report;
+pub mod restores;
 pub mod run;
 pub mod samples;
 

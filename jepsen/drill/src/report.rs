@@ -41,31 +41,27 @@ impl Outcome {
     pub fn is_pass(&self) -> bool {
         !self.findings.is_empty() && self.findings.iter().all(Finding::passed)
     }
+}
 
-    /// A line for each checker. Those that did not pass come last, so that the end of a log has
-    /// them.
-    pub fn verdicts(&self) -> String {
-        let line = |finding: &Finding| {
-            let mut text = format!(
-                "  {:<8} {:<48} {}",
-                finding.verdict.as_str(),
-                finding.checker,
-                finding.looked_at
-            );
-            for violation in &finding.violations {
-                text.push_str(&format!(
-                    "\n           {}",
-                    violation.replace('\n', "\n           ")
-                ));
-            }
+/// A line for each checker. Those that did not pass come last, so that the end of a log has
+/// them.
+pub(crate) fn verdicts(findings: &[Finding]) -> String {
+    let line = |finding: &Finding| {
+        let mut text = format!(
+            "  {:<8} {:<48} {}",
+            finding.verdict.as_str(),
+            finding.checker,
+            finding.looked_at
+        );
+        for violation in &finding.violations {
+            text.push_str(&format!("\n           {}", violation.replace('\n', "\n           ")));
+        }
 
-            text
-        };
+        text
+    };
 
-        let (passed, others): (Vec<_>, Vec<_>) =
-            self.findings.iter().partition(|finding| finding.passed());
-        passed.into_iter().chain(others).map(line).collect::<Vec<_>>().join("\n")
-    }
+    let (passed, others): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.passed());
+    passed.into_iter().chain(others).map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Writes the plan before the run begins.

@@ -133,6 +133,14 @@ impl Coded for BackupError {
     }
 }
 
+/// Checks the bytes of a backup file as a restore does, and returns what it contains.
+///
+/// # Errors
+/// The file is not a whole, undamaged backup that this program can read.
+pub fn inspect(file: &[u8]) -> Result<(About, State), BackupError> {
+    decode(file).map(|contents| (contents.about, contents.state))
+}
+
 /// Writes a state into a backup. Fails when it cannot be compressed.
 pub(crate) fn encode(about: &About, meta: &SnapshotMeta, state: &State) -> std::io::Result<Backup> {
     let snapshot = snapshot_store::encode(meta, state)?;

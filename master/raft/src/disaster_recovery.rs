@@ -148,8 +148,8 @@ pub fn restore(
 /// store is kept, whether it was committed or not. What the lost majority has acknowledged without
 /// this master is gone. The old store is kept beside the new one.
 ///
-/// `me`: how this master is reached. Refuses a master that is a cluster by itself already, and a
-/// damaged store.
+/// `me`: how this master is reached. Refuses a master that is a cluster by itself at that address
+/// already, and a damaged store.
 pub async fn unsafe_recover(
     data_dir: &Path,
     me: &MasterNode,
@@ -163,7 +163,9 @@ pub async fn unsafe_recover(
 
     let left = read_store(&destination).await?;
     let voters: BTreeSet<u64> = left.membership.voter_ids().collect();
-    if voters.len() == 1 && voters.contains(&left.identity.node_id) {
+    let known = left.membership.get_node(&left.identity.node_id);
+    let has_moved = known.is_some_and(|known| known.raft_addr != me.raft_addr);
+    if voters.len() == 1 && voters.contains(&left.identity.node_id) && !has_moved {
         return Err(BackupError::NotLost { name: me.name.clone() });
     }
 

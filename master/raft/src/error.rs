@@ -110,6 +110,13 @@ pub enum Error {
     )]
     LostTail { last: u64, acknowledged: u64 },
     #[error(
+        "the log lacks entries that this master has acknowledged: its data directory is an older \
+         copy, so it must not vote; run `dmctl offline-member --master --name {}`, clear its data \
+         directory and start it with --join",
+        dm_model::shell_word(.name)
+    )]
+    LogReverted { name: String },
+    #[error(
         "the store holds a vote of term {term} but one of term {acknowledged} was given: \
          it was lost, so this master must not vote; remove it from the cluster \
          (dmctl offline-member --master), clear its data directory and start it with --join"
@@ -170,9 +177,14 @@ pub enum Error {
     TooOld(#[source] Corrupt),
     #[error(
         "the cluster reaches this dm-master at {known}, but it was started with the peer \
-         address {given}"
+         address {given}; its log ends at term {term}, index {index}"
     )]
-    OtherAddress { known: String, given: String },
+    OtherAddress { known: String, given: String, term: u64, index: u64 },
+    #[error(
+        "`initial-cluster` lists this dm-master at {listed}, but its `advertise-peer-urls` \
+         is {given}"
+    )]
+    FounderAddress { listed: String, given: String },
     #[error("raft stopped: {0}")]
     Fatal(String),
 }
@@ -272,8 +284,11 @@ const OTHER_ADDRESS: Code = Code::new(
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Start it with `advertise-peer-urls` as the cluster knows them. To move it, \
-     remove it (dmctl offline-member --master), clear its data directory and start it with --join.",
+    "Start it with `advertise-peer-urls` as the cluster knows them. If all or most masters have \
+     new addresses, keep their data and stop them. On only the one whose log ends last, run \
+     `dm-master unsafe-recover --accept-data-loss` with its new options, and start it. Once \
+     `dmctl list-member` shows a leader, a master moves by joining again: remove it if it is \
+     listed (dmctl offline-member --master), and start it with --join and a new data directory.",
 );
 
 const STOPPED: Code = Code::new(
@@ -288,6 +303,7 @@ impl Coded for Error {
     fn code(&self) -> Code {
         match self {
             Self::LostTail { .. }
+            | Self::LogReverted { .. }
             | Self::LostVote { .. }
             | Self::LostSnapshot { .. }
             | Self::StoreWasLost { .. } => LOST_STORE,
@@ -301,6 +317,7 @@ impl Coded for Error {
             }
             Self::OtherStore { .. }
             | Self::NotInInitialCluster { .. }
+            | Self::FounderAddress { .. }
             | Self::Listen(_)
             | Self::Config(_) => START,
             Self::Diverged { .. } => DIVERGED,

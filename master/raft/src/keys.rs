@@ -9,6 +9,8 @@ pub(crate) const MARKER: &[u8] = b"store";
 pub(crate) const VOTE: &[u8] = b"vote";
 pub(crate) const COMMITTED: &[u8] = b"committed";
 pub(crate) const PURGED: &[u8] = b"purged";
+/// Exists if a leader has shown that the log has gone back.
+pub(crate) const REVERTED: &[u8] = b"reverted";
 /// Written to measure an idle disk, and never read.
 pub(crate) const PROBE: &[u8] = b"probe";
 

@@ -236,6 +236,18 @@ impl LogStore {
         Ok(known.clone())
     }
 
+    /// Records that the log has gone back. Only the present leader can show that, and the master
+    /// must not vote for the next one after a restart.
+    pub(crate) async fn mark_reverted(&self) -> io::Result<()> {
+        self.put_meta(keys::REVERTED.to_vec(), Bytes::from_static(b"1")).await
+    }
+
+    /// Whether [`LogStore::mark_reverted`] was ever called. Blocks.
+    pub(crate) fn is_marked_reverted(&self) -> Result<bool, Error> {
+        let database = self.database().map_err(Error::ReadLog)?;
+        Ok(database::get_meta(&database, keys::REVERTED)?.is_some())
+    }
+
     /// The number of writes, and the latency of synced writes.
     pub fn stats(&self) -> WriteStats {
         let open = self.shared.open.read();

@@ -8,6 +8,7 @@
 
 pub(crate) mod client;
 pub(crate) mod gate;
+pub(crate) mod reversion;
 pub(crate) mod server;
 
 use std::{
@@ -80,6 +81,7 @@ pub(crate) struct Peers {
     /// which never happens on a disk that hangs.
     leader_vote: watch::Sender<Option<Vote>>,
     started: Instant,
+    pub(crate) reversion: reversion::ReversionCheck,
 }
 
 impl Peers {
@@ -101,6 +103,7 @@ impl Peers {
             leader_heard: AtomicU64::new(0),
             leader_vote: watch::Sender::new(None),
             started: Instant::now(),
+            reversion: reversion::ReversionCheck::default(),
         }
     }
 
@@ -211,6 +214,10 @@ impl Peers {
     /// Whether the message is for this node and comes from the known store. Returns the node id of
     /// the sender.
     pub(crate) async fn admit(&self, header: &Option<pb::Header>) -> Result<u64, Status> {
+        if self.reversion.is_reverted() {
+            return Err(log_in_doubt());
+        }
+
         let refuse = |message: String| {
             tracing::warn!(detail = %message, "refused a message of another master");
             Status::failed_precondition(message)
@@ -280,6 +287,10 @@ impl Peers {
         }
         response
     }
+}
+
+fn log_in_doubt() -> Status {
+    Status::unavailable("this dm-master may lack entries that it has acknowledged")
 }
 
 fn check_protocol(protocol: u32) -> Result<(), String> {

@@ -96,6 +96,11 @@ impl Node {
         self.shared.peers.identity().node_id
     }
 
+    /// The id of the Raft group. It survives changes of membership, but not a disaster recovery.
+    pub fn group_id(&self) -> &str {
+        &self.shared.peers.identity().cluster_id
+    }
+
     /// Cluster, node and store, as they are on disk.
     #[cfg(test)]
     pub(crate) fn identity(&self) -> &crate::log_store::StoreIdentity {

@@ -3,6 +3,7 @@
 pub use crate::{
     entry_codec::{decode as decode_entry, encode as encode_entry},
     log_store::bounds,
+    network::reversion::ReversionCheck,
     node::options::config,
     snapshot_store::{decode as decode_snapshot, encode as encode_snapshot},
     state_machine::AppliedState,

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
 use dm_mysql::{Connector, Purpose, probe};
+use dm_precheck::gather::meta_tables;
 use dm_proto::{
     convert::lock_id,
     pb::{self, ErrorOp},
@@ -16,6 +17,7 @@ use dm_state::{
     command::{PutOperator, RemoveOperators, Selection, SetDesiredStage, UnlockShards},
     record::{DesiredStage, Operator, OperatorAction, OperatorAt},
 };
+use dm_store::source_position;
 use serde::Serialize;
 use tracing::info;
 
@@ -25,8 +27,8 @@ use super::{
 };
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
 
-/// How long a command waits for the source to confirm its position.
-const SOURCE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a command waits for the source or the target to confirm its position.
+const SERVER_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(
     context: &Context,
@@ -126,7 +128,7 @@ async fn one(
         None => current_error(leading, state, id)?,
     };
     if current_error(leading, state, id).ok().as_ref() != Some(&at) {
-        check_position(state, id, &at)?;
+        check_position(context, state, id, &at).await?;
         check_event(context, state, id, &at).await?;
     }
 
@@ -188,18 +190,30 @@ async fn release_shard(
 }
 
 /// Refuses a position at which the worker will not look for an operator any more.
-fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<(), Error> {
+async fn check_position(
+    context: &Context,
+    state: &State,
+    id: &SubtaskId,
+    at: &BinlogPosition,
+) -> Result<(), Error> {
     if let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) {
         locks.check_binlog_command(&id.source, at)?;
     }
 
     let watermark =
         state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
-    match watermark.map(|it| &it.location.position) {
-        Some(reached) if at.is_before(reached) => {
-            Err(Error::PositionPassed { reached: reached.clone() })
-        }
-        Some(_) | None => Ok(()),
+    let reported = watermark.map(|it| &it.location.position);
+    let Some(reached) = reported.filter(|reached| at.is_before(reached)) else { return Ok(()) };
+
+    // The reported position never decreases, but the target may have gone back in time.
+    let config = config_of(context, state, id)?;
+    let read = async {
+        let target = meta_tables(&config).await?;
+        source_position::resume(&mut target.connector().connect().await?, &target).await
+    };
+    match tokio::time::timeout(SERVER_LIMIT, Box::pin(read)).await {
+        Ok(Ok(Some(stored))) if at.has_reached(&stored.location.position) => Ok(()),
+        Ok(_) | Err(_) => Err(Error::PositionPassed { reached: reached.clone() }),
     }
 }
 
@@ -213,7 +227,7 @@ async fn check_event(
 ) -> Result<(), Error> {
     let source = Connector::new(&config_of(context, state, id)?.from, Purpose::Check);
     let ask = async { probe::may_start_statement(&mut source.connect().await?, at).await };
-    match tokio::time::timeout(SOURCE_LIMIT, Box::pin(ask)).await {
+    match tokio::time::timeout(SERVER_LIMIT, Box::pin(ask)).await {
         Ok(Ok(false)) => Err(Error::NoStatement { at: at.clone() }),
         Ok(_) | Err(_) => Ok(()),
     }

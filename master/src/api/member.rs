@@ -59,7 +59,13 @@ pub(crate) fn list(
         members.push(Member::Placement(placement::why(context, view)));
     }
 
+    let warnings = view.leading().map(|leading| {
+        let tls = context.access.tls.as_ref();
+        leading.credentials.warnings(view.state(), &leading.proxies, tls).join("\n")
+    });
+
     Ok(pb::ListMemberResponse {
+        warnings: warnings.filter(|text| !text.is_empty()),
         result: true,
         msg: view.note(),
         members: members.into_iter().map(|member| pb::Members { member: Some(member) }).collect(),
@@ -100,7 +106,7 @@ fn masters(
     named: &dyn Fn(&str) -> bool,
 ) -> pb::ListMasterMember {
     let stats = context.cluster.node().stats();
-    let report = survival::Masters::assess(context.cluster.node(), confirmed_leader(view));
+    let report = survival::Masters::assess(&context.cluster, confirmed_leader(view));
     let summary = report.summary();
     let failure_tolerance = report.failure_tolerance.and_then(|count| count.try_into().ok());
 
@@ -204,7 +210,7 @@ fn proxy_advice(proxy: &pb::ProxyInfo) -> Option<String> {
         )),
         ProxyState::Contradicted => Some(format!(
             "{name} stays on {server}, because the masters' backup may lack a cutover. \
-             After a restart it follows the backup."
+             Restart it: it then follows the masters, unless the servers contradict them."
         )),
         ProxyState::Waiting
         | ProxyState::Forwarding
@@ -387,8 +393,7 @@ async fn hand_over_and_offline(
     request: pb::OfflineMemberRequest,
 ) -> Result<(), Error> {
     let node = leading.cluster.node();
-    let to = node
-        .best_successor(&evict::evicted_nodes(&leading.cluster))
+    let to = evict::successor(context)
         .ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
     node.transfer_leader(to).await?;

@@ -7,7 +7,7 @@ mod source_change;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::{SourceConfig, TaskConfig};
+use dm_config::{SourceConfig, TaskConfig, subtask::write_rules::ConfigFile};
 use dm_model::{
     Flavor, SourceId, WorkerName,
     error::Scope,
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     context::{Context, admission},
     error::Error,
+    leader::fence::rules,
     leader_state::LeaderState,
 };
 
@@ -285,7 +286,11 @@ async fn update(
 
         let subtasks: Vec<_> =
             state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
+        let unstored =
+            Box::pin(rules::store_update(context, leading, &subtasks, ConfigFile::Source)).await;
+
         let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
+        notes.extend(unstored);
         notes
             .extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
         notes.extend(warning);

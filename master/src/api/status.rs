@@ -51,6 +51,7 @@ pub(crate) fn query(
 
             if let (Some(status), Some(leading)) = (&mut shown.source_status, view.leading()) {
                 status.move_reason = leading.logins.move_reason(state, source);
+                status.password_warning = leading.credentials.password_warning(source);
             }
 
             for status in &mut shown.sub_task_status {

@@ -9,6 +9,7 @@ mod direction;
 mod from_dm;
 pub(crate) mod lifecycle;
 pub(crate) mod membership;
+mod new_target;
 mod references;
 pub(super) mod shared_tables;
 mod start_position;
@@ -33,7 +34,12 @@ use super::{
     ApiError, PerSource, SourceOutcome, client_seq,
     wait::{self, Goal, WaitOutcome},
 };
-use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::LeaderState};
+use crate::{
+    context::Context,
+    error::Error,
+    leader::fence::{fence_off, take_back},
+    leader_state::LeaderState,
+};
 
 pub(crate) async fn operate(
     context: &Context,
@@ -64,9 +70,15 @@ pub(crate) async fn operate(
     }
 
     let ids = select(&state, &task, &request.sources)?;
+    if request.take_over {
+        let (started, _) = lifecycle::split(&state, ids.clone());
+        Box::pin(take_back(context, leading, &started)).await?;
+    }
+
     match desired_stage {
         DesiredStage::Running => {
-            lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await
+            let flags = pb::StartTaskRequest { take_over: request.take_over, ..Default::default() };
+            lifecycle::resume(context, leading, ids, flags).await
         }
         DesiredStage::Paused => {
             let (started, unstarted) = lifecycle::split(&state, ids);

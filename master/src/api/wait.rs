@@ -258,6 +258,7 @@ mod tests {
             finished: false,
             start: None,
             take_over: false,
+            submitted_at: None,
             operators: BTreeMap::new(),
             table_commands: BTreeMap::new(),
         }

@@ -47,5 +47,5 @@ pub(crate) async fn with_certificates(context: &Context, state: &State) -> Vec<M
 async fn certificate_names(tls: &Tls, addr: &str) -> Option<Vec<String>> {
     let (host, _) = addr.rsplit_once(':')?;
     let stream = tls.connect(host, TcpStream::connect(addr).await.ok()?).await.ok()?;
-    tls::peer_names(stream.get_ref().1)
+    tls::peer_names(stream.connection())
 }

@@ -6,9 +6,14 @@
 
 use std::{fmt::Write as _, path::Path};
 
-use dm_config::master::{InitialMembership, ResolvedMaster};
+use dm_config::{
+    SourceConfig, TaskConfig,
+    master::{InitialMembership, ResolvedMaster},
+    secret,
+};
+use dm_model::Stage;
 use dm_raft::{
-    MasterNode,
+    MasterNode, backup,
     disaster_recovery::{self, Renewal},
     node::InitialCluster,
 };
@@ -88,6 +93,58 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
     Ok(text)
 }
 
+/// Executes `restore --dry-run`: checks the backup at `path`, and lists it without passwords.
+///
+/// # Errors
+/// A restore would refuse the file, or this release cannot parse a source or task in it.
+pub fn dry_run(path: String) -> Result<String, Error> {
+    let file = std::fs::read(&path).map_err(|source| Error::ReadFile { path, source })?;
+    let (about, state) = backup::inspect(&file)?;
+
+    let mut lines = vec![
+        "the backup is intact; nothing was restored, and no server was contacted".to_owned(),
+        format!("  cluster {}, incarnation {}", about.cluster_id, about.incarnation),
+        format!(
+            "  entry {}, made {}, by dm-master {}",
+            about.revision,
+            crate::api::backup::time(about.made_at),
+            about.program
+        ),
+    ];
+    let mut needs_key = false;
+
+    for source in state.sources() {
+        let (config, _) = SourceConfig::parse(source.config.as_str())?;
+        needs_key |= config.from.password.as_deref().is_some_and(secret::is_encrypted);
+        lines.push(format!("  source {}: {}", source.id, config.database(None)?.address()));
+    }
+
+    for subtask in state.subtasks() {
+        let (config, _) = TaskConfig::parse(subtask.config.as_str())?;
+        needs_key |= config.target.password.as_deref().is_some_and(secret::is_encrypted);
+
+        let id = &subtask.id;
+        let stage = if subtask.finished { Stage::Finished } else { subtask.desired_stage.stage() };
+        let target = if config.mode.has_target() {
+            config.target_database(None)?.address()
+        } else {
+            "a dump".into()
+        };
+        lines.push(format!("  task {} from {} into {target}: {stage}", id.task, id.source));
+    }
+
+    for record in state.cutovers() {
+        let kind = if record.cutover.is_rollback() { "rollback" } else { "cutover" };
+        lines.push(format!("  record of a {kind} of task {}", record.subject()));
+    }
+
+    if needs_key {
+        lines.push("  not checked: encrypted passwords, which need the old secret key".to_owned());
+    }
+
+    Ok(lines.join("\n") + "\n")
+}
+
 /// Executes `unsafe-recover` and returns the text for the operator.
 pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<String, Error> {
     if !asked.accept_data_loss {
@@ -120,6 +177,7 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
          !!! kept: every entry found here up to {revision}, committed or not\n\
          !!! the other dm-masters must never run again with their data: clear their data \
          directories, then add them with --join\n\
+         if no dm-master keeps its address, restart each dm-worker and dm-proxy with the new ones\n\
          the old store is kept in {kept}\n",
         name = config.name,
         node = made.node,

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::TaskName;
+use dm_mysql::connector::background;
 use dm_web::page::task::{Server, Servers};
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -22,7 +23,7 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
         .filter_map(|it| config_of(&context, &state, &it.id).ok())
         .collect();
     let queries: Vec<_> =
-        configs.iter().map(|config| timeout(LIMIT, Box::pin(source(config)))).collect();
+        configs.iter().map(|config| timeout(LIMIT, background::run(source(config)))).collect();
     let answers = join_all(queries).await;
 
     let mut servers = Servers::default();
@@ -34,8 +35,10 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
     }
 
     if let Some(config) = configs.first().filter(|it| it.mode.has_target()) {
-        let login =
-            Box::pin(dm_preflight::Server::connect("the target".to_owned(), config.target.clone()));
+        let login = background::run(dm_preflight::Server::connect(
+            "the target".to_owned(),
+            config.target.clone(),
+        ));
         let target = timeout(LIMIT, login).await.ok().and_then(Result::ok);
         servers.target = target.map(|it| Server { product: it.product(), databases });
     }

@@ -6,6 +6,7 @@ use axum::response::{Html, Response};
 use dm_config::{SourceConfig, TaskConfig, db::raw::Db, program::master::LOCAL_ADDR};
 use dm_cutover_rules::rollback_plan;
 use dm_model::TaskName;
+use dm_mysql::connector::background;
 use dm_proto::pb::{self, master_server::Master};
 use dm_state::State;
 use dm_web::page::task::{self, Past, Setup, Tab, tables::Tables};
@@ -203,6 +204,8 @@ async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTa
     let context = visit.context();
     let state = visit.context().cluster.local();
 
+    check_passwords(&visit, task.as_str()).await?;
+
     // Viewers may not read the report because of the keys of its differences, which are dropped
     // here.
     let request = Caller::master(context)
@@ -248,9 +251,34 @@ async fn differences(
     visit: Visit,
     task_name: String,
 ) -> Result<pb::GetValidationErrorResponse, String> {
+    check_passwords(&visit, &task_name).await?;
+
     let request = pb::GetValidationErrorRequest { task_name, ..Default::default() };
     let response = body(visit.api().get_validation_error(visit.caller.request(request)).await)?;
     if response.result { Ok(response) } else { Err(response.msg) }
+}
+
+/// An open page repeats its commands, which must not lock an account.
+async fn check_passwords(visit: &Visit, task: &str) -> Result<(), String> {
+    let context = visit.context();
+    let state = context.cluster.local();
+    let Ok(task) = TaskName::parse(task) else { return Ok(()) };
+    let configs: Vec<_> = state
+        .subtasks_of_task(&task)
+        .filter_map(|subtask| config_of(context, &state, &subtask.id).ok())
+        .collect();
+
+    for config in configs {
+        for db in [config.from, config.target] {
+            if let Err(error) = background::check(&db).await
+                && error.is_refused_password()
+            {
+                return Err(crate::error::Error::from(error).text());
+            }
+        }
+    }
+
+    Ok(())
 }
 
 fn body<T>(response: tonic::Result<tonic::Response<T>>) -> Result<T, String> {

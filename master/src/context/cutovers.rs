@@ -6,7 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_model::{Revision, TaskName};
+use dm_cutover_machine::Cutover;
+use dm_model::{Revision, TaskName, error::Report};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -29,7 +30,18 @@ pub(crate) struct Sides {
     pub(crate) target: String,
 }
 
+/// Why the leader does not trust its record of a cutover.
+#[derive(Clone)]
+pub(crate) enum Doubt {
+    /// The servers record a later cutover or rollback.
+    Outdated(Report),
+    /// The masters were restored during the cutover, and the target cannot report its outcome.
+    Unconfirmed,
+}
+
 struct Live {
+    /// With the term of the leader that has found it.
+    doubt: Option<(u64, Doubt)>,
     sides: Option<Sides>,
     id: Revision,
     waiting_for: watch::Sender<String>,
@@ -91,8 +103,18 @@ impl Cutovers {
         self.with(task, id, |live| live.is_target_unreachable)
     }
 
+    pub(crate) fn note_doubt(&self, cutover: &Cutover, term: u64, doubt: Option<Doubt>) {
+        self.with(&cutover.task, cutover.id, |live| live.doubt = Some(term).zip(doubt));
+    }
+
+    pub(crate) fn doubt(&self, cutover: &Cutover, term: u64) -> Option<Doubt> {
+        let (found_in, doubt) = self.with(&cutover.task, cutover.id, |live| live.doubt.clone())?;
+        (found_in == term).then_some(doubt)
+    }
+
     fn with<T>(&self, task: &TaskName, id: Revision, read: impl FnOnce(&mut Live) -> T) -> T {
         let new = || Live {
+            doubt: None,
             sides: None,
             id,
             waiting_for: watch::Sender::default(),

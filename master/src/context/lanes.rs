@@ -118,7 +118,10 @@ fn lane_of(path: &str) -> Option<Lane> {
         "/dm.session.Session/AskLock"
         | "/dm.proxy.Proxies/AttachProxy"
         | "/pb.RouteCheck/CheckRoute"
+        | "/pb.RouteCheck/ShareCredentials"
         | "/pb.AuditLog/PutRecord" => Some(Lane::Urgent),
+        // A busy lane must not look like a broken link.
+        "/pb.Links/ReportLinks" | "/pb.Links/ExchangeLinks" => None,
         "/metrics" => Some(Lane::Metrics),
         _ if path.strip_prefix("/pb.Master/").is_some_and(is_urgent) => Some(Lane::Urgent),
         _ => Some(Lane::Ordinary),

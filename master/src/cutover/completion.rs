@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dm_cutover::{
-    Result, proof, reverse,
+    Result, primary, proof, reverse,
     write_block::{self, Watch},
 };
 use dm_cutover_machine::{
@@ -14,10 +14,13 @@ use dm_cutover_machine::{
     plan::Role,
 };
 use dm_cutover_rules::rollback_plan::reverse_source_id;
+use dm_fence::primary::Side;
+use dm_model::error::{Chain, Retry};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
+use dm_store::primary::Row;
 use prost::Message;
 use tokio::time::sleep;
 use tracing::{error, warn};
@@ -44,6 +47,17 @@ pub(super) async fn open(
         let mut target =
             if let Some(target) = target { target } else { session::target(run).await? };
         run.migration.say(format!("{} to accept writes", run.migration.target_side()));
+
+        let record = primary::record(cutover, Side::Target);
+        match session::target_row(run).write(&mut target, &record).await {
+            Err(error) if cutover.is_rollback() && error.retry() == Retry::Never => {
+                let server = run.migration.target.address();
+                let reason = Chain(&error).to_string();
+                session::report_unrecorded(run, server, reason).await?;
+            }
+            written => written?,
+        }
+
         Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
 
@@ -140,7 +154,11 @@ pub(super) async fn reverse(
     run.stop_task(&record.opposite, task.source_id.as_str()).await?;
     run.create_source(&task.source_id, &task.source_file).await?;
     let task = reverse::task_file(task, start);
-    let request = pb::StartTaskRequest { task, remove_meta: true, ..Default::default() };
+
+    // Restored masters may have lost a task that has run. It continues from its checkpoint.
+    let row = Row::of(&run.migration.sources[0].config, Side::Source);
+    let remove_meta = row.read(&mut source).await? != Some(primary::reversed(cutover));
+    let request = pb::StartTaskRequest { task, remove_meta, ..Default::default() };
 
     let point = cutover.commit_point.clone().unwrap_or_default();
     let inheritance = Box::pin(proof::inheritance(&run.migration, &point)).await;

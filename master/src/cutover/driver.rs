@@ -14,6 +14,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Severity},
     options::{Runner, TrafficCommand},
 };
+use dm_fence::primary::Side;
 use dm_model::error::Chain;
 use dm_mysql::connector::attempts;
 use dm_runtime::clock;
@@ -25,12 +26,17 @@ use tracing::{Instrument, error_span, info, warn};
 use super::{
     completion,
     handover::{self, Checked, Prepared},
+    outdated,
     problem::DriverProblem,
     proxies,
     run::{self, Run},
     undo,
 };
-use crate::{context::Context, error::Error, leader_state::LeaderState};
+use crate::{
+    context::{Context, cutovers::Doubt},
+    error::Error,
+    leader_state::LeaderState,
+};
 
 /// How late a limit may be noticed.
 const TICK: Duration = Duration::from_millis(50);
@@ -70,6 +76,10 @@ pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record:
     };
 
     let run = Run { context, leading, id: *id, migration };
+    if record.cutover.has_entered(Step::Prepare) && !record.cutover.is_settled() {
+        Box::pin(await_confirmation(&run, &record.cutover)).await;
+    }
+
     tokio::select! {
         biased;
         () = Box::pin(run_steps(&run)).instrument(error_span!("cutover", %task)) => {}
@@ -100,6 +110,29 @@ pub(super) async fn on_command_failed(
     }
 
     Ok(())
+}
+
+/// A cutover that this driver has not begun may come from a backup. Waits while the servers record
+/// another outcome, or while restored masters cannot find out whether it was committed.
+async fn await_confirmation(run: &Run<'_>, cutover: &Cutover) {
+    let Run { context, leading, .. } = run;
+    let term = leading.token.term;
+
+    let incarnation = leading.cluster.local().incarnation().to_string();
+    let is_restored = cutover.files.get(run::INCARNATION).is_some_and(|it| *it != incarnation);
+    let limit = if is_restored { outdated::LIMIT } else { outdated::SHORT_LIMIT };
+    let examination = outdated::examine(context, leading, cutover.task.as_str(), limit).await;
+
+    let is_undecided = cutover.step.is_some_and(Step::is_timed);
+    if let Some(outdated::Examination { survey, conflict: None, .. }) = examination
+        && is_restored
+        && is_undecided
+        && !survey.is_complete(Side::Target)
+    {
+        context.cutovers.note_doubt(cutover, term, Some(Doubt::Unconfirmed));
+    }
+
+    until(run, |cutover| context.cutovers.doubt(cutover, term).is_none()).await;
 }
 
 async fn run_steps(run: &Run<'_>) {

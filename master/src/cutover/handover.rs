@@ -10,6 +10,7 @@ use std::{
 use dm_cutover::{
     Inventory, Migration, Result,
     checklist::{self, Fingerprint, ObjectUpdate},
+    primary,
     proof::{self, Drain, Effort},
     repair, reverse,
     write_block::{self, Watch},
@@ -20,10 +21,11 @@ use dm_cutover_machine::{
     plan::{Program, Role},
     rollback::Method,
 };
+use dm_fence::primary::Side;
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use dm_state::record::{CutoverRecord, SubtaskFiles};
-use dm_store::cutover_id;
+use dm_store::{cutover_id, primary::Row};
 use futures::future::try_join_all;
 use tokio::time::timeout;
 use tracing::info;
@@ -179,6 +181,8 @@ pub(super) async fn prepare(
         run.store(repair::IDENTITY, &format!("{:016x}", rand::random::<u64>())).await?;
     }
 
+    Box::pin(prepare_record(run, &mut target)).await?;
+
     migration.say("the proxies to connect to the target");
     Box::pin(proxies::prepare(run)).await?;
 
@@ -218,6 +222,23 @@ pub(super) async fn prepare(
         held: None,
         _latch: latch,
     })
+}
+
+/// Chooses a generation above those that the servers record.
+async fn prepare_record(run: &Run<'_>, target: &mut Inspector) -> Result<()> {
+    let row = session::target_row(run);
+    row.create(target).await?;
+
+    let of_sources = run.migration.sources.iter().map(|source| async move {
+        let row = Row::of(&source.config, Side::Source);
+        row.read(&mut row.connect().await?).await
+    });
+    let mut records = try_join_all(of_sources).await?;
+    records.push(row.read(target).await?);
+
+    let newest = records.iter().flatten().map(|record| record.generation).max().unwrap_or(0);
+    run.store(primary::GENERATION, &newest.saturating_add(1).to_string()).await?;
+    run.store(run::INCARNATION, &run.leading.cluster.local().incarnation().to_string()).await
 }
 
 impl Prepared {

@@ -74,6 +74,15 @@ pub(super) enum DriverProblem {
          {waited}: {sessions}"
     )]
     LongStatements { waited: String, sessions: String },
+    #[error(
+        "this proxy stays on {own}: the masters assume that the primary is {assumed}, but may \
+         lack a cutover, and {own} cannot confirm their view"
+    )]
+    ProxyAhead { own: String, assumed: String },
+    #[error("no server of task {task} reports a cutover or rollback that the masters lack")]
+    NotOutdated { task: String },
+    #[error("the rollback is not recorded in {server}: {reason}")]
+    Unrecorded { server: String, reason: String },
 }
 
 impl Coded for DriverProblem {
@@ -81,6 +90,17 @@ impl Coded for DriverProblem {
         let (number, workaround) = match self {
             Self::Task { .. } => {
                 (60548, "Remove the cause; `dmctl query-status` may show more about it.")
+            }
+            Self::ProxyAhead { .. } => (
+                63021,
+                "When that server answers, run `dmctl cutover status TASK`. If it is not the \
+                 primary, restart the proxy with an empty `--data-dir`.",
+            ),
+            Self::NotOutdated { .. } => {
+                (63022, "Make sure that both sides answer, and run `dmctl cutover status TASK`.")
+            }
+            Self::Unrecorded { .. } => {
+                (63023, "Run `dmctl backup --output FILE`, and do not restore an older backup.")
             }
             Self::Reconfigured => (61602, "Repeat the command."),
             Self::LeaderReplaced { .. } => {

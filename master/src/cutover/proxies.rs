@@ -2,7 +2,7 @@
 //! wait for their reports.
 
 pub(super) mod logins;
-mod membership;
+pub(super) mod membership;
 pub(crate) mod stream;
 
 use std::{collections::BTreeSet, time::Duration};

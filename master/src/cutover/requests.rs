@@ -1,6 +1,7 @@
 //! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the
 //! driver does the work.
 
+mod name_primary;
 mod prepare;
 
 use std::{sync::Arc, time::Duration};
@@ -21,7 +22,6 @@ use dm_model::TaskName;
 use dm_proto::pb::{self, CutoverOp};
 use dm_proxy_gate::Policy;
 use dm_rules::{CaseSensitivity, pattern::Wildcard};
-use dm_runtime::clock;
 use dm_state::{
     Command, Rejection, State,
     command::{BeginCutover, ForgetCutover},
@@ -39,13 +39,13 @@ use super::{
     completion::VALIDATION,
     driver,
     evaluation::{LocalStatus, comparison::Comparison, data, evaluate, naming_blockers},
-    primaries,
+    outdated, primaries,
     problem::DriverProblem,
     revocable, run, status,
 };
 use crate::{
     api::{ApiError, StateView},
-    context::{Context, admission},
+    context::{Context, admission, cutovers::Doubt},
     error::Error,
     leader::routes::Prober,
     leader_state::LeaderState,
@@ -99,6 +99,7 @@ pub(crate) async fn check(
     request: pb::CheckCutoverRequest,
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let state = leading.read().await?;
+    outdated::check(context, leading, &request.task).await?;
     let subject = Move::of_cutover(context, &state, &request.task).await?;
     Box::pin(dry_run(context, leading, &state, subject, request)).await
 }
@@ -173,6 +174,7 @@ pub(crate) async fn start(
     request: pb::StartCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.read().await?;
+    outdated::check(context, leading, &request.task).await?;
     let subject = Move::of_cutover(context, &state, &request.task).await?;
     begin(context, leading, &state, subject, request).await
 }
@@ -227,7 +229,16 @@ pub(crate) async fn follow(
     let until = Instant::now() + FOLLOW_WAIT;
 
     // A deposed leader must not tell its client to run a command.
-    let mut record = find(&leading.read().await?, &request.task)?;
+    let found = find(&leading.read().await?, &request.task);
+    if request.with_files {
+        // If there is a record, its status shows the conflict.
+        let checked = outdated::check(context, leading, &request.task).await;
+        if found.is_err() {
+            checked?;
+        }
+    }
+
+    let mut record = found?;
     if record.cutover.id.0 == request.attends {
         context.cutovers.attend(&record.cutover.task, record.cutover.id);
     }
@@ -289,6 +300,13 @@ pub(crate) async fn operate(
     request: pb::OperateCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.read().await?;
+    if request.op() == CutoverOp::ForgetCutover && !request.primary.is_empty() {
+        return Box::pin(name_primary::name_primary(context, leading, request)).await;
+    }
+    if matches!(request.op(), CutoverOp::ContinueCutover | CutoverOp::AddReverse) {
+        outdated::check(context, leading, &request.task).await?;
+    }
+
     let last = find_shown(&state, &request.task, request.id)?;
 
     // After a rollback that was undone, it is still the cutover that gets the reverse task.
@@ -296,6 +314,7 @@ pub(crate) async fn operate(
         state.revocable_cutover(last.subject()).filter(|_| request.op() == CutoverOp::AddReverse);
     let record = in_force.unwrap_or(&last);
     let cutover = &record.cutover;
+    let term = leading.token.term;
     let refused = |refusal| {
         ApiError::from(Rejection::CutoverRefuses { task: record.subject().clone(), refusal })
     };
@@ -307,7 +326,12 @@ pub(crate) async fn operate(
     let event = match request.op() {
         CutoverOp::InvalidCutoverOp => return Err(bad("operation", request.op.to_string()).into()),
         CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
-        CutoverOp::ContinueCutover => Event::Continue,
+        CutoverOp::ContinueCutover => {
+            if matches!(context.cutovers.doubt(cutover, term), Some(Doubt::Unconfirmed)) {
+                context.cutovers.note_doubt(cutover, term, None);
+            }
+            Event::Continue
+        }
         CutoverOp::AddReverse => {
             Box::pin(revocable::check_reverse(context, leading, record)).await.map_err(failed)?;
             Event::AddReverse
@@ -325,7 +349,7 @@ pub(crate) async fn operate(
             return answer(context, leading, &request.task);
         }
         CutoverOp::ForgetCutover => {
-            if !cutover.is_settled() && !cutover.needs_decision(leading.token.term, clock::wall()) {
+            if !cutover.is_settled() && !outdated::needs_decision(context, cutover, term) {
                 return Err(refused(EventRefusal::Unsettled));
             }
             if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), record) {

@@ -5,6 +5,7 @@ use std::{convert::Infallible, slice, time::Duration};
 
 use dm_cutover::{Migration, Result, reverse};
 use dm_cutover_machine::Cutover;
+use dm_mysql::connector::background;
 use dm_state::{Rejection, record::CutoverRecord};
 use futures::future::join_all;
 use tokio::{sync::watch, time::sleep};
@@ -53,7 +54,7 @@ pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> I
             state.cutovers().filter_map(|record| state.revocable_cutover(&record.cutover.task));
         let probes: Vec<_> =
             records.map(|record| Box::pin(probe_target(context, &prober, record))).collect();
-        join_all(probes).await;
+        background::run(join_all(probes)).await;
     }
 }
 

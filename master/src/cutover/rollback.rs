@@ -23,6 +23,7 @@ use dm_state::{State, record::CutoverRecord};
 
 use super::{
     evaluation::{LocalStatus, comparison, shared_locks},
+    outdated,
     problem::DriverProblem,
     requests::{self, Move, bad, failed},
     revocable, run,
@@ -55,6 +56,7 @@ pub(crate) async fn check(
     request: pb::CheckRollbackRequest,
 ) -> Result<pb::CheckCutoverResponse, ApiError> {
     let pb::CheckRollbackRequest { task, options, method, compare } = request;
+    outdated::check(context, leading, &task).await?;
     let state = leading.read().await?;
     let plan = Box::pin(Plan::make(context, leading, &state, &task, &method)).await?;
     let subject = Box::pin(plan.to_move(context, &state)).await?;
@@ -80,6 +82,7 @@ pub(crate) async fn start(
         accept_partial_repair,
     } = request;
 
+    outdated::check(context, leading, &task).await?;
     let state = leading.read().await?;
     requests::find_shown(&state, &task, id)?;
 

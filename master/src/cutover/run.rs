@@ -39,6 +39,8 @@ pub(super) const STRANGERS: &str = "strangers";
 pub(super) const KNOWN: &str = "known-findings";
 /// The file of a rollback from TiDB that has the counters of its statement summary.
 pub(super) const SUMMARY: &str = "statement-summary";
+/// The file that has the cluster's incarnation when the cutover prepared its outage.
+pub(super) const INCARNATION: &str = "incarnation";
 
 pub(super) struct Run<'a> {
     pub(super) context: &'a Context,
@@ -233,28 +235,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// `stop-task` if the task exists. Also removes `source`, unless a task uses it.
+    /// See [`stop_task`].
     pub(super) async fn stop_task(&self, task: &TaskName, source: &str) -> Result<()> {
-        if self.leading.cluster.local().task(task).is_some() {
-            let request = pb::OperateTaskRequest {
-                op: pb::TaskOp::Delete.into(),
-                name: task.to_string(),
-                ..Default::default()
-            };
-            let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
-            succeeded("stop the task", stopped.map(|response| response.sources))?;
-        }
-
-        let state = self.leading.cluster.local();
-        let unused = state.sources().find(|record| {
-            record.id.as_str() == source && state.subtasks_of_source(&record.id).next().is_none()
-        });
-        if let Some(source) = unused {
-            let delete = DeleteSource { source: source.id.clone() };
-            self.leading.propose(Command::DeleteSource(delete)).await?;
-        }
-
-        Ok(())
+        stop_task(self.context, self.leading, task, source).await
     }
 
     /// `operate-source create` unless the source exists.
@@ -288,6 +271,35 @@ impl Run<'_> {
         .await;
         succeeded("start the task", started.map(|response| response.subtasks.sources))
     }
+}
+
+/// `stop-task` if the task exists. Also removes `source`, unless a task uses it.
+pub(super) async fn stop_task(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    task: &TaskName,
+    source: &str,
+) -> Result<()> {
+    if leading.cluster.local().task(task).is_some() {
+        let request = pb::OperateTaskRequest {
+            op: pb::TaskOp::Delete.into(),
+            name: task.to_string(),
+            ..Default::default()
+        };
+        let stopped = Box::pin(api::task::operate(context, leading, request)).await;
+        succeeded("stop the task", stopped.map(|response| response.sources))?;
+    }
+
+    let state = leading.cluster.local();
+    let unused = state.sources().find(|record| {
+        record.id.as_str() == source && state.subtasks_of_source(&record.id).next().is_none()
+    });
+    if let Some(source) = unused {
+        let delete = DeleteSource { source: source.id.clone() };
+        leading.propose(Command::DeleteSource(delete)).await?;
+    }
+
+    Ok(())
 }
 
 /// Fails if a request, or its part on any source, has failed.

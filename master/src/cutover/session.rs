@@ -8,18 +8,20 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
-use dm_cutover::{Blockers, Result, checklist};
+use dm_cutover::{Blockers, Failure, Result, checklist, primary};
 use dm_cutover_machine::{
     Event,
     checklist::{Finding, Severity},
     plan::{Program, Role},
 };
 use dm_cutover_rules::rollback_plan::{lock_name, reverse_name};
+use dm_fence::primary::Side;
 use dm_model::quoting::literal;
 use dm_mysql::inspector::Inspector;
+use dm_store::primary::Row;
 use tokio::time::{Instant, sleep};
 
-use super::{problem::DriverProblem, run::Run};
+use super::{outdated, problem::DriverProblem, run::Run};
 
 /// How long a killed statement may take to end.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
@@ -30,13 +32,28 @@ const PROHIBITED: u16 = 1105;
 
 pub(super) async fn source(run: &Run<'_>, source_idx: usize) -> Result<Inspector> {
     let side = format!("{}/{source_idx}", run.migration.task);
-    open(run, &run.migration.sources[source_idx].config.from, &side).await
+    let config = &run.migration.sources[source_idx].config;
+    let session = open(run, &config.from, &side).await?;
+
+    Box::pin(unless_outdated(run, session, Row::of(config, Side::Source))).await
 }
 
 /// The target is the first source of the other direction.
 pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
     let side = format!("{}/0", reverse_name(run.migration.task.as_str()));
-    open(run, &run.migration.target, &side).await
+    let session = open(run, &run.migration.target, &side).await?;
+
+    Box::pin(unless_outdated(run, session, target_row(run))).await
+}
+
+pub(super) fn target_row(run: &Run<'_>) -> Row {
+    Row::of(&run.migration.sources[0].config, Side::Target)
+}
+
+/// Warns that a rollback proceeds although it could not record itself in `server`.
+pub(super) async fn report_unrecorded(run: &Run<'_>, server: String, reason: String) -> Result<()> {
+    let problem = DriverProblem::Unrecorded { server, reason };
+    run.propose(Event::Found(vec![Finding::new(Severity::Warning, &problem)])).await
 }
 
 pub(super) async fn create(
@@ -79,6 +96,22 @@ pub(super) async fn remove(
 
 fn blockers_of(program: &Program) -> Blockers {
     if program.role == Role::SourceTrigger { Blockers::Sources } else { Blockers::Target }
+}
+
+/// The server may not have answered when the driver compared the records of both sides.
+async fn unless_outdated(run: &Run<'_>, mut session: Inspector, row: Row) -> Result<Inspector> {
+    let known = run.record().and_then(|record| primary::known(&record.cutover));
+    let Some(known) = known else { return Ok(session) };
+    if !row.read(&mut session).await?.is_some_and(|record| known.lacks(&record)) {
+        return Ok(session);
+    }
+
+    let task = run.migration.task.as_str();
+    let examination = outdated::examine(run.context, run.leading, task, outdated::LIMIT).await;
+    Err(match examination.and_then(|it| it.conflict) {
+        Some(conflict) => Failure(vec![outdated::finding(conflict)]),
+        None => DriverProblem::Reconfigured.into(),
+    })
 }
 
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {

@@ -22,9 +22,12 @@ use dm_runtime::clock;
 use dm_state::{State, record::CutoverRecord};
 use tokio::sync::watch;
 
-use super::{acceptances, evaluation::comparison};
+use super::{acceptances, evaluation::comparison, outdated};
 use crate::{
-    context::{Context, cutovers::Sides},
+    context::{
+        Context,
+        cutovers::{Doubt, Sides},
+    },
     leader_state::{proxies, reverse_tasks},
 };
 
@@ -72,7 +75,7 @@ pub(super) fn of(
         id: cutover.id.0,
         version: version(context, record),
         stage: stage(cutover.stage()).into(),
-        needs_decision: cutover.needs_decision(term, now),
+        needs_decision: outdated::needs_decision(context, cutover, term),
         rehearsal: cutover.options.is_rehearsal,
         cause: cutover.undo.as_ref().map(|cause| undo_cause(cause).into()).unwrap_or_default(),
         superseded: cutover.is_committed() && state.cutover_in_force(&cutover.task).is_none(),
@@ -137,7 +140,36 @@ pub(super) fn of(
 
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
     status.next_steps = next_steps(record, &status);
-    status
+
+    match context.cutovers.doubt(cutover, term) {
+        Some(doubt) => with_doubt(status, doubt),
+        None => status,
+    }
+}
+
+/// Replaces everything that names a primary, or that would act on the record.
+fn with_doubt(status: pb::CutoverStatus, doubt: Doubt) -> pb::CutoverStatus {
+    match doubt {
+        Doubt::Outdated(report) => pb::CutoverStatus {
+            summary: format!("This report is outdated, because {}.", report.message),
+            findings: vec![finding(&outdated::finding(report), None)],
+            needs_decision: true,
+            can_roll_back: false,
+            target_unreachable: false,
+            reverse_trouble: None,
+            operations: Vec::new(),
+            next_steps: Vec::new(),
+            ..status
+        },
+        Doubt::Unconfirmed => pb::CutoverStatus {
+            summary: format!(
+                "A decision is needed: the primary is unknown. The masters were restored, and {} \
+                 does not answer, so it may have been opened since the backup.",
+                status.target_side
+            ),
+            ..status
+        },
+    }
 }
 
 /// Whether the reverse task that this cutover has started still exists.

@@ -1,14 +1,17 @@
 //! The steps that take a cutover back. Each needs only the record, is repeated until it succeeds,
 //! and undoes everything that the entered steps may have done.
 
-use dm_cutover::{Result, proof, repair, write_block};
+use dm_cutover::{Result, primary, proof, repair, write_block};
 use dm_cutover_machine::{
     Cause, Cutover, Event, Step,
     plan::{Restriction, Role},
 };
 use dm_cutover_rules::rollback_plan::{reverse_name, reverse_source_id};
+use dm_fence::primary::Side;
+use dm_model::error::Chain;
 use dm_proto::pb;
 use dm_state::record::{CutoverRecord, DesiredStage};
+use dm_store::primary::Row;
 use futures::future::join_all;
 
 use super::{run::Run, session};
@@ -47,12 +50,16 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
 pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
     let lifts = run.migration.sources.iter().enumerate().map(|(source_idx, source)| async move {
         let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-        let Some(block) = block.filter(|block| !block.restrictions.is_empty()) else {
+        let restrictions = block.map_or(&[][..], |block| &block.restrictions);
+        if cutover.is_discarded() {
+            return Box::pin(reopen(run, cutover, source_idx, restrictions)).await;
+        }
+        if restrictions.is_empty() {
             return Ok(());
-        };
+        }
 
         let mut session = session::source(run, source_idx).await?;
-        Box::pin(write_block::lift(&mut session, &block.restrictions)).await
+        Box::pin(write_block::lift(&mut session, restrictions)).await
     });
     join_all(lifts).await.into_iter().collect::<Result<()>>()?;
 
@@ -63,6 +70,41 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
         if let Err(failure) = run.stop_task(&cutover.task, &source).await {
             run.propose(Event::Found(failure.0)).await?;
         }
+    }
+
+    Ok(())
+}
+
+/// Records a discard in a former source, and lifts its `restrictions`. DM's user may lack the
+/// privileges for the record, which must not keep the application out.
+async fn reopen(
+    run: &Run<'_>,
+    cutover: &Cutover,
+    source_idx: usize,
+    restrictions: &[Restriction],
+) -> Result<()> {
+    let config = &run.migration.sources[source_idx].config;
+    let server = config.from.address();
+    let mut session = match session::source(run, source_idx).await {
+        Err(failure) if restrictions.is_empty() => {
+            return session::report_unrecorded(run, server, failure.to_string()).await;
+        }
+        session => session?,
+    };
+
+    if restrictions.contains(&Restriction::SuperReadOnly) {
+        Box::pin(write_block::lift(&mut session, &[Restriction::SuperReadOnly])).await?;
+    }
+
+    let row = Row::of(config, Side::Source);
+    let record = primary::record(cutover, Side::Source);
+    let is_recorded = row.write(&mut session, &record).await.is_ok();
+    Box::pin(write_block::lift(&mut session, restrictions)).await?;
+
+    // `read_only` may have stopped DM's user, too.
+    if !is_recorded && let Err(error) = row.write(&mut session, &record).await {
+        let reason = Chain(&error).to_string();
+        session::report_unrecorded(run, server, reason).await?;
     }
 
     Ok(())
@@ -80,6 +122,9 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
     }
 
     if cutover.commit_point.is_some() {
+        session::target_row(run)
+            .write(&mut target, &primary::record(cutover, Side::Target))
+            .await?;
         Box::pin(write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;
         run.mark_cut_over(false).await?;
 

@@ -60,6 +60,7 @@ impl Error {
                 ErrorKind::InvalidConfig
             }
             Self::Unchangeable { .. }
+            | Self::NewTarget { .. }
             | Self::Circular { .. }
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }

@@ -1,16 +1,17 @@
 //! Names a master that could run a command which has failed for lack of a route, and answers the
 //! leader's question whether this master is one (ADR 131).
 
-use std::any::Any;
+use std::{any::Any, num::NonZeroU64};
 
 use dm_access::{Denial, Identity, Role};
 use dm_config::{db::DbConfig, secret};
 use dm_model::error::Chain;
-use dm_mysql::connector::{attempts, login_probe};
+use dm_mysql::connector::{attempts, background, witness};
 use dm_proto::{
     error_text,
-    pb::{CheckRouteRequest, CheckRouteResponse, route_check_server::RouteCheck},
+    pb::{CheckRouteRequest, CheckRouteResponse, Credentials, route_check_server::RouteCheck},
 };
+use dm_state::master_routes::Login;
 use tonic::{Request, Response, Status};
 
 use super::ApiService;
@@ -20,6 +21,7 @@ use crate::{
     context::Context,
     error::{Error, ErrorKind},
     leader::routes::{Prober, log_in},
+    leader_state::credentials,
 };
 
 /// Runs the handler of any command. If it fails, as a whole or on a source, and the leader is cut
@@ -83,19 +85,42 @@ impl RouteCheck for ApiService {
         request: Request<CheckRouteRequest>,
     ) -> Result<Response<CheckRouteResponse>, Status> {
         // The request chooses an address, so not even an admin may send it.
-        if !matches!(Caller::of(request.extensions()).client.identity, Identity::Master(_)) {
-            return Err(Error::from(Denial::NotMember { needed: Role::Master }).into());
-        }
+        require_master(&request)?;
 
         let mut db: DbConfig = serde_json::from_str(&request.get_ref().database)
             .map_err(|_| Status::invalid_argument("the database's description is malformed"))?;
         db.password.0 = secret::decrypt_or_plain(self.context.secret_key.as_ref(), &db.password.0);
 
-        // The leader remembers refusals, and asks again only for a new command or cutover. The
-        // account may have been corrected by then.
-        login_probe::forget_refusal(&db);
+        let login = background::run_if(request.get_ref().background, log_in(&db)).await;
+        let connection = if request.get_ref().witness && login == Login::Succeeded {
+            witness::connection(&db).await.map_or(0, NonZeroU64::get)
+        } else {
+            0
+        };
 
-        let login = serde_json::to_string(&log_in(&db).await).expect("invariant: it is one word");
-        Ok(Response::new(CheckRouteResponse { login }))
+        let login = serde_json::to_string(&login).expect("invariant: it is one word");
+        Ok(Response::new(CheckRouteResponse {
+            login,
+            connection,
+            refusals: background::export().into(),
+        }))
+    }
+
+    async fn share_credentials(
+        &self,
+        request: Request<Credentials>,
+    ) -> Result<Response<Credentials>, Status> {
+        require_master(&request)?;
+
+        background::import(&request.get_ref().refusals);
+        Ok(Response::new(credentials::of_master(self.context.access.tls.as_ref())))
+    }
+}
+
+fn require_master<T>(request: &Request<T>) -> Result<(), Error> {
+    if matches!(Caller::of(request.extensions()).client.identity, Identity::Master(_)) {
+        Ok(())
+    } else {
+        Err(Denial::NotMember { needed: Role::Master }.into())
     }
 }

@@ -59,6 +59,8 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                     .filter_map(|(id, one)| operator(*id, one))
                     .collect(),
                 take_over: subtask.take_over,
+                task_submitted_ms: subtask.submitted_at.map_or(0, |time| time.0),
+                source_submitted_ms: assignment.source.submitted_at.map_or(0, |time| time.0),
                 former: subtask.progress.as_ref().map(former),
                 task_text: 0,
                 source_text: 0,
@@ -83,6 +85,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
         peer_source_yamls,
         relays,
         relay_texts,
+        raft_group: String::new(),
     }
 }
 

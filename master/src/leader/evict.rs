@@ -1,5 +1,6 @@
 //! Keeps a master from leading while it is evicted or unhealthy: it transfers the leadership, and
-//! starts no election. [`Situation::decide`] has the rules.
+//! starts no election. A leader also hands over to a master that more workers reach.
+//! [`Situation::decide`] has the rules.
 //!
 //! The order of `operate-leader evict` is in the replicated state, so it survives every restart,
 //! and any master can receive it. Nothing here waits for this master's disk.
@@ -79,27 +80,38 @@ fn observe(context: &Context) -> Situation {
         Leadership::NoLeader { .. } => Role::LongLeaderless,
     };
 
+    let state = context.cluster.local();
+    let has_better_peer = role == Role::Leader && !better_nodes(context).is_empty();
+
+    // A cutover makes no progress under a leader that all workers have lost.
+    let has_lost_all_workers = has_better_peer && state.sessions().next().is_none();
     let leading = context.leading.borrow().clone();
+    let has_cutover = leading.is_some_and(|leading| leading.progressing_cutover().is_some());
+
     Situation {
         health: node.health_of(node.node_id()),
-        is_evicted: is_evicted(&context.cluster.local(), &context.name),
+        is_evicted: is_evicted(&state, &context.name),
         has_healthy_peer: node.has_healthy_peer(&evicted_nodes(&context.cluster)),
+        has_better_peer,
         role,
         since_handover: node.since_handover(),
-        has_progressing_cutover: leading
-            .is_some_and(|leading| leading.progressing_cutover().is_some()),
+        has_progressing_cutover: has_cutover && !has_lost_all_workers,
     }
 }
 
-async fn hand_over(context: &Context, Situation { health, is_evicted, .. }: Situation) {
+async fn hand_over(context: &Context, situation: Situation) {
+    let Situation { health, is_evicted, has_better_peer: gains_workers, .. } = situation;
     let node = context.cluster.node();
-    let evicted = evicted_nodes(&context.cluster);
     let outcome = if is_evicted {
-        let Some(to) = node.best_successor(&evicted) else { return };
+        let Some(to) = successor(context) else { return };
         node.transfer_leader(to).await
+    } else if gains_workers {
+        let left_out = all_but(context, &better_nodes(context));
+        let preferred = node.best_successor(&(&left_out | &cut_off_nodes(context)));
+        let Some(to) = preferred.or_else(|| node.best_successor(&left_out)) else { return };
+        node.hand_over(to).await
     } else {
-        let preferred = node.healthy_successor(&(&evicted | &cut_off_nodes(context)));
-        let Some(to) = preferred.or_else(|| node.healthy_successor(&evicted)) else { return };
+        let Some(to) = healthy_successor(context) else { return };
         node.hand_over(to).await
     };
 
@@ -107,10 +119,39 @@ async fn hand_over(context: &Context, Situation { health, is_evicted, .. }: Situ
     match outcome {
         Ok(transfer) => {
             let leader = node.name_of(transfer.leader);
-            info!(leader, is_evicted, %health, "leadership handed over");
+            info!(leader, is_evicted, gains_workers, %health, "leadership handed over");
         }
         Err(error) => warn!(error = %Chain(&error), %health, "leadership was not handed over"),
     }
+}
+
+/// The master to which a leader that has to go hands over, even if it is not healthy.
+pub(crate) fn successor(context: &Context) -> Option<u64> {
+    let evicted = evicted_nodes(&context.cluster);
+    healthy_successor(context).or_else(|| context.cluster.node().best_successor(&evicted))
+}
+
+/// Prefers a master that loses no worker, and then one that reaches all databases.
+fn healthy_successor(context: &Context) -> Option<u64> {
+    let node = context.cluster.node();
+    let evicted = evicted_nodes(&context.cluster);
+    let worse = all_but(context, &context.cluster.links.topology().no_worse_than(node.node_id()));
+    let cut_off = cut_off_nodes(context);
+
+    [&worse | &cut_off, worse, cut_off, BTreeSet::new()]
+        .iter()
+        .find_map(|left_out| node.healthy_successor(&(left_out | &evicted)))
+}
+
+/// The members that may lead, and would gain a worker and lose none.
+fn better_nodes(context: &Context) -> BTreeSet<u64> {
+    let cluster = &context.cluster;
+    cluster.links.topology().better_than(cluster.node().node_id(), &evicted_nodes(cluster))
+}
+
+fn all_but(context: &Context, nodes: &BTreeSet<u64>) -> BTreeSet<u64> {
+    let members = context.cluster.node().members().into_iter();
+    members.map(|member| member.node).filter(|node| !nodes.contains(node)).collect()
 }
 
 /// The members that lack a route to a database.

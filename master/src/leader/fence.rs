@@ -6,6 +6,8 @@
 //! subtask's progress rows, after which no former owner can commit. Only then is a silent worker's
 //! subtask reported as stopped.
 
+pub(crate) mod rules;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
@@ -15,7 +17,8 @@ use dm_mysql::{Connector, Purpose};
 use dm_original_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_state::{
     Command, Reply, State,
-    command::{ConfirmFence, FenceOff},
+    apply::member::RestoredTasks,
+    command::{BumpIncarnation, ConfirmFence, FenceOff},
     reply::Grant,
 };
 use dm_store::{
@@ -41,7 +44,7 @@ const AT_ONCE: usize = 32;
 /// How often removing meta data is tried when an earlier owner interferes.
 const REMOVALS: u32 = 5;
 
-/// Whether rows of another cluster may be taken over.
+/// Whether rows of another cluster, or of a live worker of other masters, may be taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Foreign {
     Refuse,
@@ -55,6 +58,65 @@ pub async fn fence_off(
     leading: &LeaderState,
     subtasks: &[SubtaskId],
 ) -> Result<BTreeMap<SubtaskId, Result<(), Error>>, Error> {
+    fence_each(context, leading, subtasks, Foreign::Refuse).await
+}
+
+/// `--take-over` for existing subtasks: fences whoever owns them in the target, even another
+/// cluster or a live worker of other masters.
+///
+/// # Errors
+/// A target does not answer. The call may be repeated.
+pub async fn take_back(
+    context: &Context,
+    leading: &LeaderState,
+    subtasks: &[SubtaskId],
+) -> Result<(), Error> {
+    let state = leading.cluster.local();
+    let configs = subtasks.iter().map(|id| config_with_target(context, &state, id));
+    let configs = configs.collect::<Result<Vec<_>, _>>()?;
+    outgrow(context, leading, &configs).await?;
+
+    fence_each(context, leading, subtasks, Foreign::TakeOver).await?.into_values().collect()
+}
+
+/// Makes the epochs of this cluster greater than all that other masters have left in the targets.
+/// If they are not yet, the incarnation is raised. That ends every session once, and the workers
+/// take all subtasks over again.
+pub async fn outgrow(
+    context: &Context,
+    leading: &LeaderState,
+    subtasks: &[SubtaskConfig],
+) -> Result<(), Error> {
+    let mut newest = None;
+    for subtask in subtasks {
+        newest = newest.max(stored_epoch(context, subtask).await?);
+    }
+
+    let Some(newest) = newest else { return Ok(()) };
+
+    loop {
+        let state = leading.read().await?;
+        if Epoch::new(state.incarnation(), state.applied()) > newest {
+            return Ok(());
+        }
+
+        info!(
+            stored = %newest,
+            incarnation = %state.incarnation(),
+            "raising the incarnation above another cluster's epochs"
+        );
+        leading
+            .propose(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep }))
+            .await?;
+    }
+}
+
+async fn fence_each(
+    context: &Context,
+    leading: &LeaderState,
+    subtasks: &[SubtaskId],
+    foreign: Foreign,
+) -> Result<BTreeMap<SubtaskId, Result<(), Error>>, Error> {
     let epochs = ownerless_epochs(leading, subtasks.to_vec()).await?;
     let state = &leading.cluster.local();
     let fences = epochs.into_iter().map(|(subtask, epoch)| async move {
@@ -62,7 +124,7 @@ pub async fn fence_off(
             let config = config_of(context, state, &subtask)?;
             let target = target(leading, &config, epoch);
             let fence = async {
-                take_over(&target, options(Foreign::Refuse)).await?;
+                take_over(&target, options(foreign)).await?;
                 Ok(())
             };
 
@@ -350,6 +412,7 @@ fn target(leading: &LeaderState, config: &SubtaskConfig, epoch: Epoch) -> FenceT
         uuid::Uuid::new_v4().to_string(),
         config.flavor.unwrap_or(Flavor::MySql),
     )
+    .issued_by(leading.cluster.node().group_id())
 }
 
 #[cfg(test)]

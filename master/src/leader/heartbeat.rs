@@ -45,6 +45,7 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
             total: count(it.chunks_total),
         }),
         unsettled: message.unsettled,
+        is_fenced: message.fenced,
         consumed_operators: message
             .consumed_operators
             .into_iter()

@@ -30,8 +30,12 @@ pub async fn answer(
     let id = SubtaskId::new(task, source);
     let epoch = Epoch(epoch);
     if let Some(bytes) = report {
-        let report: ShardReport =
+        let mut report: ShardReport =
             blocking(move || serde_json::from_slice(&bytes).map_err(unreadable)).await?;
+        if leading.cluster.local().cluster().version < ReportShards::PROVENANCE_SINCE {
+            report.provenance = None;
+        }
+
         let command =
             ReportShards { subtask: id.clone(), epoch, report: ShardReport { version, ..report } };
         leading.propose(Command::ReportShards(command)).await.inspect_err(|error| {

@@ -64,9 +64,10 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         let state = leading.cluster.local();
         context.metrics.show_workers(&state);
         context.metrics.show_locks(&state);
+        context.metrics.show_fenced(&leading.statuses.fenced(&state));
         context.metrics.show_reverse_tasks(reverse_tasks::all(&state, &leading.statuses));
         context.metrics.show_survival(
-            &survival::Masters::assess(leading.cluster.node(), Some(&leading)),
+            &survival::Masters::assess(&leading.cluster, Some(&leading)),
             &survival::Workers::assess(&state, Some(&leading)),
         );
 

@@ -5,11 +5,15 @@
 
 pub(super) mod survey;
 
-use std::time::Duration;
+use std::{num::NonZeroU64, time::Duration};
 
 use dm_config::{db::DbConfig, secret};
-use dm_mysql::connector::login_probe::{Outcome, probe};
-use dm_proto::pb::{CheckRouteRequest, route_check_client::RouteCheckClient};
+use dm_mysql::connector::{
+    background,
+    login_probe::{Outcome, probe},
+    witness,
+};
+use dm_proto::pb::{CheckRouteRequest, CheckRouteResponse, route_check_client::RouteCheckClient};
 use dm_state::master_routes::{Login, Logins, better_off};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -116,14 +120,30 @@ impl<'a> Prober<'a> {
             return first;
         }
 
+        let witness = peers.iter().find(|(master, _)| first.witness() == Some(master.as_str()));
+        let before = self.connection(witness, db).await;
         sleep(CONFIRMATION_PAUSE).await;
-        first.confirmed_by(&self.round(db, peers, Logins::default()).await)
+        let second = self.round(db, peers, Logins::default()).await;
+        let after = self.connection(witness, db).await;
+
+        first.confirmed_by(&second, [before, after])
+    }
+
+    /// The ID of the connection that `peer`, or else the leader, keeps open as a witness.
+    async fn connection(&self, peer: Option<&Peer>, db: &DbConfig) -> Option<NonZeroU64> {
+        if let Some((_, addr)) = peer {
+            let request = CheckRouteRequest { witness: true, ..CheckRouteRequest::default() };
+            return NonZeroU64::new(self.send(addr, db.clone(), request).await?.connection);
+        }
+
+        if log_in(db).await == Login::Succeeded { witness::connection(db).await } else { None }
     }
 
     /// `logins` is empty, or has the leader's own result already.
     async fn round(&self, db: &DbConfig, peers: &[Peer], mut logins: Logins) -> Logins {
         if logins.0.is_empty() {
-            logins.0.insert(self.context.name.to_string(), log_in(db).await);
+            let leader = self.context.name.as_str();
+            logins.0.insert(leader.to_owned(), self.unless_denied(leader, db, log_in(db)).await);
         }
 
         for (master, addr) in peers {
@@ -131,41 +151,65 @@ impl<'a> Prober<'a> {
                 break;
             }
 
-            let attempt = (master.clone(), db.clone());
-            let was_denied = self.denied.lock().contains(&attempt);
-            let login = if was_denied {
-                Login::Denied
-            } else {
-                self.ask(addr, db.clone()).await.unwrap_or(Login::Unknown)
-            };
-
-            if login == Login::Denied && !was_denied {
-                self.denied.lock().push(attempt);
-            }
-
-            logins.0.insert(master.clone(), login);
+            let login = async { self.ask(addr, db.clone()).await.unwrap_or(Login::Unknown) };
+            logins.0.insert(master.clone(), self.unless_denied(master, db, login).await);
         }
 
         logins
     }
 
+    /// A command or a cutover tries a password once on each master, even if it was refused before.
+    async fn unless_denied(
+        &self,
+        master: &str,
+        db: &DbConfig,
+        login: impl Future<Output = Login>,
+    ) -> Login {
+        let attempt = (master.to_owned(), db.clone());
+        if self.denied.lock().contains(&attempt) {
+            return Login::Denied;
+        }
+
+        let login = login.await;
+        if login == Login::Denied && !background::is_active() {
+            self.denied.lock().push(attempt);
+        }
+
+        login
+    }
+
     /// `None` also for a master of an earlier version.
-    async fn ask(&self, addr: &str, mut db: DbConfig) -> Option<Login> {
+    async fn ask(&self, addr: &str, db: DbConfig) -> Option<Login> {
+        let answer = self.send(addr, db, CheckRouteRequest::default()).await?;
+        serde_json::from_str(&answer.login).ok()
+    }
+
+    async fn send(
+        &self,
+        addr: &str,
+        mut db: DbConfig,
+        request: CheckRouteRequest,
+    ) -> Option<CheckRouteResponse> {
         let context = self.context;
         if let Some(key) = &context.secret_key {
             db.password.0 = secret::encrypt(key, rand::random(), &db.password.0);
         }
 
-        let request = CheckRouteRequest { database: serde_json::to_string(&db).ok()? };
+        let request = CheckRouteRequest {
+            database: serde_json::to_string(&db).ok()?,
+            background: background::is_active(),
+            ..request
+        };
         let request = marked(context, &Caller::master(context), request);
         let mut client = RouteCheckClient::new(context.channel(addr).ok()?);
         let answer = timeout(ANSWER_LIMIT, client.check_route(request)).await.ok()?.ok()?;
 
-        serde_json::from_str(&answer.get_ref().login).ok()
+        background::import(&answer.get_ref().refusals);
+        Some(answer.into_inner())
     }
 }
 
-/// Logs in from this master, unless the server has refused that password to it before.
+/// Logs in from this master.
 pub(crate) async fn log_in(db: &DbConfig) -> Login {
     match timeout(LOGIN_LIMIT, Box::pin(probe(db))).await {
         Ok(Outcome::Reached) => Login::Succeeded,

@@ -8,18 +8,23 @@
 //! The *key* is the one that decrypts passwords in configuration files.
 
 mod in_flight;
+mod lost_entries;
 
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{SessionId, WorkerName, error::Chain};
-use dm_proto::session::{
-    self as wire, LeaderMessage, WorkerMessage, leader_message::Body as Down, rejected::Reason,
-    worker_message::Body as Up,
+use dm_mysql::connector::background;
+use dm_proto::{
+    pb::Credentials,
+    session::{
+        self as wire, LeaderMessage, WorkerMessage, leader_message::Body as Down, rejected::Reason,
+        worker_message::Body as Up,
+    },
 };
 use dm_state::{
     Command, Rejection, Reply, State,
-    apply::session::SessionTakeover,
-    command::{OpenSession, RegisterWorker},
+    apply::{member::RestoredTasks, session::SessionTakeover},
+    command::{BumpIncarnation, OpenSession, RegisterWorker},
     reply::Opened,
     scheduler::{Millis, Redial},
 };
@@ -36,6 +41,7 @@ use super::{LeaderState, assignments, heartbeat, now, reports, version};
 use crate::{
     context::Context,
     error::Error,
+    leader_state::credentials::Member,
     leader_state::sessions::{Liveness, SessionStream},
 };
 
@@ -162,6 +168,16 @@ async fn admit(
     version::check_worker(&hello.version, dm_runtime::version::VERSION)
         .map_err(|message| (Reason::IncompatibleVersion, message))?;
 
+    if lost_entries::are_shown_by(hello, &state) {
+        warn!(%worker, "the masters' data is older than this worker's assignments");
+
+        // All sessions end, and the new epochs exceed those of the lost entries.
+        let bump = BumpIncarnation { tasks: RestoredTasks::Keep };
+        leading.propose(Command::BumpIncarnation(bump)).await.map_err(not_ready)?;
+
+        return Err((Reason::SessionExpired, "the masters have gone back in time".to_owned()));
+    }
+
     if hello.session_id != 0 {
         let session = SessionId(hello.session_id);
         return match state.session(session) {
@@ -245,6 +261,13 @@ async fn converse(
         return WorkerStreamEnd::Broken;
     }
 
+    // A worker that has just started must know the refusals before it gets work.
+    let mut refusals = background::Changes::subscribe();
+    take_credentials(leading, stream.session, Credentials::default());
+    if !send_refusals(outbox).await {
+        return WorkerStreamEnd::Broken;
+    }
+
     let mut sent: Option<wire::Assignments> = None;
     let in_flight = InFlight::default();
     stream.wake.notify_one();
@@ -254,6 +277,11 @@ async fn converse(
         // the lease ends, and a series of heartbeats must not hold assignments back.
         tokio::select! {
             () = leading.cancel.cancelled() => return WorkerStreamEnd::LetGo,
+            () = refusals.changed() => {
+                if !send_refusals(outbox).await {
+                    return WorkerStreamEnd::Broken;
+                }
+            }
             () = stream.wake.notified() => {
                 if !leading.sessions.is_current(stream)
                     && leading.cluster.local().session(stream.session).is_some()
@@ -268,6 +296,7 @@ async fn converse(
 
                 let mut next = assignments::for_session(&state, stream.session);
                 assignments::report_lag(&mut next, &leading.statuses);
+                next.raft_group = leading.cluster.node().group_id().to_owned();
                 next.share_texts();
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
 
@@ -297,6 +326,9 @@ async fn converse(
                         return WorkerStreamEnd::Broken;
                     }
                 }
+                Ok(Some(WorkerMessage { body: Some(Up::Credentials(credentials)) })) => {
+                    take_credentials(leading, stream.session, credentials);
+                }
                 Ok(Some(WorkerMessage { body: Some(Up::Goodbye(goodbye)) })) => {
                     return WorkerStreamEnd::Goodbye(goodbye.reason);
                 }
@@ -310,6 +342,19 @@ async fn converse(
                 }
             },
         }
+    }
+}
+
+/// False if the stream is broken.
+async fn send_refusals(outbox: &Outbox) -> bool {
+    let refusals = background::export();
+    refusals.is_empty()
+        || send(outbox, LeaderMessage { body: Some(Down::Refusals(refusals.into())) }).await
+}
+
+fn take_credentials(leading: &LeaderState, session: SessionId, credentials: Credentials) {
+    if let Some(session) = leading.cluster.local().session(session) {
+        leading.credentials.take(Member::Worker(session.worker.clone()), credentials);
     }
 }
 

@@ -59,6 +59,9 @@ impl Logins {
         let at = now();
         for result in results {
             let outcome = match result.outcome() {
+                probe_result::Outcome::Reached if result.connection != 0 => {
+                    Outcome::Witnessed(result.connection)
+                }
                 probe_result::Outcome::Reached => Outcome::Reached,
                 probe_result::Outcome::Unreachable => Outcome::Unreachable(result.reason),
                 probe_result::Outcome::Denied => Outcome::Denied(result.reason),
@@ -72,6 +75,7 @@ impl Logins {
             Some(wire::Probe {
                 server: probe.server.0,
                 number: probe.number,
+                witness: probe.is_witness,
                 login: texts.get(&probe.server)?.to_string(),
                 password_valid: probe.is_password_valid,
             })
@@ -99,6 +103,7 @@ pub(crate) async fn follow_tasks(leading: Arc<LeaderState>, key: Option<SecretKe
         };
 
         if let Some(needs) = needs {
+            leading.credentials.set_accounts(needs.accounts);
             *leading.logins.texts.lock() = needs.texts;
             leading.logins.reach.lock().set_needs(needs.servers);
         }

@@ -41,6 +41,8 @@ pub struct ObservedSubtask {
     pub chunks: Chunks,
     /// Something that was sent to the target has no answer and may still take effect.
     pub unsettled: bool,
+    /// The worker has found a newer epoch in the target.
+    pub is_fenced: bool,
     /// Binlog operators that are used up.
     pub consumed_operators: Vec<OperatorId>,
     pub start_time_consumed: bool,
@@ -64,6 +66,7 @@ impl ObservedSubtask {
             low_watermark: None,
             chunks: Chunks::default(),
             unsettled: false,
+            is_fenced: false,
             consumed_operators: Vec::new(),
             start_time_consumed: false,
             recent_ddls: Vec::new(),

@@ -107,6 +107,16 @@ impl Statuses {
         Some(self.inner.lock().sources.get(&session)?.get(source)?.clone().into_message())
     }
 
+    /// The subtasks whose present owner is fenced. These masters have not issued the newer epoch.
+    pub(crate) fn fenced(&self, state: &State) -> Vec<SubtaskId> {
+        let inner = self.inner.lock();
+        let fenced = inner.reports.iter().filter(|(id, Reported { session, report, .. })| {
+            report.is_fenced && state.subtask_owned_by(id, *session, report.epoch).is_some()
+        });
+
+        fenced.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Changes with every heartbeat.
     pub fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()

@@ -10,13 +10,14 @@ use dm_model::{
     human::{inflected, plural, short_list},
 };
 use dm_proto::cluster::Health;
-use dm_raft::{Node, node::RaftMember};
+use dm_raft::node::RaftMember;
 use dm_state::{
-    State, master_health,
+    State, links, master_health,
     scheduler::reach::{Fitness, Standby},
 };
 
-use super::{LeaderState, routes::RouteHealth};
+use super::{LeaderState, credentials::Member, routes::RouteHealth};
+use crate::cluster::Cluster;
 
 const NO_LEADER: Condition = Condition::NotChecked("no leader has answered");
 const NO_LOGIN: Condition = Condition::NotChecked("no proof yet that it reaches the databases");
@@ -32,11 +33,30 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
+    /// Open connections outlive a certificate, so a member with an expired one may seem to work.
+    fn with_certificates(self, leading: Option<&LeaderState>, member: &Member) -> Self {
+        match (leading.and_then(|leading| leading.credentials.fault(member)), self) {
+            (Some(fault), Self::Healthy | Self::NotChecked(_)) => Self::Unhealthy(fault),
+            (_, condition) => condition,
+        }
+    }
+
     pub(crate) fn health(&self) -> Health {
         match self {
             Self::Healthy => Health::Healthy,
             Self::NotChecked(_) => Health::NotChecked,
             Self::Unhealthy(_) | Self::Unreachable => Health::Unhealthy,
+        }
+    }
+
+    /// A member that reports on its links runs, even if the leader does not hear it.
+    fn with_broken_links(self, links: Option<String>) -> Self {
+        match (self, links) {
+            (condition, None) => condition,
+            (Self::Unhealthy(reason), Some(links)) => Self::Unhealthy(format!("{reason}; {links}")),
+            (Self::Healthy | Self::NotChecked(_) | Self::Unreachable, Some(links)) => {
+                Self::Unhealthy(links)
+            }
         }
     }
 
@@ -70,37 +90,32 @@ pub(crate) struct Master {
 impl Masters {
     /// Without `leading`, the report has the faults that this master knows, but calls no master
     /// healthy.
-    pub(crate) fn assess(node: &Node, leading: Option<&LeaderState>) -> Self {
+    pub(crate) fn assess(cluster: &Cluster, leading: Option<&LeaderState>) -> Self {
+        let node = cluster.node();
         let stats = node.stats();
-        let limit = node.timeout() / 2;
+        let topology = cluster.links.topology();
         let mut all = Vec::new();
-        let mut voters = Vec::new();
 
         for member in node.members() {
-            let heard = stats.heard.get(&member.node).copied().flatten();
             let is_alive = member.node == stats.node
                 || Some(member.node) == stats.leader
-                || heard.is_some_and(|ago| ago < limit);
+                || node.silence_of(member.node) < node.timeout() / 2;
 
-            // Only a leader sends heartbeats, and a new one has had no answer yet. A hanging disk
-            // explains why they get none.
-            let health = match node.health_of(member.node) {
-                hanging @ master_health::Health::Hanging { .. } => hanging,
-                _ if !is_alive && heard.is_some() => master_health::Health::Unreachable,
-                reported => reported,
-            };
+            let health = cluster.links.health_of(member.node);
+            let links = topology.fault_of(&links::Member::Master(member.master.name.clone()));
             let routes = leading.map(|leading| leading.routes.of(&member.master.name));
             let condition = if stats.agreement.differing.contains(&member.node) {
                 Condition::Unhealthy("state differs from that of the other masters".to_owned())
             } else {
-                master_condition(health, routes)
+                master_condition(health, routes).with_broken_links(links)
             };
 
-            voters.extend(member.voter.then_some(health));
+            let condition =
+                condition.with_certificates(leading, &Member::Master(member.master.name.clone()));
             all.push(Master { member, is_alive, condition });
         }
 
-        Self { all, failure_tolerance: leading.and_then(|_| failure_tolerance(&voters)) }
+        Self { all, failure_tolerance: leading.and_then(|_| topology.failure_tolerance()) }
     }
 
     /// The failure tolerance as a sentence.
@@ -123,19 +138,10 @@ fn master_condition(health: master_health::Health, routes: Option<RouteHealth>) 
         Some(RouteHealth::Missing { reason }) => Condition::Unhealthy(reason),
         _ if health.is_unhealthy() => Condition::Unhealthy(health.to_string()),
         None => NO_LEADER,
-        _ if !health.is_healthy() => Condition::NotChecked("has not reported on its disk"),
+        _ if !health.is_healthy() => Condition::NotChecked("no proof yet that it stores log entries"),
         Some(RouteHealth::NotChecked) => NO_LOGIN,
         Some(RouteHealth::Complete) => Condition::Healthy,
     }
-}
-
-/// A master with a slow disk or without a route to a database still counts towards the majority.
-fn failure_tolerance(voters: &[master_health::Health]) -> Option<usize> {
-    let majority = voters.len() / 2 + 1;
-    let n_committing = voters.iter().filter(|voter| voter.can_commit()).count();
-    let is_known = !voters.contains(&master_health::Health::NotChecked);
-
-    is_known.then(|| n_committing.saturating_sub(majority))
 }
 
 /// The report on the workers. A source without work needs no standby.
@@ -160,6 +166,7 @@ impl Workers {
         };
 
         let findings = leading.logins.findings();
+        let topology = leading.cluster.links.topology();
         for worker in state.workers() {
             let condition = match findings.worker(&worker.name) {
                 _ if worker.session.is_none() => Condition::Unreachable,
@@ -167,6 +174,10 @@ impl Workers {
                 Fitness::Unhealthy(reason) => Condition::Unhealthy(reason),
                 Fitness::NotChecked => NO_LOGIN,
             };
+            let links = topology.fault_of(&links::Member::Worker(worker.name.to_string()));
+            let condition = condition.with_broken_links(links);
+            let condition =
+                condition.with_certificates(Some(leading), &Member::Worker(worker.name.clone()));
             report.conditions.insert(worker.name.clone(), condition);
         }
 
@@ -209,25 +220,9 @@ impl Workers {
 mod tests {
     use std::time::Duration;
 
-    use master_health::Health::{Hanging, Healthy, NotChecked, Slow, Unreachable};
+    use master_health::Health::{Healthy, NotChecked, Slow};
 
     use super::*;
-
-    #[test]
-    fn the_tolerance_counts_voters_that_can_commit() {
-        let write = Duration::from_secs(6);
-        for (voters, tolerance) in [
-            (&[Healthy; 1][..], Some(0)),
-            (&[Healthy; 4], Some(1)),
-            (&[Healthy; 5], Some(2)),
-            (&[Healthy, Healthy, Slow { write }], Some(1)),
-            (&[Healthy, Healthy, Hanging { write }], Some(0)),
-            (&[Healthy, Unreachable, Hanging { write }], Some(0)),
-            (&[Healthy, Healthy, NotChecked], None),
-        ] {
-            assert_eq!(failure_tolerance(voters), tolerance, "{voters:?}");
-        }
-    }
 
     #[test]
     fn a_master_is_healthy_only_on_evidence_of_its_disk_and_its_routes() {

@@ -23,7 +23,7 @@ use crate::{
 pub use crate::apply::{
     access::{ChangeAccess, PutAuditRecord},
     assign::{Assign, BeginMove, ConfirmFence, ExpireAndAssign, FenceOff, Place, Release},
-    cutover::{AdvanceCutover, BeginCutover, ForgetCutover},
+    cutover::{AdvanceCutover, BeginCutover, ForgetCutover, NamePrimary},
     member::{
         Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted,
     },
@@ -48,12 +48,14 @@ pub use crate::apply::{
 /// shard-DDL locks and table commands. 4: access rules, the audit log and unstarted tasks. 5:
 /// cutovers and proxies. 6: the proxy role. 7: `binlog skip` and `binlog replace` for a shard that
 /// waits in a lock, and the lock's rules for partitions. 8: the ids of findings, and rollbacks.
-pub const COMMAND_VERSION: u32 = 8;
+/// 9: the times at which files were submitted, the provenance of shard reports, and
+/// `cutover forget --primary`.
+pub const COMMAND_VERSION: u32 = 9;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The proposer's time, for display only.
+    /// The proposer's time. It never decides whether a command is accepted.
     pub time: UnixMillis,
     /// `None` for commands of the leader itself, which decides again instead of sending one again.
     pub client: Option<ClientSeq>,
@@ -182,6 +184,7 @@ commands! {
     BeginCutover         5  Refuse
     AdvanceCutover       5  Accept
     ForgetCutover        5  Accept
+    NamePrimary          9  Accept
     AttachProxy          5  Accept
     DetachProxies        5  Accept
     // key-value space
@@ -212,7 +215,9 @@ impl Command {
                 Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. })
             );
 
-        if has_finding_ids || is_rollback {
+        if matches!(self, Self::ReportShards(it) if it.report.provenance.is_some()) {
+            ReportShards::PROVENANCE_SINCE
+        } else if has_finding_ids || is_rollback {
             8
         } else if matches!(
             self,

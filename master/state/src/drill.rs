@@ -1,8 +1,9 @@
 //! The verdict of a failover drill: compares the old leader's *inventory* of workers, subtasks and
 //! shard-DDL locks with the new leader's.
 //!
-//! Only what worked before the transfer can fail the drill. The replicated state alone proves
-//! nothing about a worker or a subtask, so an inventory contains what its leader has heard itself.
+//! The drill fails if the transfer has broken something, or if a subtask that should run has no
+//! worker or an error. The replicated state alone proves nothing about a worker or a subtask, so an
+//! inventory contains what its leader has heard itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,12 @@ pub struct SubtaskEntry {
     pub epoch: Option<Epoch>,
     /// Changes with every command that pauses, resumes, stops or updates the subtask.
     pub desired_revision: Revision,
+    /// No command has paused or stopped it.
+    #[serde(default)]
+    pub should_run: bool,
+    /// This leader hears its owner.
+    #[serde(default)]
+    pub has_worker: bool,
 }
 
 /// What a subtask is doing.
@@ -65,6 +72,8 @@ pub enum Outcome {
     ChangedByCommand,
     NotRunningBefore,
     NotReported,
+    NoWorker,
+    HasError,
     Interrupted,
     Kept,
     Resolved,
@@ -83,6 +92,8 @@ impl Outcome {
             Self::ChangedByCommand => "changed by a command",
             Self::NotRunningBefore => "not running before",
             Self::NotReported => "not reported",
+            Self::NoWorker => "without a worker",
+            Self::HasError => "paused by an error",
             Self::Interrupted => "interrupted",
             Self::Kept => "kept",
             Self::Resolved => "resolved",
@@ -92,12 +103,12 @@ impl Outcome {
 
     /// Whether the drill fails if it ends with this outcome.
     pub fn is_failure(self) -> bool {
-        self.may_improve() || self == Self::Interrupted
+        self.may_improve() || matches!(self, Self::Interrupted | Self::HasError)
     }
 
     /// A resolved lock looks lost until the next heartbeat of the workers that waited in it.
     fn may_improve(self) -> bool {
-        matches!(self, Self::NotAttached | Self::NotReported | Self::Lost)
+        matches!(self, Self::NotAttached | Self::NotReported | Self::NoWorker | Self::Lost)
     }
 }
 
@@ -154,6 +165,24 @@ impl Outcomes {
 }
 
 fn of_subtask(before: &SubtaskEntry, after: Option<&SubtaskEntry>) -> Outcome {
+    let change = change_of_subtask(before, after);
+    let Some(after) = after else { return change };
+    if change.is_failure() || !after.should_run || after.activity == Activity::Finished {
+        return change;
+    }
+
+    if !after.has_worker {
+        Outcome::NoWorker
+    } else if after.activity == Activity::Failed {
+        Outcome::HasError
+    } else if after.activity == Activity::Unreported {
+        Outcome::NotReported
+    } else {
+        change
+    }
+}
+
+fn change_of_subtask(before: &SubtaskEntry, after: Option<&SubtaskEntry>) -> Outcome {
     if !matches!(before.activity, Activity::Running | Activity::Unreported) {
         return Outcome::NotRunningBefore;
     }
@@ -180,6 +209,8 @@ mod tests {
             activity,
             epoch: Some(Epoch(epoch)),
             desired_revision: Revision(revision),
+            should_run: activity != Inactive,
+            has_worker: true,
         };
         Inventory { subtasks: [("t".into(), entry)].into(), ..Inventory::default() }
     }
@@ -222,7 +253,28 @@ mod tests {
         ] {
             assert_eq!(verdict(&subtask(Running, 1, 1), &later), expected);
             assert_eq!(verdict(&subtask(Unreported, 1, 1), &later), expected);
-            assert_eq!(verdict(&subtask(Failed, 1, 1), &later), "pass: not running before");
+        }
+    }
+
+    #[test]
+    fn a_subtask_that_should_run_fails_the_drill_even_if_it_did_not_run_before() {
+        for (activity, should_run, has_worker, expected) in [
+            (Inactive, true, false, "wait: without a worker"),
+            (Failed, true, false, "wait: without a worker"),
+            (Unreported, true, true, "wait: not reported"),
+            (Failed, true, true, "fail: paused by an error"),
+            (Running, true, true, "pass: not running before"),
+            (Finished, true, false, "pass: not running before"),
+            (Inactive, false, false, "pass: not running before"),
+            (Failed, false, true, "pass: not running before"),
+        ] {
+            let mut after = subtask(activity, 1, 1);
+            let entry = after.subtasks.get_mut("t").unwrap();
+            *entry = SubtaskEntry { should_run, has_worker, ..*entry };
+
+            for before in [Inactive, Failed] {
+                assert_eq!(verdict(&subtask(before, 1, 1), std::slice::from_ref(&after)), expected);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ pub mod apply;
 pub mod command;
 pub mod drill;
 pub mod entry_metadata;
+pub mod links;
 pub mod master_health;
 pub mod master_routes;
 pub mod record;

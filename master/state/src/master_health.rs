@@ -22,6 +22,10 @@ const HEALTHY_BELOW: Duration = Duration::from_millis(1500);
 const MAX_SLOW_TIME: Duration = Duration::from_secs(6);
 /// An idle master makes a small write after this time.
 const PROBE_PERIOD: Duration = Duration::from_secs(1);
+/// A follower is stalled when it has answered so many pings without storing an entry that it lacks.
+const STALLED_PINGS: u32 = 10;
+/// After so many, it is no longer known to be healthy.
+const SUSPECT_PINGS: u32 = 3;
 
 /// Whether a master can do its work. `Display` gives the reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,6 +45,8 @@ pub enum Health {
     Full {
         free_bytes: u64,
     },
+    /// It answers, but the leader's entries do not arrive in its log.
+    Stalled,
     Unreachable,
 }
 
@@ -63,7 +69,7 @@ impl Health {
     #[must_use]
     pub fn with_full_disk(self, free_bytes: u64) -> Self {
         match self {
-            Self::Hanging { .. } | Self::Unreachable => self,
+            Self::Hanging { .. } | Self::Stalled | Self::Unreachable => self,
             Self::Healthy | Self::NotChecked | Self::Slow { .. } | Self::Full { .. } => {
                 Self::Full { free_bytes }
             }
@@ -85,6 +91,7 @@ impl fmt::Display for Health {
             Self::Full { free_bytes } => {
                 write!(f, "disk is nearly full: {free_bytes} bytes are free")
             }
+            Self::Stalled => f.write_str("stores no new log entries"),
             Self::Unreachable => f.write_str("does not answer"),
         }
     }
@@ -155,6 +162,32 @@ impl WriteTimes {
     }
 }
 
+/// Whether a follower stores the leader's entries. Heartbeats and pings do not prove it: they are
+/// small, and have another connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogProgress {
+    stored: Option<u64>,
+    n_stalled_pings: u32,
+}
+
+impl LogProgress {
+    /// The follower has answered a ping. Its log ends at `stored`, and the leader's at `last`.
+    pub fn on_ping(&mut self, stored: Option<u64>, last: Option<u64>) {
+        let is_stalled = stored < last && stored == self.stored;
+        self.n_stalled_pings = if is_stalled { self.n_stalled_pings.saturating_add(1) } else { 0 };
+        self.stored = stored;
+    }
+
+    /// The health of the follower, whose disk has the health `disk`.
+    pub fn health(self, disk: Health) -> Health {
+        match self.n_stalled_pings {
+            STALLED_PINGS.. if disk.can_commit() => Health::Stalled,
+            SUSPECT_PINGS.. if disk.is_healthy() => Health::NotChecked,
+            _ => disk,
+        }
+    }
+}
+
 /// A master's view of the leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -181,6 +214,8 @@ pub struct Situation {
     pub is_evicted: bool,
     /// Another voter is healthy and not evicted, and a majority could elect it.
     pub has_healthy_peer: bool,
+    /// This master leads, and another would [gain a worker](crate::links::Topology::better_than).
+    pub has_better_peer: bool,
     pub role: Role,
     /// The time since the last automatic handover of any master.
     pub since_handover: Option<Duration>,
@@ -192,7 +227,7 @@ impl Situation {
     /// An eviction is an operator's order, and waits for nothing. Any leader is better than none,
     /// which could not even receive the command that cancels an eviction.
     pub fn decide(&self) -> Candidacy {
-        let should_yield = self.is_evicted || (self.health.is_unhealthy() && self.has_healthy_peer);
+        let should_yield = self.is_evicted || self.has_better_peer || (self.health.is_unhealthy() && self.has_healthy_peer);
         if !should_yield {
             return Candidacy::Stand;
         }
@@ -261,10 +296,12 @@ mod tests {
             health: Health::Full { free_bytes: 0 },
             is_evicted: false,
             has_healthy_peer: true,
+            has_better_peer: false,
             role: Role::Leader,
             since_handover: Some(HANDOVER_INTERVAL),
             has_progressing_cutover: false,
         };
+        let cut_off = Situation { health: Health::Healthy, has_better_peer: true, ..sick };
         let evicted = Situation {
             health: Health::Healthy,
             is_evicted: true,
@@ -274,6 +311,8 @@ mod tests {
 
         for (situation, expected) in [
             (sick, TransferLeadership),
+            (cut_off, TransferLeadership),
+            (Situation { since_handover: Some(ms(59_000)), ..cut_off }, Stand),
             (Situation { health: Health::NotChecked, ..sick }, Stand),
             (Situation { has_healthy_peer: false, ..sick }, Stand),
             (Situation { since_handover: Some(ms(59_000)), ..sick }, Stand),

@@ -1,7 +1,10 @@
 //! Decides from logins which masters lack a route to a database, and which master is better off
 //! than the leader (ADR 131). None of this is replicated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU64,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -43,11 +46,17 @@ impl Logins {
         self.of(master) == Login::Unreached && self.witness().is_some()
     }
 
-    /// Keeps the results that a later round has repeated. A server that stops or starts during one
-    /// round looks like a missing route, but not in two rounds.
+    /// Keeps the results that a later round has repeated. `connections` are the IDs of the
+    /// connection that the [witness](Self::witness) had open before and after that round. Unless it
+    /// is the same one, the server may have been down, and no failure counts.
     #[must_use]
-    pub fn confirmed_by(mut self, later: &Self) -> Self {
-        self.0.retain(|master, login| later.of(master) == *login);
+    pub fn confirmed_by(mut self, later: &Self, connections: [Option<NonZeroU64>; 2]) -> Self {
+        let [before, after] = connections;
+        let has_stayed_up = before.is_some() && before == after;
+
+        self.0.retain(|master, login| {
+            later.of(master) == *login && (has_stayed_up || *login != Login::Unreached)
+        });
         self
     }
 }
@@ -107,8 +116,29 @@ mod tests {
 
     #[test]
     fn a_server_that_starts_or_stops_is_no_missing_route() {
-        assert!(logins("-++").confirmed_by(&logins("-+?")).is_cut_off("a"));
-        assert!(!logins("-++").confirmed_by(&logins("+++")).is_cut_off("a"));
-        assert!(!logins("++-").confirmed_by(&logins("---")).is_cut_off("c"));
+        let kept = [NonZeroU64::new(1); 2];
+        assert!(logins("-++").confirmed_by(&logins("-+?"), kept).is_cut_off("a"));
+        assert!(!logins("-++").confirmed_by(&logins("+++"), kept).is_cut_off("a"));
+        assert!(!logins("++-").confirmed_by(&logins("---"), kept).is_cut_off("c"));
+    }
+
+    /// A comparison has eight logins: a round, the witness, a round, and the witness again. Each
+    /// bit of `ups` says whether the server is up for one of them.
+    #[test]
+    fn no_series_of_crashes_blames_a_master_or_finds_a_successor() {
+        for ups in 0..=u8::MAX {
+            let is_up = |step: u8| ups & (1 << step) != 0;
+            let round = |steps: [u8; 3]| {
+                logins(&steps.map(|step| if is_up(step) { "+" } else { "-" }).concat())
+            };
+            let connection = |step: u8| {
+                let n_crashes = (0..step).filter(|earlier| !is_up(*earlier)).count() as u64;
+                if is_up(step) { NonZeroU64::new(1 + n_crashes) } else { None }
+            };
+
+            let found = round([0, 1, 2]).confirmed_by(&round([4, 5, 6]), [3, 7].map(connection));
+            assert!(!["a", "b", "c"].iter().any(|master| found.is_cut_off(master)), "{ups:08b}");
+            assert!(better_off("a", &[found]).is_empty(), "{ups:08b}");
+        }
     }
 }

@@ -275,6 +275,13 @@ fn cutover_command(a: usize, b: usize, state: &State) -> Command {
     let task = record.cutover.task.clone();
     let id = record.cutover.id;
     match b {
+        2 if state.cluster().version < 9 => {
+            Command::SetClusterVersion(SetClusterVersion { version: 9 })
+        }
+        2 if id.0.is_multiple_of(2) => {
+            let opposite = record.opposite.clone();
+            Command::NamePrimary(NamePrimary { task, opposite, servers: None })
+        }
         1 => Command::ForgetCutover(ForgetCutover { task, revision: record.revision }),
         _ => Command::AdvanceCutover(AdvanceCutover {
             task,

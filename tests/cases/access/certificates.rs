@@ -56,6 +56,8 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         (&addr, "pb.Master/Backup"),
         (&addr, "pb.AuditLog/PutRecord"),
         (&addr, "pb.RouteCheck/CheckRoute"),
+        (&addr, "pb.Links/ExchangeLinks"),
+        (&addr, "pb.RouteCheck/ShareCredentials"),
         (&cluster.peer_addr("master1")?, JOIN),
         (&cluster.worker_addr("worker1")?, "pb.Worker/ShowRefusedRows"),
     ] {

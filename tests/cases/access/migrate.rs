@@ -61,6 +61,8 @@ async fn every_port_is_closed(shop: &Shop) -> Result<()> {
         (&master, "dm.session.Session/AskLock"),
         (&master, "pb.AuditLog/PutRecord"),
         (&master, "pb.RouteCheck/CheckRoute"),
+        (&master, "pb.Links/ReportLinks"),
+        (&master, "pb.RouteCheck/ShareCredentials"),
         (&worker, "pb.Worker/ShowRefusedRows"),
         (&worker, "pb.Worker/PurgeRelay"),
         (&worker, "pb.Worker/ListCopyProgress"),

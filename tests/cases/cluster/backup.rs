@@ -2,11 +2,20 @@
 //! remaining master, the task continues, every change is in the target once, and workers that still
 //! act for the lost cluster are fenced.
 
+mod older_masters;
+mod restored_copy;
+
 use std::{fs, os::unix::fs::PermissionsExt, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait, writer::Writer};
+use dm_tests::{
+    ServerKind,
+    cluster::{Dmctl, Options},
+    wait,
+    writer::Writer,
+};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 
 use super::{
     fixture::{Bench, SOON, has_code, rows},
@@ -48,6 +57,21 @@ async fn three_disaster_recoveries_in_a_row_lose_nothing() -> Result<()> {
     last_one(drill).await.context("recover from a lost majority")?;
     drill.bench.prove("flow", "src", "flow").await?;
     drill.bench.prove("halted", "src", "halted").await
+}
+
+/// Runs each dmctl command in the workaround of a subtask's `error`, with `file` for `FILE`.
+async fn run_fix(dmctl: &Dmctl, error: &Value, file: &str) -> Result<()> {
+    let workaround = error["Workaround"].as_str().context("read the workaround")?;
+    let commands: Vec<_> =
+        workaround.split('`').filter_map(|it| it.strip_prefix("dmctl ")).collect();
+    ensure!(!commands.is_empty(), "no command in {error:#}");
+
+    for command in commands {
+        let words = command.split(' ').map(|word| if word == "FILE" { file } else { word });
+        dmctl.ok(&words.collect::<Vec<_>>()).await?;
+    }
+
+    Ok(())
 }
 
 impl Drill {
@@ -162,7 +186,9 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     let unknown = drill.bench.dmctl().json(&["query-status", "fresh"]).await?;
     ensure!(unknown["result"] == false, "{unknown:#}");
 
-    drill.bench.dmctl().ok(&["resume-task", "flow"]).await?;
+    // The target closes the session of the frozen worker after its `wait_timeout`. Until then, the
+    // task waits with 63000.
+    drill.bench.dmctl().json(&["resume-task", "flow"]).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
     println!("resumed on {new_worker} after {:.1?}", lost.elapsed());
     ensure!(drill.epoch().await? > old_epoch);
@@ -252,6 +278,13 @@ async fn what_is_no_backup_is_refused() -> Result<()> {
 
         has_code(&output.stderr, code).with_context(|| what.to_owned())?;
         ensure!(!own.join("raft").exists(), "{what} left a store");
+
+        let dry_run = [words[0], words[1], "--dry-run"];
+        let output =
+            dm_tests::cluster::dmctl::run_program("dm-master", &dry_run, "", cluster.folder())
+                .await?;
+        ensure!(output.code == Some(1), "{what}: {output:?}");
+        has_code(&output.stderr, code).with_context(|| what.to_owned())?;
     }
 
     // an existing master is not overwritten, and a backup needs a leader

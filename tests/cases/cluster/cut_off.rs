@@ -12,6 +12,7 @@ use dm_tests::{
     wait,
 };
 use mysql_async::prelude::Queryable;
+use tokio::time::sleep;
 
 use super::{
     fixture::{Bench, SOON, rows, says},
@@ -87,6 +88,59 @@ async fn a_source_leaves_a_worker_whose_packets_vanish() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn servers_in_a_crash_loop_move_nothing_and_no_member_is_blamed() -> Result<()> {
+    let mut bench = replicating(3).await?;
+    let owner = bench.worker_of("s").await?;
+    let leader = bench.cluster.wait_leader(SOON).await?;
+
+    for _ in 0..12 {
+        bench.source.kill();
+        bench.target.kill();
+
+        // With their start, the servers are down for about 4 s.
+        let dmctl = bench.dmctl();
+        let (members, ()) = tokio::join!(dmctl.ok(&["list-member"]), sleep(Duration::from_secs(3)));
+        let members = members?.to_string();
+        for blame in ["cannot log in", "cannot reach"] {
+            ensure!(!members.contains(blame), "{members}");
+        }
+        ensure!(bench.worker_of("s").await? == owner, "{}", bench.cluster.log_tails());
+
+        tokio::try_join!(bench.source.start_again(), bench.target.start_again())?;
+        sleep(Duration::from_millis(1_500)).await;
+    }
+
+    ensure!(bench.cluster.wait_leader(SOON).await? == leader);
+
+    bench.cluster.faults()?.set_route(&owner, bench.target.port(), Route::Refused)?;
+    recovery(&bench, &owner, bench.target.port(), 100).await?;
+    bench.same_rows("shop").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_has_the_same_connection_until_the_server_crashes_or_hangs() -> Result<()> {
+    use dm_mysql::connector::witness::connection;
+
+    let mut server = dm_tests::Server::start(ServerKind::MariaDb, Default::default()).await?;
+    let db = server.config();
+    let open = || wait::until("a connection", SOON, || async { Ok(connection(&db).await) });
+    let first = open().await?;
+    ensure!(connection(&db).await == Some(first));
+
+    server.kill();
+    server.start_again().await?;
+    let second = open().await?;
+    ensure!(second != first);
+
+    server.freeze()?;
+    sleep(Duration::from_secs(4)).await;
+    server.thaw()?;
+    ensure!(open().await? != second);
+
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_moves_although_its_owner_has_left_a_transaction_open() -> Result<()> {
     let bench = start(1).await?;
     let mut blocker = bench.target.connect().await?;
@@ -140,8 +194,12 @@ async fn a_source_with_an_error_stays_until_another_worker_is_better_off() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_probe_repeats_a_refused_password_only_after_a_successful_login() -> Result<()> {
-    use dm_mysql::connector::login_probe::{Outcome, probe};
+    use dm_mysql::connector::{
+        background,
+        login_probe::{self, Outcome},
+    };
 
+    let probe = |db| background::run(login_probe::probe(db));
     let server = dm_tests::Server::start(ServerKind::MariaDb, Default::default()).await?;
     let (source, _) = dm_config::SourceConfig::parse(&super::fixture::source_text("s", &server))?;
     let db = dm_config::db::DbConfig { user: "late".into(), ..source.database(None)? };

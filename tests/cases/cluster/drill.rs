@@ -91,6 +91,25 @@ async fn a_frozen_worker_exits_with_1_and_a_paused_task_with_0() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_subtask_without_a_worker_exits_with_1_until_one_is_started() -> Result<()> {
+    let mut bench = start().await?;
+    let cluster = &mut bench.cluster;
+    cluster.process("worker1")?.kill()?;
+    wait::until("the end of its session", SOON, || async {
+        says(&cluster.dmctl().ok(&["list-member", "--worker"]).await?, &["offline"]).map(Some)
+    })
+    .await?;
+
+    for format in ["json", "table"] {
+        let failed = ["60373", "ha/ha: without a worker", "Start the workers"];
+        drill(cluster, &format!("--timeout 1s --output {format}"), 1, &failed).await?;
+    }
+
+    cluster.start_worker("worker1")?;
+    drill(cluster, "--output table", 0, &["The drill passed."]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_force_hands_over_to_an_unhealthy_master() -> Result<()> {
     let mut bench = start().await?;
     let cluster = &mut bench.cluster;

@@ -1,6 +1,8 @@
 //! TLS to databases that require a certificate, and between our own programs. Data arrives, and
 //! clients without a valid certificate are refused.
 
+mod expiry;
+
 use std::path::Path;
 
 use anyhow::{Result, ensure};

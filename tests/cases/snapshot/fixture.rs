@@ -103,6 +103,7 @@ impl Bench {
             operators: Vec::new(),
             table_commands: Vec::new(),
             take_over: false,
+            issuer: Default::default(),
         };
 
         let resolved = ResolvedSubtask::of(&assignment, &PasswordKey::None)

@@ -64,6 +64,8 @@ pub enum Defect {
     Failing,
     /// Only the reserve is free: writes succeed, but a leader refuses commands that add data.
     Full,
+    /// It holds an older copy of its contents.
+    Reverted,
 }
 
 /// Cheap to clone; all clones are one disk. Survives the process.
@@ -179,6 +181,12 @@ impl Disk {
         for write in std::mem::take(&mut state.unsafe_batches).into_iter().flatten() {
             state.safe.apply(write);
         }
+    }
+
+    /// Puts an earlier [`Disk::image`] back, while no process uses the disk.
+    pub fn revert(&self, image: Image) {
+        self.0.lock().safe = image;
+        self.set_defect(Defect::Reverted);
     }
 
     /// What is safe.

@@ -5,13 +5,14 @@
 //! Errors are reduced to three outcomes: done, certainly not done, unknown.
 
 mod handover;
+pub mod links;
 mod propose;
 mod start;
 
 use std::sync::Arc;
 
-use dm_raft::{node::LeaderToken, parts::AppliedState};
-use dm_state::State;
+use dm_raft::{node::LeaderToken, parts::{AppliedState, ReversionCheck}};
+use dm_state::{State, links::Table};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use parking_lot::Mutex;
 
@@ -41,6 +42,8 @@ pub struct Service {
     pub revision: WatchReceiver<u64>,
     /// When a leader's message last arrived.
     pub(crate) heard_leader: Mutex<Option<SimInstant>>,
+    pub(crate) reversion: ReversionCheck,
+    links: Mutex<Table>,
     handover: Mutex<handover::Handover>,
     token: Mutex<Option<LeaderToken>>,
     leading: Mutex<Option<Arc<Leading>>>,

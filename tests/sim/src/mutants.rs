@@ -33,6 +33,10 @@ pub enum Mutant {
     IgnoresProbes,
     /// A master leads whatever the health of its disk.
     NoHandover,
+    /// The tolerance counts every voter that answers the leader and has a working disk.
+    CountsAnswers,
+    /// A follower whose log has gone back keeps running.
+    IgnoresReversion,
 }
 
 impl Mutant {
@@ -67,6 +71,8 @@ impl Mutant {
             | Self::NoPatience
             | Self::IgnoresProbes
             | Self::NoHandover
+            | Self::CountsAnswers
+            | Self::IgnoresReversion
             | Self::AnyLeadership => 60,
         }
     }

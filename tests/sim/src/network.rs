@@ -59,6 +59,7 @@ struct Net {
     weather: Weather,
     cut: BTreeSet<(Addr, Addr)>,
     rejected: BTreeSet<(Addr, Addr)>,
+    without_large_packets: BTreeSet<Addr>,
     listening: BTreeMap<Addr, (ProcessId, Arc<dyn Any + Send + Sync>)>,
 }
 
@@ -92,6 +93,15 @@ pub fn reject(from: Addr, to: Addr, is_rejected: bool) {
     });
 }
 
+/// Entries and snapshots no longer arrive at `to`, as behind a wrong MTU. All else does.
+pub fn drop_large_packets(to: Addr) {
+    with(|net| net.without_large_packets.insert(to));
+}
+
+pub(crate) fn drops_large_packets(to: Addr) -> bool {
+    with(|net| net.without_large_packets.contains(&to))
+}
+
 /// Whether a new connection is refused. A paused process still accepts it.
 pub async fn is_refused(from: Addr, to: Addr) -> bool {
     travel(from, to).await
@@ -103,6 +113,7 @@ pub fn heal_all() {
     with(|net| {
         net.cut.clear();
         net.rejected.clear();
+        net.without_large_packets.clear();
         net.weather = Weather::default();
     });
 }

@@ -40,7 +40,11 @@ impl RaftNetworkFactory<SimConfig> for Factory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &MasterNode) -> Peer {
-        Peer { node: self.node, target, log: self.log.clone() }
+        Peer { node: self.node, target, log: self.log.clone(), is_for_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MasterNode) -> Peer {
+        Peer { is_for_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -48,9 +52,19 @@ pub struct Peer {
     node: u64,
     target: u64,
     log: LogStore,
+    is_for_heartbeats: bool,
 }
 
 impl Peer {
+    async fn send_large_packet(&self) -> Result<(), Failure> {
+        if network::drops_large_packets(Addr::Master(self.target)) {
+            runtime::sleep(Duration::from_secs(1)).await;
+            return Err(RPCError::Network(NetworkError::from_string("keep-alive timed out")));
+        }
+
+        Ok(())
+    }
+
     async fn call<T, F, Fut>(&self, action: RPCTypes, limit: Duration, act: F) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -96,9 +110,22 @@ impl RaftNetworkV2<SimConfig> for Peer {
             limit = SYNCED_REPLY_TIMEOUT.min(limit + disk.max_latency() * 3);
         }
 
-        let act = |service: Arc<Service>| async move {
+        if !request.entries.is_empty() {
+            self.send_large_packet().await?;
+        }
+
+        let is_heartbeat = self.is_for_heartbeats;
+        let act = move |service: Arc<Service>| async move {
             *service.heard_leader.lock() = Some(runtime::now());
-            service.raft.append_entries(request).await.ok()
+            let reply = service.raft.append_entries(request).await.ok()?;
+
+            if mutants::is(Mutant::IgnoresReversion) {
+                Some(reply)
+            } else if is_heartbeat {
+                service.reversion.on_heartbeat(reply)
+            } else {
+                service.reversion.on_entries(reply)
+            }
         };
         self.call(RPCTypes::AppendEntries, limit, act).await
     }
@@ -139,6 +166,8 @@ impl RaftNetworkV2<SimConfig> for Peer {
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<SimConfig>, StreamingError<SimConfig>> {
+        self.send_large_packet().await?;
+
         let act = move |service: Arc<Service>| async move {
             service.raft.install_full_snapshot(vote, snapshot).await.ok()
         };

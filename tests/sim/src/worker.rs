@@ -27,7 +27,7 @@ use self::{prober::Prober, subtask::Life};
 use crate::{
     history::{self, Event},
     leader::worker_stream,
-    master::Service,
+    master::{Service, links},
     network::{self, Addr},
     runtime::{self, SimInstant, sleep, timeout},
     stream::pipe,
@@ -58,6 +58,8 @@ pub async fn run(number: u64, n_masters: u64) {
 
     // a port that takes connections, as a redial finds out
     network::listen(Addr::Worker(number), Arc::new(Mutex::new(())) as _);
+
+    runtime::spawn(links::report(Addr::Worker(number), None));
 
     let mut worker = Worker {
         number,
@@ -118,7 +120,7 @@ impl Worker {
                 self.rejected(&rejected);
                 None
             }
-            Body::Ack(_) | Body::Assignments(_) => None,
+            Body::Ack(_) | Body::Assignments(_) | Body::Refusals(_) => None,
         }
     }
 
@@ -156,7 +158,7 @@ impl Worker {
                         Some(Body::Ack(ack)) => {
                             self.prober.begin(Addr::Worker(self.number), ack.probes)
                         }
-                        Some(Body::Welcome(_)) | None => {}
+                        Some(Body::Welcome(_) | Body::Refusals(_)) | None => {}
                     }
                 }
                 Ok(None) => return,

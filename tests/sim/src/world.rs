@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     client,
-    disk::Disk,
+    disk::{Defect, Disk},
     history::{self, Event, Summary},
     master,
     mutants::{self, Mutant},
@@ -324,6 +324,12 @@ pub fn start_master(node: u64) {
         let Ok(why) = life.await else { return };
         history::record(Event::Fault(format!("m{node} stopped: {why}")));
         stop_master(node, Power::Stays);
+
+        // Production marks such a store, and refuses to open it again.
+        if disk.has(Defect::Reverted) {
+            return;
+        }
+
         sleep(Duration::from_millis(300)).await;
         disk.set_failing(false);
         start_master(node);

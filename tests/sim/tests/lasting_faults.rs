@@ -5,6 +5,7 @@
 //! `DM_SEED` sets the first seed, and `DM_SIM_SEEDS` scales their number.
 
 mod fault;
+mod tolerance;
 
 use std::{ops::Range, time::Duration};
 

@@ -117,7 +117,7 @@ int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t size) {
     if (peer->sin_family == AF_INET) {
         Setting route = route_to(peer);
         note_route_hit(route);
-        if (is(route, "refused")) return fail(ECONNREFUSED);
+        if (is(route, "refused") || is(route, "refused-new")) return fail(ECONNREFUSED);
         if (is(route, "silent")) set_silent(fd, peer, 1);
     }
     return syscall(SYS_connect, fd, peer, size);

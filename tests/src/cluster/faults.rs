@@ -39,6 +39,8 @@ pub enum Route {
     Open,
     /// New connections are refused, and established ones are reset.
     Refused,
+    /// Only new connections are refused, as by a new rule in a stateful firewall.
+    RefusedNew,
     /// Packets vanish in both directions. The server does not learn that a connection was closed.
     Silent,
 }
@@ -116,6 +118,7 @@ impl Faults {
         let setting = match route {
             Route::Open => "open",
             Route::Refused => "refused",
+            Route::RefusedNew => "refused-new",
             Route::Silent => "silent",
         };
 

@@ -4,9 +4,10 @@
 use anyhow::{Context, Result};
 
 use super::{
-    Cluster,
+    Cluster, MasterPlace,
     dmctl::{Output, run_program},
 };
+use crate::process::free_port;
 
 impl Cluster {
     /// Runs `dm-master restore` for a master. `members`: who founds the restored cluster.
@@ -37,6 +38,17 @@ impl Cluster {
         args.extend(more.iter().map(|word| (*word).to_owned()));
         let words: Vec<&str> = args.iter().map(String::as_str).collect();
         run_program("dm-master", &words, "", self.folder()).await
+    }
+
+    /// Gives every master new ports for its next start.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn change_master_addresses(&mut self) -> Result<()> {
+        for place in self.masters.values_mut() {
+            *place = MasterPlace { client_port: free_port()?, peer_port: free_port()? };
+        }
+        Ok(())
     }
 
     fn place_args(&self, name: &str, members: &[&str]) -> Result<Vec<String>> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use tokio::process::Command;
 
-use super::{Server, ServerKind};
+use super::{Server, ServerKind, Version};
 
 /// Writes a consistent dump to `file`. `args` name the databases.
 ///
@@ -14,7 +14,7 @@ use super::{Server, ServerKind};
 pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
     let program = match server.kind() {
         ServerKind::MariaDb => PathBuf::from("mariadb-dump"),
-        ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysqldump"),
+        ServerKind::MySql => mysql_program(server, "mysqldump")?,
     };
     let mut command = Command::new(program);
     command.args(["--no-defaults", "-h127.0.0.1", "-udm", "-pdm", "--single-transaction"]);
@@ -33,7 +33,7 @@ pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
 pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
     let program = match server.kind() {
         ServerKind::MariaDb => PathBuf::from("mariadb"),
-        ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysql"),
+        ServerKind::MySql => mysql_program(server, "mysql")?,
     };
 
     let mut command = Command::new(program);
@@ -58,4 +58,13 @@ pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> 
     );
 
     Ok(())
+}
+
+/// TiDB has no clients of its own.
+fn mysql_program(server: &Server, name: &str) -> Result<PathBuf> {
+    let binlog_tool = match server.version() {
+        Version::TIDB => Version::MYSQL_8_4.get()?.binlog(),
+        _ => server.binlog_tool().to_owned(),
+    };
+    Ok(binlog_tool.with_file_name("root/bin").join(name))
 }

@@ -391,6 +391,7 @@ pub const LAWS: &[Law] = &[
             "dm-cutover-machine",
             "dm-cutover-rules",
             "dm-ddl",
+            "dm-fence",
             "dm-insight",
             "dm-migration",
             "dm-model",

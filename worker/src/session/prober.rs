@@ -1,8 +1,14 @@
 //! Executes the logins with which the leader checks this worker (ADR 129). The leader limits their
 //! number, and repeats a probe whose result is lost.
 
+use std::num::NonZeroU64;
+
 use dm_config::{db::DbConfig, secret};
-use dm_mysql::connector::login_probe::{self, Outcome};
+use dm_mysql::connector::{
+    background,
+    login_probe::{self, Outcome},
+    witness,
+};
 use dm_proto::session::{Probe, ProbeResult, probe_result};
 use dm_subtask::assignment::PasswordKey;
 use tokio::{runtime::Handle, task::JoinSet};
@@ -35,31 +41,55 @@ impl Prober {
 }
 
 async fn run(probe: Probe, key: PasswordKey) -> ProbeResult {
-    let (outcome, reason) = match log_in(&probe, &key).await {
+    let (outcome, connection) = match database(&probe, &key) {
+        Ok(db) => background::run(log_in(&probe, &db)).await,
+        Err(outcome) => (outcome, None),
+    };
+
+    let (outcome, reason) = match outcome {
         Outcome::Reached => (probe_result::Outcome::Reached, String::new()),
         Outcome::Unreachable(reason) => (probe_result::Outcome::Unreachable, reason),
         Outcome::Denied(reason) => (probe_result::Outcome::Denied, reason),
         Outcome::Inconclusive => (probe_result::Outcome::Inconclusive, String::new()),
     };
 
-    ProbeResult { server: probe.server, number: probe.number, outcome: outcome.into(), reason }
+    ProbeResult {
+        server: probe.server,
+        number: probe.number,
+        outcome: outcome.into(),
+        reason,
+        connection: connection.map_or(0, NonZeroU64::get),
+    }
 }
 
-async fn log_in(probe: &Probe, key: &PasswordKey) -> Outcome {
+/// The error is the outcome of a probe that cannot begin.
+fn database(probe: &Probe, key: &PasswordKey) -> Result<DbConfig, Outcome> {
     let Ok(mut db) = serde_json::from_str::<DbConfig>(&probe.login) else {
-        return Outcome::Inconclusive;
+        return Err(Outcome::Inconclusive);
     };
 
     if *key == PasswordKey::Missing && secret::is_encrypted(&db.password.0) {
-        return Outcome::Unreachable(format!(
+        return Err(Outcome::Unreachable(format!(
             "cannot decrypt the password for {} without `secret-key-path`",
             db.address()
-        ));
+        )));
     }
     db.password.0 = secret::decrypt_or_plain(key.known(), &db.password.0);
 
+    Ok(db)
+}
+
+/// Also returns the connection that a witness keeps open.
+async fn log_in(probe: &Probe, db: &DbConfig) -> (Outcome, Option<NonZeroU64>) {
     if probe.password_valid {
-        login_probe::forget_refusal(&db);
+        background::allow_retry(db);
     }
-    login_probe::probe(&db).await
+
+    let outcome = login_probe::probe(db).await;
+    if probe.witness && outcome == Outcome::Reached {
+        return (outcome, witness::connection(db).await);
+    }
+
+    witness::release(db);
+    (outcome, None)
 }

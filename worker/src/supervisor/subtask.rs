@@ -9,7 +9,7 @@
 //! `Failed`. `cell` is the status that the DM-master leader sees, and its `desired_revision` tells
 //! the leader which pause or resume request it reflects.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_model::{
     ClusterId, Stage, SubtaskId, UnitKind, UnixMillis,
@@ -20,7 +20,7 @@ use dm_runtime::clock;
 use dm_subtask::{
     assignment::{Assignment, Assignments, PasswordKey},
     context::UnitContext,
-    end::{Failure, Stop, UnitEnd},
+    end::{Failure, Stop, UnitEnd, fenced_report},
     lock_client::LockClient,
     log_field,
     start_queue::{StartQueue, StartTurn},
@@ -90,6 +90,8 @@ pub struct SubtaskRunner {
     desired: watch::Receiver<Assignment>,
     end: CancellationToken,
     kill: CancellationToken,
+    /// Cancelled when a poll of the target has found a newer epoch.
+    fenced: CancellationToken,
     cell: StatusCell,
     metrics: Arc<ProcessMetrics>,
     locks: LockClient,
@@ -133,6 +135,7 @@ impl SubtaskRunner {
             desired: rx,
             end,
             kill,
+            fenced: CancellationToken::new(),
             cell,
             metrics,
             locks,
@@ -155,6 +158,8 @@ impl SubtaskRunner {
             self.cell.clone(),
         );
 
+        let owner_watch = watch_owner(self.cell.clone(), self.fenced.clone());
+
         let states = async move {
             let mut next = self.first();
             loop {
@@ -169,6 +174,7 @@ impl SubtaskRunner {
         tokio::select! {
             biased;
             () = states.instrument(span.clone()) => {}
+            never = owner_watch.instrument(span.clone()) => match never {},
             never = Box::pin(retention).instrument(span) => match never {},
         }
     }
@@ -238,6 +244,10 @@ impl SubtaskRunner {
                     }
                     return NextState::End;
                 }
+                () = self.fenced.cancelled() => {
+                    drain(&stop, &mut units).await;
+                    return self.on_unit_end(UnitEnd::Fenced);
+                }
                 changed = self.desired.changed() => {
                     if changed.is_err() {
                         return NextState::End;
@@ -296,9 +306,14 @@ impl SubtaskRunner {
             UnitEnd::Drained => NextState::Rest(None),
             UnitEnd::Fenced => {
                 warn!("another owner holds the target, ending");
+                let report = fenced_report(&self.id.task);
                 self.cell.announce(|view| {
                     view.ownership.fenced = true;
-                    view.stage = Stage::Stopped;
+                    // Nothing of this epoch can commit any more.
+                    view.ownership.unsettled = false;
+                    view.stage = Stage::Paused;
+                    view.pause = Some(Pause::Error { report, resumes_at: None });
+                    view.error_at = None;
                 });
                 // wait until the leader stops the subtask, so that the leader gets the report
                 NextState::Rest(None)
@@ -388,6 +403,11 @@ impl SubtaskRunner {
             self.secret_key.clone(),
             self.cell.clone(),
         ));
+        let mut loaded_dump = Box::pin(unit::dump_watch::loaded(
+            assignment.clone(),
+            self.secret_key.clone(),
+            self.cell.clone(),
+        ));
         let mut following = Box::pin(unit::paused::follow_source(
             assignment,
             self.secret_key.clone(),
@@ -405,6 +425,9 @@ impl SubtaskRunner {
             tokio::select! {
                 biased;
                 () = self.end.cancelled() => return NextState::End,
+                () = self.fenced.cancelled(), if !self.cell.read().ownership.fenced => {
+                    return self.on_unit_end(UnitEnd::Fenced);
+                }
                 changed = self.desired.changed() => {
                     if changed.is_err() {
                         return NextState::End;
@@ -419,6 +442,10 @@ impl SubtaskRunner {
                 }
                 never = &mut following => match never {},
                 () = &mut failover, if follows_failover => {
+                    self.reason = Operation::AutoResume;
+                    return NextState::Run;
+                }
+                () = &mut loaded_dump => {
                     self.reason = Operation::AutoResume;
                     return NextState::Run;
                 }
@@ -459,6 +486,14 @@ impl SubtaskRunner {
             }
         }
     }
+}
+
+/// Cancels `fenced` when the target has a newer epoch, even if the subtask is idle or paused.
+async fn watch_owner(cell: StatusCell, fenced: CancellationToken) -> Infallible {
+    cell.owner_watch().fenced(|| cell.read().stage == Stage::Running).await;
+    fenced.cancel();
+
+    std::future::pending().await
 }
 
 /// Asks the units to finish their transactions in flight, and interrupts them when that takes too

@@ -24,10 +24,6 @@ pub(super) fn of(code: u32) -> Option<&'static str> {
              `resume-task` goes on where the copy was. If the connection is closed repeatedly, \
              raise the idle timeout of any proxy in front of the source."
         }
-        60004 => {
-            "Another dm-worker runs this subtask by now: look with `query-status`. \
-             Nothing is to be done unless it keeps coming back."
-        }
         _ => return None,
     })
 }

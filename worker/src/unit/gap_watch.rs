@@ -14,6 +14,7 @@ use dm_model::error::{Report, Retry};
 use dm_mysql::{
     Connector, Purpose,
     binlog_gap::{BinlogGap, BinlogSettings},
+    connector::background,
     facts, schema,
 };
 use dm_runtime::shared::Answers;
@@ -47,7 +48,7 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
     let gap = tokio::select! {
         biased;
         ended = &mut replication => return ended,
-        gap = Box::pin(first_gap(subtask, begun)) => gap,
+        gap = background::run(first_gap(subtask, begun)) => gap,
     };
 
     drain.cancel();

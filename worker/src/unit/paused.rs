@@ -4,7 +4,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_model::{Location, Stage};
-use dm_mysql::{Connector, Purpose, facts, schema};
+use dm_mysql::{Connector, Purpose, connector::background, facts, schema};
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
@@ -18,8 +18,7 @@ use tokio::{
 const PERIOD: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped. A source that fails is not asked again: repeated logins with a wrong
-/// password may lock the account.
+/// Runs until it is dropped. A source that fails is not asked again.
 pub async fn follow_source(
     assignment: Assignment,
     key: PasswordKey,
@@ -34,7 +33,7 @@ pub async fn follow_source(
             spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
     {
         let source = Connector::new(&resolved.config.from, Purpose::Check);
-        while let Ok(Ok(end)) = timeout(LIMIT, ask(&source)).await {
+        while let Ok(Ok(end)) = timeout(LIMIT, background::run(ask(&source))).await {
             show(&cell, end);
             sleep(PERIOD).await;
         }

@@ -10,7 +10,9 @@ use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_feed::direct;
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
 use dm_model::{BinlogPosition, GtidSet, Location, Stage, error::Retry};
-use dm_mysql::{Connector, Error, Purpose, ServerFacts, facts, schema, source::retention};
+use dm_mysql::{
+    Connector, Error, Purpose, ServerFacts, connector::background, facts, schema, source::retention,
+};
 use dm_runtime::shared::Answers;
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
@@ -97,17 +99,18 @@ impl Watcher {
         loop {
             let view = cell.read();
 
-            // Repeated logins with a wrong password may lock the account.
+            // Repeated failures of the handshake may block this host.
             let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
             if let Some(needed) =
                 needed_of_source(cell, &view).filter(|_| may_ask && relayed(cell, &view).is_none())
             {
-                let answer = timeout(ANSWER_LIMIT, self.poll(&needed)).await;
+                let answer = timeout(ANSWER_LIMIT, background::run(self.poll(&needed))).await;
                 let answer =
                     answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
                 is_denied = matches!(
                     &answer,
-                    Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never
+                    Err(error @ Error::Connect { .. })
+                        if error.retry() == Retry::Never && !error.is_refused_password()
                 );
 
                 let answer =

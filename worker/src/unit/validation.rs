@@ -5,6 +5,7 @@
 //! holds the configuration of the current run, and `desired` the latest assignment from the
 //! DM-master leader. The `Inbox` receives replication's progress.
 
+use dm_mysql::connector::background;
 use dm_runtime::Tasks;
 use dm_subtask::{
     end::{Stop, UnitEnd},
@@ -41,7 +42,7 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
         }
     };
 
-    AbortOnDropHandle::new(Tasks::new().spawn("validator", Box::pin(validate)))
+    AbortOnDropHandle::new(Tasks::new().spawn("validator", background::run(validate)))
 }
 
 /// Compares the result of a task that only copies.
@@ -56,7 +57,7 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     tokio::select! {
         biased;
         () = stop.requested() => UnitEnd::Drained,
-        compared = Box::pin(dm_validator::finish_pass(subtask)) => {
+        compared = background::run(dm_validator::finish_pass(subtask)) => {
             if let Err(error) = compared {
                 warn!(%error, "the copy is complete, but could not be validated");
             }

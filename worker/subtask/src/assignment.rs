@@ -10,7 +10,7 @@ use std::{
 use dm_config::SecretKey;
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TableName, TaskName,
-    UnitKind,
+    UnitKind, UnixMillis,
 };
 use dm_proto::{
     convert::{location_of, stage_of, unit_of},
@@ -69,6 +69,18 @@ impl Assignments {
             || self.ending.contains(&(id.clone(), epoch))
     }
 
+    /// The subtasks as the worker names them to a new leader.
+    pub fn held(&self) -> Vec<session::HeldSubtask> {
+        let held = self.subtasks.iter().map(|(id, assignment)| session::HeldSubtask {
+            task: id.task.to_string(),
+            source: id.source.to_string(),
+            epoch: assignment.epoch.0,
+            desired_revision: assignment.desired_revision,
+        });
+
+        held.collect()
+    }
+
     /// Marks all subtasks as ending, after the session has expired or no leader was heard for too
     /// long.
     pub fn end_all(&mut self) {
@@ -103,6 +115,18 @@ pub struct Assignment {
     pub table_commands: Vec<TableCommand>,
     /// Take over the checkpoints in the target even if another DM cluster has written them.
     pub take_over: bool,
+    pub issuer: Issuer,
+}
+
+/// Describes the masters that have sent an assignment. A takeover compares it with the target,
+/// because they may have been restored from a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Issuer {
+    pub raft_group: String,
+    /// When a user gave them the task file.
+    pub task_submitted_at: UnixMillis,
+    /// When a user gave them the source file.
+    pub source_submitted_at: UnixMillis,
 }
 
 impl Assignment {
@@ -231,6 +255,11 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         operators,
         table_commands,
         take_over: wire.take_over,
+        issuer: Issuer {
+            raft_group: String::new(),
+            task_submitted_at: UnixMillis(wire.task_submitted_ms),
+            source_submitted_at: UnixMillis(wire.source_submitted_ms),
+        },
     };
 
     Ok((id, assignment))

@@ -1,7 +1,11 @@
 //! Parses and validates the task and source YAML of an assignment. The full copy and replication
 //! use the result, and never parse or compile these rules again.
 
-use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret, subtask::Rules, task};
+use dm_config::{
+    SourceConfig, SubtaskConfig, TaskConfig, secret,
+    subtask::{Rules, write_rules::WriteRules},
+    task,
+};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
@@ -25,6 +29,8 @@ pub struct ResolvedSubtask {
     pub online_ddl: Option<OnlineDdl>,
     /// The rules of the task's other sources.
     pub others: OtherSources,
+    pub task_rules: WriteRules,
+    pub source_rules: WriteRules,
 }
 
 impl ResolvedSubtask {
@@ -55,6 +61,8 @@ impl ResolvedSubtask {
             rules: config.rules().map_err(fail)?,
             online_ddl: online_ddl(&config.online_ddl)?,
             others: task.other_sources(&source.source_id).map_err(fail)?,
+            task_rules: WriteRules::of_task(&task, &config),
+            source_rules: WriteRules::of_source(&source),
             config,
         })
     }

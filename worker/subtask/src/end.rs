@@ -1,6 +1,10 @@
 //! How a unit is asked to stop, and the outcomes with which it can exit.
 
-use dm_model::{BinlogPosition, error::Report};
+use dm_model::{
+    BinlogPosition, TaskName,
+    error::{Report, Retry},
+    shell_word,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Tells a unit to end: `drain` lets it finish the transactions in flight, `kill` interrupts them.
@@ -87,7 +91,34 @@ impl From<dm_mysql::Error> for EarlyEnd {
             Some(dm_store::StoreError::Takeover(dm_fence::TakeoverError::Superseded {
                 ..
             })) => Self::End(UnitEnd::Fenced),
+            Some(dm_store::StoreError::LiveOwner { task, .. }) => {
+                let workaround = format!(
+                    "If you are testing a backup, do nothing: production is unaffected. Otherwise \
+                     the task continues once that worker joins these masters or is stopped. To \
+                     fence it now, run `{}`.",
+                    take_over_command(task)
+                );
+                Report::of(&error, error.retry()).with_workaround(workaround).into()
+            }
             _ => Failure::from(error).into(),
         }
     }
+}
+
+/// The error of a subtask that has ended as [`UnitEnd::Fenced`]. The leader shows only the reports
+/// of present owners, so nobody sees it after an ordinary failover.
+pub fn fenced_report(task: &TaskName) -> Report {
+    let message = "the target has an epoch that these masters have not issued: another cluster \
+                   or a restored copy of this one has fenced the task, or these masters have gone \
+                   back in time";
+    let workaround = format!(
+        "If this cluster shall run the task, stop any copy of the cluster, and run `{}`.",
+        take_over_command(task)
+    );
+
+    Report::new(dm_store::SUPERSEDED, Retry::Never, message).with_workaround(workaround)
+}
+
+fn take_over_command(task: &TaskName) -> String {
+    format!("dmctl resume-task {} --take-over", shell_word(task.as_str()))
 }

@@ -14,6 +14,7 @@ pub mod end;
 pub mod fail_point;
 pub mod lock_client;
 pub mod log_field;
+pub mod owner_watch;
 pub mod ownership;
 pub mod schema_defaults;
 pub mod selection;

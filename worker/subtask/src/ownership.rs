@@ -4,6 +4,9 @@
 //! state. The progress rows of the main stream belong to the binlog reader; those of the *control
 //! stream* guard metadata writes and the DDL of merged tables.
 
+mod cutover;
+pub mod loaded_dump;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -24,6 +27,7 @@ use dm_store::fence::{
 use dm_translate::{Capabilities, Translator};
 use tracing::info;
 
+use self::loaded_dump::Markers;
 use crate::{
     config::{ResolvedSubtask, checks_foreign_keys, n_appliers},
     context::UnitContext,
@@ -90,6 +94,7 @@ impl Ownership {
             instance_uuid(),
             source.flavor,
         );
+        let target = target.issued_by(&context.assignment.issuer.raft_group);
         let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
         let options = TakeoverOptions {
             n_appliers: n_appliers(config),
@@ -101,10 +106,11 @@ impl Ownership {
         // The source has answered already, so a start whose source is unreachable never holds a
         // turn.
         let steps = Box::pin(async {
-            let supported = inspect_target(&target, context, begun).await?;
+            let (supported, markers) = inspect_target(&target, config, context, begun).await?;
             let since = Instant::now();
             let takeover = take_over(&target, options).await?;
             context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
+            markers.renew(&target, &context.cell).await?;
             Ok::<_, EarlyEnd>((supported, takeover))
         });
 
@@ -137,7 +143,7 @@ impl Ownership {
             "target taken over"
         );
 
-        let ResolvedSubtask { config, rules, online_ddl, others } = resolved.clone();
+        let ResolvedSubtask { config, rules, online_ddl, others, .. } = resolved.clone();
         let context = context.clone();
 
         Ok(Self {
@@ -186,9 +192,10 @@ impl Ownership {
 /// asks what the target supports, unless another subtask has asked since this start has `begun`.
 async fn inspect_target(
     target: &FenceTarget,
+    config: &SubtaskConfig,
     context: &UnitContext,
     begun: Instant,
-) -> Result<Capabilities, EarlyEnd> {
+) -> Result<(Capabilities, Markers), EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     /// Subtasks that start together share the lists of collations and the probes of the parser.
@@ -196,7 +203,7 @@ async fn inspect_target(
 
     let mut n_tries = 0;
     let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
-    let (present, n_known, supported) = loop {
+    let (cut_over, present, n_known, supported, markers) = loop {
         n_tries += 1;
 
         let asked = async {
@@ -212,9 +219,11 @@ async fn inspect_target(
                     Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
 
                 Ok::<_, dm_mysql::Error>((
+                    Box::pin(cutover::refusal(&mut conn, config)).await?,
                     present,
                     task_fact::load(&mut conn, target).await?.n_appliers,
                     supported,
+                    Box::pin(Markers::read(&mut conn, target, &context.cell)).await?,
                 ))
             }
             .await;
@@ -234,13 +243,17 @@ async fn inspect_target(
         }
     };
 
+    if let Some(report) = cut_over.or_else(|| markers.refusal(target)) {
+        return Err(report.into());
+    }
+
     // Otherwise the subtask would start over, and write into tables that it has already filled.
     if present.is_empty() && context.cell.read().has_seen_checkpoint() {
         return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
     }
 
     match missing_applier(&present, n_known) {
-        None => Ok(supported),
+        None => Ok((supported, markers)),
         Some(report) => Err(Failure::new(report).into()),
     }
 }

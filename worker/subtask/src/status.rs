@@ -27,7 +27,7 @@ pub use self::view::{
     OwnershipView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
 use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
-use crate::{assignment::Former, counters::SubtaskMetrics};
+use crate::{assignment::Former, counters::SubtaskMetrics, owner_watch};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.
 #[derive(Debug, Clone)]
@@ -39,6 +39,7 @@ pub struct StatusCell {
     copy_activity: CopyActivity,
     throttle: Throttle,
     relay: Relay,
+    owner_watch: owner_watch::Slot,
     urgent: Arc<Notify>,
 }
 
@@ -63,6 +64,10 @@ impl StatusCell {
     /// The rows that `show-refused-row` prints.
     pub fn refused_rows(&self) -> &RefusedRows {
         &self.refused_rows
+    }
+
+    pub fn owner_watch(&self) -> &owner_watch::Slot {
+        &self.owner_watch
     }
 
     pub fn recent_ddls(&self) -> &RecentDdls {
@@ -138,6 +143,7 @@ impl Board {
             copy_activity: CopyActivity::default(),
             throttle: Throttle::default(),
             relay: self.relay(&id.source),
+            owner_watch: owner_watch::Slot::default(),
             urgent: Arc::clone(&self.urgent),
         };
 

@@ -340,7 +340,7 @@ impl Streams {
         self.show_during_round();
         self.clean_up().await?;
         if self.config.merges.is_sharded {
-            self.lock.ask(&self.core, &self.ownership);
+            self.lock.ask(&self.core, &mut self.control, &self.ownership).await?;
         }
         self.control.keep_alive().await;
 

@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_model::error::{Chain, Report, Retry};
-use dm_mysql::Purpose;
+use dm_mysql::{Purpose, connector::background};
 use dm_original_checkpoint::{plan::ImportRefusal, stored::LastWriter};
 use dm_schema::tool_table::ToolTable;
 use dm_store::{
@@ -63,8 +63,8 @@ impl TrailingCopy {
     pub(super) async fn follow(&self) -> Report {
         loop {
             sleep(self.interval).await;
-            if matches!(self.write(ApplierActivity::Running).await, Ok(TrailingCopyOutcome::DmRuns))
-            {
+            let written = background::run(self.write(ApplierActivity::Running)).await;
+            if matches!(written, Ok(TrailingCopyOutcome::DmRuns)) {
                 return dm_runs();
             }
         }
@@ -88,7 +88,7 @@ impl TrailingCopy {
         tokio::select! {
             biased;
             () = stop.kill.cancelled() => {}
-            written = timeout(LAST_WRITE, self.write(ApplierActivity::Closed)) => {
+            written = timeout(LAST_WRITE, background::run(self.write(ApplierActivity::Closed))) => {
                 if written.is_err() {
                     warn!(
                         "the target is too slow: the copy of the progress in DM's format \

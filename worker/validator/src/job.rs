@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
 
 use dm_model::{Location, TableName};
+use dm_mysql::connector::background;
 use dm_runtime::Tasks;
 use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState, TargetPosition};
 use futures::FutureExt;
@@ -98,7 +99,7 @@ impl Job {
 pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
-    AbortOnDropHandle::new(Tasks::new().spawn("validation", Box::pin(work)))
+    AbortOnDropHandle::new(Tasks::new().spawn("validation", background::inherit(work)))
 }
 
 pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T>>) -> Result<T> {

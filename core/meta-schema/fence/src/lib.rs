@@ -13,6 +13,8 @@ pub mod existence;
 pub mod fallback;
 pub mod intent;
 pub mod job;
+pub mod marker;
+pub mod primary;
 pub mod progress_row;
 pub mod session;
 pub mod source_position;
@@ -36,7 +38,7 @@ pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume,
     Slicing, resume,
 };
-pub use session::{KillMethod, RegisteredSession, ServerRun, without_ddls};
+pub use session::{KillMethod, OwnerSession, RegisteredSession, ServerRun, without_ddls};
 pub use stream::StreamId;
 pub use table_progress::{ReadPoint, TableProgress};
 pub use takeover::{Claim, TakenOver, Takeover, TakeoverAnswer, TakeoverError, TakeoverStep};

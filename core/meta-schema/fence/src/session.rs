@@ -6,8 +6,8 @@
 //!
 //! A *session* here is a connection to the target.
 
-use dm_model::Epoch;
 pub use dm_model::ServerRun;
+use dm_model::{ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
 
 use crate::stream::StreamId;
@@ -29,6 +29,29 @@ pub struct RegisteredSession {
 impl RegisteredSession {
     fn is(&self, other: &RegisteredSession) -> bool {
         self.server.uuid == other.server.uuid && self.connection == other.connection
+    }
+}
+
+/// A row of `dm_owner_session`: a connection that stays open while a worker owns the subtask, even
+/// if the subtask is idle or paused. It writes no rows, so no takeover kills it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerSession {
+    pub cluster_id: ClusterId,
+    /// Identifies the masters to which the worker reports. A restore keeps the cluster id, but
+    /// founds a new Raft group.
+    pub raft_group: String,
+    pub session: RegisteredSession,
+}
+
+impl OwnerSession {
+    /// Whether a takeover by these masters needs the user's consent while the session is open.
+    /// They may have been restored only to test a backup.
+    ///
+    /// The fence itself refuses a takeover by another cluster, or with a lower epoch.
+    pub fn needs_consent(&self, cluster_id: &ClusterId, raft_group: &str, epoch: Epoch) -> bool {
+        self.cluster_id == *cluster_id
+            && self.raft_group != raft_group
+            && self.session.epoch <= epoch
     }
 }
 
@@ -104,6 +127,27 @@ mod tests {
             alias: None,
             epoch: Epoch(epoch),
             applier: Some((StreamId::MAIN, 0)),
+        }
+    }
+
+    #[test]
+    fn only_restored_masters_that_could_fence_the_owner_need_consent() {
+        let cluster = |id: &str| ClusterId(id.to_owned());
+        let owner = OwnerSession {
+            cluster_id: cluster("ours"),
+            raft_group: "production".to_owned(),
+            session: session("a", 100, 9, 5),
+        };
+
+        for (id, raft_group, epoch, expected) in [
+            ("ours", "production", 6, false),
+            ("ours", "copy", 6, true),
+            ("ours", "copy", 5, true),
+            ("ours", "copy", 4, false),
+            ("other", "other", 6, false),
+        ] {
+            let needs_consent = owner.needs_consent(&cluster(id), raft_group, Epoch(epoch));
+            assert_eq!(needs_consent, expected, "{id} {raft_group} {epoch}");
         }
     }
 

@@ -56,6 +56,8 @@ pub enum Breach {
          its condition"
     )]
     Affected { affected: u64 },
+    #[error("the meta tables were loaded from a dump")]
+    LoadedFromDump,
 }
 
 /// What became of a transaction whose COMMIT was not answered.

@@ -3,7 +3,7 @@
 
 use dm_fence::{StreamId, TakeoverError};
 use dm_model::{
-    TableName,
+    TableName, TaskName,
     error::{Class, Code, Coded, Level, Retry, Scope},
 };
 
@@ -13,8 +13,8 @@ pub(crate) const FOREIGN_CLUSTER: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Another DM cluster runs this task into this target. Stop it there, or start the task \
-     with --take-over.",
+    "Another DM cluster runs this task into this target. Stop it there, then start or resume \
+     the task with --take-over.",
 );
 
 /// The target's meta tables hold something this version does not understand.
@@ -48,8 +48,25 @@ const TAKEOVER: Code = Code::new(
 );
 
 /// A later owner has the subtask.
-pub(crate) const SUPERSEDED: Code =
-    Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");
+pub const SUPERSEDED: Code = Code::new(
+    60004,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "If this cluster shall own the task, stop any restored copy of it, and repeat the command \
+     with --take-over.",
+);
+
+/// A live worker of other masters has the subtask.
+const LIVE_OWNER: Code = Code::new(
+    63000,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "If you are testing a backup, do nothing: production is unaffected, and `stop-task --force` \
+     removes the task only from this copy. If these masters replace the others, point the worker \
+     at them, or fence it by repeating the command with --take-over.",
+);
 
 /// A progress row is not as it was written.
 const EDITED_ROW: Code = Code::new(
@@ -105,6 +122,11 @@ pub enum StoreError {
     UnknownTimeZone { names: String },
     #[error("the target has the view {view}, and a table of the source needs that name")]
     ViewHasName { view: TableName },
+    #[error(
+        "task {task} is owned by a live dm-worker at {host}, which reports to other masters of \
+         this cluster"
+    )]
+    LiveOwner { task: TaskName, host: String },
     #[error("takeover of the target failed")]
     Takeover(#[source] TakeoverError),
 }
@@ -123,6 +145,7 @@ impl StoreError {
             | Self::EditedRow { .. }
             | Self::UnknownTimeZone { .. }
             | Self::ViewHasName { .. } => Retry::Never,
+            Self::LiveOwner { .. } => Retry::Backoff,
             Self::Takeover(stop) => match stop {
                 TakeoverError::Locked { .. }
                 | TakeoverError::Lost { .. }
@@ -144,6 +167,7 @@ impl Coded for StoreError {
             Self::EditedRow { .. } => EDITED_ROW,
             Self::UnknownTimeZone { .. } => UNKNOWN_TIME_ZONE,
             Self::ViewHasName { .. } => VIEW_HAS_NAME,
+            Self::LiveOwner { .. } => LIVE_OWNER,
             Self::Takeover(stop) => match stop {
                 TakeoverError::ForeignCluster { .. } => FOREIGN_CLUSTER,
                 TakeoverError::Superseded { .. } => SUPERSEDED,

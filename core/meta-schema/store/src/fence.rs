@@ -53,6 +53,8 @@ pub struct FenceTarget {
     pub meta_schema: String,
     pub subtask: SubtaskId,
     pub cluster_id: ClusterId,
+    /// The Raft group of the masters that have issued the epoch; empty if it is not known.
+    pub raft_group: String,
     pub epoch: Epoch,
     /// The worker process, as a UUID; for people who read the session table.
     pub instance: String,
@@ -64,6 +66,7 @@ pub struct FenceTarget {
     /// The commits that all appliers know of.
     acknowledged: Arc<Mutex<Acknowledged>>,
     left_answers: applier::ddl_waiting::LeftAnswers,
+    marker_poll: applier::marker_poll::MarkerPoll,
 }
 
 impl FenceTarget {
@@ -82,6 +85,7 @@ impl FenceTarget {
             meta_schema: meta_schema.into(),
             subtask,
             cluster_id,
+            raft_group: String::new(),
             epoch,
             instance: instance.into(),
             source_flavor,
@@ -89,7 +93,14 @@ impl FenceTarget {
             n_unknown: Arc::default(),
             acknowledged: Arc::default(),
             left_answers: applier::ddl_waiting::LeftAnswers::default(),
+            marker_poll: applier::marker_poll::MarkerPoll::default(),
         }
+    }
+
+    /// Names the masters that have issued the epoch. A takeover then recognizes their own workers.
+    #[must_use]
+    pub fn issued_by(self, raft_group: &str) -> Self {
+        Self { raft_group: raft_group.to_owned(), ..self }
     }
 
     /// As `new`, for appliers that check foreign keys if the user's configuration says so.

@@ -12,7 +12,7 @@ use dm_fence::{
 use dm_model::TableName;
 use dm_mysql::{Purpose, Result};
 use dm_original_checkpoint::plan::Situation;
-use mysql_async::Conn;
+use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
     fence::{
@@ -20,7 +20,7 @@ use crate::{
         records::{chunk, selection, table_stream, task_fact},
         row,
         row::{Lock, RowColumns, Which},
-        tables::{FACT, PROGRESS},
+        tables::{CHUNK, FACT, PROGRESS},
     },
     original_checkpoint::tables::exists,
 };
@@ -57,6 +57,24 @@ pub async fn has_run(target: &FenceTarget) -> Result<bool> {
             || !read(&mut conn, target).await?.is_empty());
     let _closed = conn.disconnect().await;
     Ok(has_run)
+}
+
+/// Whether the subtask has a binlog position, or chunks of a full copy. Parses no GTID.
+///
+/// # Errors
+/// The meta tables are missing, or cannot be read.
+pub async fn has_checkpoint(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    let subtask = target.condition();
+    let sql = format!(
+        "SELECT EXISTS (SELECT 1 FROM {} WHERE {subtask} \
+         AND (low_watermark_file <> '' OR low_watermark_gtid <> '')) \
+         OR EXISTS (SELECT 1 FROM {} WHERE {subtask})",
+        target.table(PROGRESS),
+        target.table(CHUNK)
+    );
+    let found = conn.query_first(sql).await;
+
+    Ok(found.map_err(dm_mysql::Error::query("look for the checkpoint"))? == Some(true))
 }
 
 /// The rules with which the subtask has last run, if it has stored any.

@@ -8,15 +8,18 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 20] = [
+const OURS: [&str; 24] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
     "dm_snapshot_chunk",
     "dm_table_structure",
     "dm_task_fact",
+    "dm_task_rules",
+    "dm_owner_session",
     "dm_table_stream",
     "dm_merged_table",
+    "dm_shard_report",
     "dm_table_copy",
     "dm_table_check",
     "dm_copy_incident",
@@ -29,6 +32,7 @@ const OURS: [&str; 20] = [
     "dm_validation_table",
     "dm_validation_difference",
     "dm_cutover",
+    "dm_primary",
 ];
 
 /// DM's tables begin with the task's name.

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
 pub use self::{error::AddressError, role_poller::RolePoller};
-use super::attempts::Attempt;
+use super::{attempts::Attempt, background};
 use crate::{Connector, Purpose, Result, facts};
 
 /// The time between two polls of the servers.
@@ -93,15 +93,25 @@ pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
     }
 
     let mut poller = RolePoller::new(db);
+    let mut is_primary_lost = false;
     loop {
+        // Replication waits for the search for a new primary, so those logins are its own.
         let asked_at = Instant::now();
-        poller.poll().await;
+        background::run_if(!is_primary_lost, poller.poll()).await;
 
-        let chosen = match poller.choose(in_use) {
-            Err(AddressError::NoPrimary { .. }) => in_use.map(str::to_owned),
-            chosen => chosen.ok().map(|server| server.address()),
+        let choice = poller.choose(in_use);
+        let has_no_primary = matches!(choice, Err(AddressError::NoPrimary { .. }));
+        let is_refused = in_use.is_some_and(|address| poller.is_password_refused(address));
+        is_primary_lost = has_no_primary && in_use.is_some() && !is_refused;
+
+        let chosen = if has_no_primary {
+            in_use.map(str::to_owned)
+        } else {
+            choice.ok().map(|server| server.address())
         };
-        remember(db, asked_at, chosen.clone());
+
+        // A server that was not asked may be gone, so new connections must search by themselves.
+        remember(db, asked_at, if is_refused { None } else { chosen.clone() });
         if chosen.as_deref() != in_use {
             return;
         }

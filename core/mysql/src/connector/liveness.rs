@@ -15,7 +15,7 @@ use dm_runtime::shared::{Publisher, Subscription, Watches};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 
-use super::session_setup::APPLIER_WAIT_TIMEOUT;
+use super::{background, session_setup::APPLIER_WAIT_TIMEOUT};
 use crate::{Connector, Error, Purpose, Result, ServerFacts, facts, query::typed};
 
 /// Well below [`APPLIER_WAIT_TIMEOUT`].
@@ -85,7 +85,7 @@ async fn keep_beating(connector: Connector, pulse: Publisher<Pulse>) {
         sleep(INTERVAL).await;
         match timeout(SILENCE_LIMIT, beat(&connector, &mut conn)).await {
             Err(_) => break,
-            // Repeated logins with an outdated password could lock the account.
+            Ok(Err(error)) if error.is_refused_password() => {}
             Ok(Err(error)) if error.retry() == Retry::Never => return,
             Ok(_) => {}
         }
@@ -102,7 +102,7 @@ async fn beat(connector: &Connector, open: &mut Option<Conn>) -> Result<()> {
     }
 
     *open = None;
-    *open = Some(connector.connect().await?);
+    *open = Some(background::run(connector.connect()).await?);
     Ok(())
 }
 
@@ -125,7 +125,7 @@ pub async fn drop_if_dead(idle: &mut Option<Conn>) {
 pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
     sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
     loop {
-        let gone = timeout(SILENCE_LIMIT, Box::pin(is_gone(connector, session))).await;
+        let gone = timeout(SILENCE_LIMIT, background::run(is_gone(connector, session))).await;
 
         // If it is gone, its last answer may still be on the way.
         sleep(INTERVAL).await;
@@ -137,6 +137,7 @@ pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::
                 )
                 .into();
             }
+            Ok(Err(error)) if error.is_refused_password() => {}
             Ok(Err(error)) if error.retry() == Retry::Never => std::future::pending().await,
             Ok(_) | Err(_) => {}
         }

@@ -7,7 +7,7 @@
 
 mod file;
 
-use std::{collections::VecDeque, env, io, time::Duration};
+use std::{env, io, time::Duration};
 
 use dm_config::db::{AllowedPasswords, DbConfig, ExternalPassword, Password};
 use dm_runtime::token::{ADMIN_TOKEN_ENV, CLUSTER_TOKEN_ENV};
@@ -19,15 +19,11 @@ use crate::{Error, error::password::PasswordError, error_number};
 
 /// How long a denied password from a file is not sent again, because servers count failed logins.
 const DENIAL_PAUSE: Duration = Duration::from_secs(15);
-/// Limits [`REFUSED`], which gets an entry for each refused token from a file.
-const MAX_REFUSED: usize = 4096;
 
 static ALLOWED: Mutex<AllowedPasswords> =
     Mutex::new(AllowedPasswords { env: Vec::new(), paths: Vec::new() });
 /// Recently denied logins, each with the end of its pause.
 static DENIED: Mutex<Vec<(DbConfig, Instant)>> = Mutex::new(Vec::new());
-/// Logins whose password was refused, and has not been accepted since. Probes do not repeat them.
-static REFUSED: Mutex<VecDeque<DbConfig>> = Mutex::new(VecDeque::new());
 
 /// Lets all connections of this process use these variables and files, in addition to those allowed
 /// before.
@@ -37,64 +33,47 @@ pub fn allow(passwords: &AllowedPasswords) {
     allowed.paths.extend_from_slice(&passwords.paths);
 }
 
-/// `config` with the password for one login. If that login fails, pass the result to
-/// [`login_failed`].
-pub(crate) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError> {
+/// `config` with the password for one login.
+pub(super) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError> {
     let Some(origin) = &config.external_password else { return Ok(config.clone()) };
-    let login = DbConfig { password: read(origin).await?, ..config.clone() };
-    let mut denied = DENIED.lock();
-    denied.retain(|(_, until)| Instant::now() < *until);
+    Ok(DbConfig { password: read(origin).await?, ..config.clone() })
+}
 
-    if denied.iter().any(|(earlier, _)| *earlier == login) {
-        Err(denial(&login, origin))
-    } else {
-        Ok(login)
+/// Limits the retries with a denied password from a file, whose error is temporary.
+pub(super) fn begin_pause(login: &DbConfig) {
+    if let Some(ExternalPassword::File(_)) = login.external_password {
+        DENIED.lock().push((login.clone(), Instant::now() + DENIAL_PAUSE));
     }
 }
 
-/// Classifies the failure of a login, and remembers a denied password.
-pub(crate) fn login_failed(login: &DbConfig, source: mysql_async::Error) -> Error {
+/// Fails for some time after [`begin_pause`].
+pub(super) fn check_pause(login: &DbConfig) -> Result<(), PasswordError> {
+    let Some(origin) = &login.external_password else { return Ok(()) };
+    let mut denied = DENIED.lock();
+    denied.retain(|(_, until)| Instant::now() < *until);
+
+    if denied.iter().any(|(earlier, _)| earlier == login) {
+        Err(denial(login, origin))
+    } else {
+        Ok(())
+    }
+}
+
+/// Classifies the failure of a login.
+pub(super) fn login_failed(login: &DbConfig, source: mysql_async::Error) -> Error {
     let host = login.host.clone();
     let port = login.port;
     if matches!(source, mysql_async::Error::Driver(DriverError::CleartextPluginDisabled)) {
         return PasswordError::Cleartext { host, port }.into();
     }
 
-    if error_number::number(&source) == Some(error_number::ACCESS_DENIED) && !was_refused(login) {
-        let mut refused = REFUSED.lock();
-        refused.push_front(login.clone());
-        refused.truncate(MAX_REFUSED);
-    }
-
     if let Some(origin @ ExternalPassword::File(_)) = &login.external_password
         && error_number::number(&source) == Some(error_number::ACCESS_DENIED)
     {
-        DENIED.lock().push((login.clone(), Instant::now() + DENIAL_PAUSE));
         return denial(login, origin).into();
     }
 
     Error::Connect { host, port, source }
-}
-
-/// Whether the server has refused the password of `login`, a result of [`current`].
-pub(super) fn was_refused(login: &DbConfig) -> bool {
-    REFUSED
-        .lock()
-        .iter()
-        .any(|refused| is_same_account(refused, login) && refused.password == login.password)
-}
-
-/// Forgets the refusals of the password of `db`, or of all that came from its file or variable.
-pub(super) fn forget_refusal(db: &DbConfig) {
-    REFUSED.lock().retain(|refused| {
-        let has_same_origin =
-            db.external_password.is_some() && refused.external_password == db.external_password;
-        !(is_same_account(refused, db) && (has_same_origin || refused.password == db.password))
-    });
-}
-
-fn is_same_account(one: &DbConfig, other: &DbConfig) -> bool {
-    (one.port, &one.host, &one.user) == (other.port, &other.host, &other.user)
 }
 
 fn denial(login: &DbConfig, origin: &ExternalPassword) -> PasswordError {

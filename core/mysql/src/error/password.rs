@@ -1,9 +1,20 @@
-//! Errors about external passwords and `mysql_clear_password`. None of them contains a password.
+//! Errors about passwords and `mysql_clear_password`. None of them contains a password.
 
 use std::io;
 
 use dm_config::db::ExternalPassword;
 use dm_model::error::{Class, Code, Level, Retry, Scope};
+
+/// A background login was not sent, because its password was refused earlier.
+pub const WITHHELD: Code = Code::new(
+    63080,
+    Class::Database,
+    Scope::NotSet,
+    Level::High,
+    "Write the new password into its `password-file`, or pause the task and run \
+     `dmctl config source update FILE` or `dmctl config task update FILE`. If you have corrected \
+     the account instead, run `dmctl check-task FILE`.",
+);
 
 /// Why a login has no usable password.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +30,10 @@ pub enum PasswordError {
          which is not enabled"
     )]
     Cleartext { host: String, port: u16 },
+    #[error(
+        "background logins of {account} have stopped, because its password was refused: {reason}"
+    )]
+    Withheld { account: String, reason: String },
 }
 
 impl PasswordError {
@@ -26,9 +41,9 @@ impl PasswordError {
     /// file are temporary.
     pub(super) fn retry(&self) -> Retry {
         match self {
-            Self::Denied { .. } | Self::Unreadable { origin: ExternalPassword::File(_), .. } => {
-                Retry::Backoff
-            }
+            Self::Denied { .. }
+            | Self::Withheld { .. }
+            | Self::Unreadable { origin: ExternalPassword::File(_), .. } => Retry::Backoff,
             Self::NotAllowed { .. } | Self::Unreadable { .. } | Self::Cleartext { .. } => {
                 Retry::Never
             }
@@ -56,6 +71,7 @@ impl PasswordError {
                 "Write the account's current password or a new token into the file. \
                  A started task retries by itself. The same password is not sent again for 15 s.",
             ),
+            Self::Withheld { .. } => WITHHELD,
             Self::Cleartext { .. } => code(
                 61363,
                 "If the account uses an IAM token, LDAP or PAM, \

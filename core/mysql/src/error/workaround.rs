@@ -79,8 +79,8 @@ pub fn of(number: u16) -> Option<&'static str> {
         }
         1015 | 1036 | 1290 | 1874 => {
             "If the target is read-only (`read_only`, `super_read_only`, `innodb_read_only`), \
-             make it writable, or point `target-database` at the primary. \
-             A started task retries by itself."
+             make it writable, or point `target-database` at the primary with \
+             `dmctl config task update FILE`. A started task retries by itself."
         }
         1461 => {
             "DM executes DDL as prepared statements, and the target allows no more of them: raise \

@@ -24,7 +24,8 @@ use self::{
     skip::{FIRST_OFFSET, Skip},
 };
 use crate::{
-    Connector, Error, Product, Result, password,
+    Connector, Error, Product, Result,
+    connector::background::Login,
     wire::{END, NULL, OK, QUERY, handshake, packets::PacketStream},
 };
 
@@ -69,10 +70,9 @@ impl Replica {
         let config = connector.config();
         let failed =
             |source| Error::Connect { host: config.host.clone(), port: config.port, source };
-        let login = password::current(config).await?;
-        let packets = handshake::connect(&login, silence)
-            .await
-            .map_err(|it| password::login_failed(&login, it))?;
+        let login = Login::begin(config).await?;
+        let answer = handshake::connect(&login.config, silence).await;
+        let packets = login.end(answer)?;
 
         let mut replica = Self { packets, mariadb: None };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;

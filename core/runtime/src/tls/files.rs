@@ -9,7 +9,7 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 
-use super::{client_name::NamedClients, server_name::NamedServers};
+use super::{client_name::NamedClients, expiry::Certificates, server_name::NamedServers};
 
 /// What both ends may speak: gRPC and, for status and metrics, HTTP/1.
 const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -55,6 +55,7 @@ pub(super) type FileVersions = Vec<Option<(u64, SystemTime)>>;
 pub(super) struct Loaded {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
+    pub(super) certificates: Certificates,
 }
 
 impl PemFiles {
@@ -70,13 +71,15 @@ impl PemFiles {
     pub(super) fn load(&self) -> Result<Loaded, TlsError> {
         let provider = Arc::new(ring::default_provider());
         let mut roots = RootCertStore::empty();
-        for authority in certificates(&self.ca)? {
-            roots.add(authority).map_err(refused(&self.ca))?;
+        let authorities = certificates(&self.ca)?;
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(refused(&self.ca))?;
         }
 
         let roots = Arc::new(roots);
         let chain = certificates(&self.cert)?;
         Ok(Loaded {
+            certificates: Certificates::of_member(&chain, &authorities),
             server: Arc::new(self.server(&provider, &roots, chain.clone())?),
             client: Arc::new(self.client(&provider, &roots, chain)?),
         })

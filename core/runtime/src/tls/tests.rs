@@ -217,3 +217,19 @@ async fn a_pinned_client_accepts_only_its_certificate() {
 
     "sha256:abcd".parse::<Fingerprint>().unwrap_err();
 }
+
+#[tokio::test]
+async fn both_ends_explain_why_the_server_refuses_a_certificate() {
+    use tower::ServiceExt;
+
+    let (folder, _, client) = identity("guest");
+    let strict = Tls::load(files(folder.path(), &["member"])).unwrap();
+    let (addr, _shutdown) = server(strict.clone()).await;
+
+    let dialer = Dialer::new(ChannelLimits::default(), Some(client.clone()));
+    let request = hyper::Request::new(tonic::body::Body::empty());
+    dialer.lazy(&addr.to_string()).unwrap().oneshot(request).await.unwrap_err();
+
+    assert!(client.recent_failures()[0].ends_with("add it to the peer's `cert-allowed-cn`"));
+    assert!(strict.recent_failures()[0].ends_with("add it to `cert-allowed-cn`"));
+}

@@ -5,7 +5,10 @@
 //! stored. Every state of the leader passes through a snapshot, which is a change of the leader,
 //! and gets a report a second time and an old one.
 
+pub(super) mod revert;
+
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use dm_model::{Epoch, SourceId};
 use serde::Serialize;
@@ -71,6 +74,13 @@ struct Explorer {
     results: HashMap<Step, u32>,
 }
 
+/// What follows a state.
+struct Successors<S> {
+    normal: Vec<S>,
+    faults: Vec<S>,
+    is_end: bool,
+}
+
 /// Checks that an end can be reached from every state without a further fault. Returns the numbers
 /// of states and steps.
 pub(super) fn explore(
@@ -79,29 +89,33 @@ pub(super) fn explore(
     operator: Operator,
     at_end: impl Fn(&World, &Locks),
 ) -> (usize, usize) {
-    let sources = world.stored.keys().cloned().collect();
-    let shards = world.shards.keys().cloned().collect();
-    let worlds = Pool::new();
-    let leaders = Pool::new();
-    let reports = Pool::new();
-    let answers = Pool::new();
-    let mut it = Explorer {
-        operator,
-        sources,
-        shards,
-        worlds,
-        leaders,
-        reports,
-        answers,
-        results: HashMap::new(),
-    };
-
+    let mut explorer = Explorer::new(&world, operator);
     let first = State {
-        leader: it.leaders.add(world.leader(mode)),
-        world: it.worlds.add(world),
+        leader: explorer.leaders.add(world.leader(mode)),
+        world: explorer.worlds.add(world),
         calls: [Call::None; 3],
     };
 
+    let (counts, stuck) = search(first, |state| {
+        let is_end = explorer.is_end(state);
+        if is_end {
+            at_end(explorer.worlds.get(state.world), explorer.leaders.get(state.leader));
+        }
+        Successors { normal: explorer.steps(state), faults: explorer.faults(state), is_end }
+    });
+
+    if let Some(state) = stuck.into_iter().max_by_key(|state| explorer.is_quiet(*state)) {
+        explorer.fail_without_end(state.world, state.leader);
+    }
+
+    counts
+}
+
+/// Returns the numbers of states and steps, and the states from which only a fault leads to an end.
+fn search<S: Copy + Eq + Hash>(
+    first: S,
+    mut visit: impl FnMut(S) -> Successors<S>,
+) -> ((usize, usize), Vec<S>) {
     let mut states = vec![first];
     let mut numbers = HashMap::from([(first, 0)]);
     let mut comes_from = vec![Vec::new()];
@@ -110,8 +124,7 @@ pub(super) fn explore(
     let mut ends = Vec::new();
 
     while let Some(&state) = states.get(at) {
-        let normal = it.steps(state);
-        let faults = it.faults(state);
+        let Successors { normal, faults, is_end } = visit(state);
         for (idx, &next) in
             normal.iter().chain(&faults).enumerate().filter(|(_, next)| **next != state)
         {
@@ -124,8 +137,7 @@ pub(super) fn explore(
             n_steps += 1;
         }
 
-        if it.is_end(state) {
-            at_end(it.worlds.get(state.world), it.leaders.get(state.leader));
+        if is_end {
             ends.push(at);
         }
         at += 1;
@@ -140,18 +152,29 @@ pub(super) fn explore(
 
     let stuck =
         states.iter().zip(&can_end).filter(|(_, can_end)| !**can_end).map(|(state, _)| *state);
-    if let Some(state) = stuck.max_by_key(|state| it.is_quiet(*state)) {
-        panic!(
-            "no end after {:?}: {:#?}",
-            it.worlds.get(state.world).log,
-            it.leaders.get(state.leader).list()
-        );
-    }
 
-    (states.len(), n_steps)
+    ((states.len(), n_steps), stuck.collect())
 }
 
 impl Explorer {
+    fn new(world: &World, operator: Operator) -> Self {
+        Self {
+            operator,
+            sources: world.stored.keys().cloned().collect(),
+            shards: world.shards.keys().cloned().collect(),
+            worlds: Pool::new(),
+            leaders: Pool::new(),
+            reports: Pool::new(),
+            answers: Pool::new(),
+            results: HashMap::new(),
+        }
+    }
+
+    fn fail_without_end(&self, world: u32, leader: u32) -> ! {
+        let log = &self.worlds.get(world).log;
+        panic!("no end after {log:?}: {:#?}", self.leaders.get(leader).list());
+    }
+
     fn steps(&mut self, state: State) -> Vec<State> {
         let State { world, leader, calls } = state;
         let shards = 0..self.shards.len();
@@ -207,10 +230,13 @@ impl Explorer {
     }
 
     fn is_end(&mut self, state: State) -> bool {
-        let mut shards = self.worlds.get(state.world).shards.values();
-        shards.all(|it| {
+        self.are_shards_done(state.world) && self.is_quiet(state)
+    }
+
+    fn are_shards_done(&self, world: u32) -> bool {
+        self.worlds.get(world).shards.values().all(|it| {
             it.phase == Phase::NeedsCopy || (it.todo.is_empty() && it.phase != Phase::Joining)
-        }) && self.is_quiet(state)
+        })
     }
 
     /// The leader knows everything and demands nothing.

@@ -1,6 +1,7 @@
 //! The scenarios that are explored exhaustively. `DM_SHARD_BOUNDS=large` adds those that take
 //! minutes.
 
+use super::explore::revert::{Faults, Model, Mutant};
 use super::explore::{Operator, explore};
 use super::has_large_bounds;
 use super::world::{Phase, World, table};
@@ -18,6 +19,8 @@ const CHECK: &str = "ADD CHECK (id > 0)";
 const FOREIGN_KEY: &str = "ADD FOREIGN KEY (x) REFERENCES d.parent (id)";
 const NEW_DEFAULT: &str = "ALTER c SET DEFAULT 2";
 const CONVERT: &str = "MODIFY c VARCHAR(9)";
+
+const ONE_REVERT: Faults = Faults { n_reverts: 1, n_restored_leaders: 0, n_new_workers: 0 };
 
 #[test]
 fn optimistic() {
@@ -53,6 +56,46 @@ fn strict() {
 fn a_shard_that_is_a_whole_life_of_a_column_behind_needs_an_operator() {
     let todo: &[&str] = &[ADD, "DROP c", ADD];
     Counts::new(Mode::Optimistic).check(&[("a1", todo), ("a2", todo)], Operator::Never, |_, _| {});
+}
+
+#[test]
+fn a_reverted_target() {
+    reverted(Mode::Optimistic, &[RENAME], &[RENAME], ONE_REVERT);
+
+    if has_large_bounds() {
+        reverted(Mode::Pessimistic, &[ADD], &[ADD], ONE_REVERT);
+        reverted(Mode::Optimistic, &[RENAME], &["DROP TABLE"], ONE_REVERT);
+
+        let with_restore = Faults { n_restored_leaders: 1, ..ONE_REVERT };
+        reverted(Mode::Optimistic, &[RENAME], &[RENAME], with_restore);
+        reverted(Mode::StrictOptimistic, &[WIDEN], &[WIDEN], ONE_REVERT);
+    }
+}
+
+#[test]
+#[should_panic(expected = "does not fit")]
+fn reports_without_provenance_do_not_survive_a_revert() {
+    explore_mutant(Mutant::SendsNoProvenance);
+}
+
+#[test]
+#[should_panic(expected = "does not fit")]
+fn an_answer_that_is_confirmed_without_a_commit_does_not_survive_a_revert() {
+    explore_mutant(Mutant::ConfirmsWithoutCommit);
+}
+
+fn explore_mutant(mutant: Mutant) {
+    let world = world(&[("a1", &[RENAME]), ("b1", &[RENAME])]);
+    let mut model = Model::new(world, Mode::Optimistic, Operator::Never, ONE_REVERT);
+    model.mutant = Some(mutant);
+    model.explore(has_run(1));
+}
+
+/// The log of the target is reverted with it, so each change of `a1` must still be in it once.
+fn reverted(mode: Mode, a1: &[&str], b1: &[&str], faults: Faults) {
+    let model = Model::new(world(&[("a1", a1), ("b1", b1)]), mode, Operator::Never, faults);
+    let (n_states, n_steps) = model.explore(has_run(a1.len()));
+    println!("{mode:?}: {n_states} states, {n_steps} steps: {a1:?}, {b1:?}, {faults:?}");
 }
 
 fn all_scenarios(mode: Mode) {
@@ -181,21 +224,25 @@ impl Counts {
         operator: Operator,
         at_end: impl Fn(&World, &Locks),
     ) {
-        let mut world = World::new(table(TABLE));
-        for (name, todo) in shards {
-            world.add(
-                name,
-                table(TABLE),
-                if todo.contains(&"CREATE TABLE") { Phase::Absent } else { Phase::Active },
-            );
-            world.shard(name).todo.extend(todo.iter().map(ToString::to_string));
-        }
-
-        let (n_states, n_steps) = explore(world, self.mode, operator, at_end);
+        let (n_states, n_steps) = explore(world(shards), self.mode, operator, at_end);
         self.n_states += n_states;
         println!(
             "{:?}: {n_states} states, {n_steps} steps ({} states so far): {shards:?}",
             self.mode, self.n_states
         );
     }
+}
+
+fn world(shards: &[(&str, &[&str])]) -> World {
+    let mut world = World::new(table(TABLE));
+    for (name, todo) in shards {
+        world.add(
+            name,
+            table(TABLE),
+            if todo.contains(&"CREATE TABLE") { Phase::Absent } else { Phase::Active },
+        );
+        world.shard(name).todo.extend(todo.iter().map(ToString::to_string));
+    }
+
+    world
 }

@@ -1,14 +1,16 @@
-//! Shards make the same long, random history of DDLs, each at its own speed. No operator helps.
+//! Shards make the same long, random history of DDLs, each at its own speed.
 
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
 use fastrand::Rng;
 
+use super::explore::Operator;
+use super::explore::revert::{Faults, Model};
 use super::has_large_bounds;
 use super::world::{Phase, World, deliver, source, statements, table, target};
-use crate::Mode;
 use crate::alter::follow;
+use crate::{Locks, Mode};
 
 const TABLE: &str = "(id INT PRIMARY KEY, x INT, y INT, z INT)";
 const SHARDS: [&str; 3] = ["a1", "a2", "b1"];
@@ -79,6 +81,42 @@ fn shards_that_are_created_late_catch_up() {
             "{history:?} ran as {log:?}"
         );
     });
+}
+
+#[test]
+fn a_reverted_target_gets_its_ddls_again() {
+    for_all_seeds(|seed| {
+        play_with_reverts(seed, mode(seed, 3), Operator::Never, |world, locks| {
+            for shard in world.shards.values() {
+                assert_eq!(shard.phase, Phase::Active);
+                assert_eq!(world.target.clauses_to(&shard.table), Ok(Vec::new()));
+            }
+            assert_eq!(locks.list(), []);
+        });
+    });
+}
+
+/// The operator leaves shards behind, so only the world's own checks of the rows apply.
+#[test]
+fn rows_fit_a_reverted_target_although_locks_are_forced() {
+    for_all_seeds(|seed| {
+        play_with_reverts(seed, Mode::StrictOptimistic, Operator::Executes, |_, _| {});
+    });
+}
+
+fn play_with_reverts(seed: u64, mode: Mode, operator: Operator, at_end: fn(&World, &Locks)) {
+    let mut rng = Rng::with_seed(seed);
+    let mut history = history(&mut rng, &mut table(TABLE));
+    history.truncate(rng.usize(1..=6));
+
+    let mut world = World::new(table(TABLE));
+    for name in if rng.bool() { SHARDS } else { ["a1", "b1", "c1"] } {
+        world.add(name, table(TABLE), Phase::Active);
+        world.shard(name).todo.extend(history.iter().cloned());
+    }
+
+    let faults = Faults { n_reverts: 3, n_restored_leaders: 2, n_new_workers: 2 };
+    Model::new(world, mode, operator, faults).walk(&mut rng, at_end);
 }
 
 fn for_all_seeds(test: fn(u64)) {

@@ -1,9 +1,11 @@
 //! The lock in a cluster that is being upgraded.
 
-use dm_model::SourceId;
+use std::collections::BTreeMap;
+
+use dm_model::{Epoch, SourceId};
 
 use super::world::{Phase, World, deliver, source, table};
-use crate::{Execution, Locks, Mode};
+use crate::{Execution, Locks, Mode, Reporter, ShardReport};
 
 /// Both shards are about to add the same partition, and `a1` has come to that DDL.
 fn adding_a_partition() -> World {
@@ -58,4 +60,26 @@ fn a_partition_that_an_older_worker_has_added_is_not_added_again() {
     world.advance("b1");
     report_all(&world, &mut locks);
     assert_eq!(execution(&locks, &source("b1")).unwrap().statements, Vec::<String>::new());
+}
+
+#[test]
+fn only_an_older_worker_repeats_its_report_after_a_revert() {
+    let mut world = adding_a_partition();
+    world.add("c1", world.target.clone(), Phase::Active);
+    let mut locks = world.leader(Mode::Optimistic);
+
+    // The second run of `a` does not find the report of its first one in the target.
+    for (name, version) in [("a", 1), ("b", 1), ("c", 1), ("a", 2)] {
+        let id = source(name);
+        let mut report = ShardReport { version, ..world.report(&id) };
+        if name != "b" {
+            let mut reporter = Reporter::new(id.clone(), version, &BTreeMap::new());
+            report.provenance = Some(reporter.next_report());
+        }
+        locks.on_report(&id, Epoch(1), report);
+    }
+
+    assert_eq!(locks.list()[0].missing_sources, [source("b"), source("c")]);
+    assert!(!locks.has_report(&source("b"), Epoch(1), 1));
+    assert!(locks.has_report(&source("c"), Epoch(1), 1));
 }

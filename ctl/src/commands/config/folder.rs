@@ -89,6 +89,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         ));
     }
 
+    let mut ok = true;
     for (path, task) in tasks {
         let response = start_task::start(
             globals,
@@ -103,7 +104,8 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
 
         let answer = start_task::output(globals, &task, &response)?;
         out::line(&format!("{path}: {}", answer.text));
-        ensure!(answer.ok, "fail to create tasks: {path}");
+        ensure!(response.result, "fail to create tasks: {path}");
+        ok &= answer.ok;
     }
 
     if root.join("relay_workers.json").exists() {
@@ -113,8 +115,8 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         );
     }
 
-    Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
-        .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())))
+    Ok(CommandOutput { ok, ..CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
+        .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())) })
 }
 
 /// Path and text of each file, by name. A missing folder has none.

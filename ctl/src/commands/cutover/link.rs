@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use dm_cutover_machine::Step;
+use dm_fence::primary::OUTDATED;
 use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     shell_word,
@@ -162,6 +163,25 @@ impl<'a> Link<'a> {
         self.attempt(SLOW_LIMIT, &async |it| it.follow_cutover(request.clone()).await).await
     }
 
+    /// Fails if the leader finds a cutover in the servers that it does not know.
+    pub(super) async fn check_servers(&mut self) -> Result<()> {
+        let Err(error) = self.with_files().await else { return Ok(()) };
+        let code = error_text::parse_or_plain(&error.to_string()).err_code;
+        if i64::from(code) == i64::from(OUTDATED.number) { Err(error) } else { Ok(()) }
+    }
+
+    /// `cutover forget --primary`. It is tried once.
+    pub(super) async fn name_primary(&mut self, side: &str) -> Result<CutoverResponse> {
+        let request = OperateCutoverRequest {
+            task: self.task.clone(),
+            op: CutoverOp::ForgetCutover.into(),
+            primary: side.to_owned(),
+            ..Default::default()
+        };
+        let limit = self.globals.rpc_timeout;
+        self.attempt(limit, &async |it| it.operate_cutover(request.clone()).await).await
+    }
+
     /// Returns when the status has changed, or after a second.
     pub(super) async fn follow(&mut self, request: FollowCutoverRequest) -> Result<CutoverStatus> {
         let answer =
@@ -188,7 +208,7 @@ impl<'a> Link<'a> {
         &mut self,
         request: OperateCutoverRequest,
     ) -> Result<Option<CutoverStatus>> {
-        let is_slow = request.op() == CutoverOp::AddReverse;
+        let is_slow = matches!(request.op(), CutoverOp::AddReverse | CutoverOp::ContinueCutover);
         let send = async |it: &mut Master| it.operate_cutover(request.clone()).await;
         self.change(if is_slow { SLOW_LIMIT } else { QUICK_LIMIT }, send, |last| {
             has_effect(&request, last)

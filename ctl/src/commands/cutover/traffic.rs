@@ -151,7 +151,7 @@ impl Traffic<'_> {
         let task = self.link.task.clone();
         let id = self.status.borrow().id;
         let command = command.as_str().to_owned();
-        OperateCutoverRequest { task, op: op.into(), id, command, reason }
+        OperateCutoverRequest { task, op: op.into(), id, command, reason, ..Default::default() }
     }
 
     async fn until_settled(&self, command: TrafficCommand) {

@@ -26,10 +26,18 @@ pub(crate) async fn run(
     args: TaskArgs,
     force: bool,
 ) -> Result<CommandOutput> {
+    let request = OperateTaskRequest {
+        op: op.into(),
+        sources: globals.sources.clone(),
+        force,
+        take_over: args.take_over,
+        ..Default::default()
+    };
+
     match args.task {
         Some(task) => {
             let name = files::task_name(&task)?;
-            let response = operate(globals, op, &name, force).await?;
+            let response = operate(globals, &request, &name).await?;
             if response.msg.contains("not exist") {
                 suggest_task(globals, &name).await;
             }
@@ -37,7 +45,7 @@ pub(crate) async fn run(
             Ok(json.or_view(globals, || view(op, &name, &response)))
         }
         None => match globals.sources.as_slice() {
-            [source] => of_source(globals, op, source, args.batch_size.max(1), force).await,
+            [source] => of_source(globals, &request, source, args.batch_size.max(1)).await,
             _ => bail!("can only give one source by -s/--source when no task name is specified"),
         },
     }
@@ -67,14 +75,11 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
 /// Acts on the sources of `-s`, or on all sources of the task.
 async fn operate(
     globals: &Globals,
-    op: TaskOp,
+    template: &OperateTaskRequest,
     task: &str,
-    force: bool,
 ) -> Result<OperateTaskResponse> {
     let name = task.to_owned();
-    let sources = globals.sources.clone();
-    let request =
-        OperateTaskRequest { op: op.into(), name, sources, force, request_id: retry::request_id() };
+    let request = OperateTaskRequest { name, request_id: retry::request_id(), ..template.clone() };
     ask_idempotent(globals, request, async |master, request| master.operate_task(request).await)
         .await
 }
@@ -92,7 +97,10 @@ impl OfSource {
         let mut out = Vec::new();
         let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
         self.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter))?;
-        Ok(CommandOutput { ok: self.result, text: String::from_utf8(out)? })
+
+        let mut sources = self.tasks.iter().flat_map(|task| &task.sources);
+        let ok = self.result && sources.all(|source| source.result);
+        Ok(CommandOutput { ok, text: String::from_utf8(out)? })
     }
 }
 
@@ -121,11 +129,11 @@ impl From<CommonWorkerResponse> for OneSource {
 
 async fn of_source(
     globals: &Globals,
-    op: TaskOp,
+    template: &OperateTaskRequest,
     source: &str,
     batch_size: usize,
-    force: bool,
 ) -> Result<CommandOutput> {
+    let op = template.op();
     let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
     let status = ask_idempotent(globals, request, async |master, request| {
         master.query_status(request).await
@@ -149,7 +157,7 @@ async fn of_source(
     let mut views = Vec::new();
 
     for batch in names.chunks(batch_size) {
-        let answers = join_all(batch.iter().map(|task| operate(globals, op, task, force))).await;
+        let answers = join_all(batch.iter().map(|task| operate(globals, template, task))).await;
         for (task, answer) in batch.iter().cloned().zip(answers) {
             let answer = answer?;
             views.push(view(op, &task, &answer));

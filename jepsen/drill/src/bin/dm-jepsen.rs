@@ -3,11 +3,12 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
 use dm_drill::{
     campaign::{self, Request, What},
     plan::{Profile, Target, generate, generate::Setup},
+    restores::script::Script,
 };
 
 /// Drives a real cluster through faults and checks that every promise was kept.
@@ -27,6 +28,9 @@ enum Command {
         /// seed of the first run; each further run takes the next
         #[arg(long, default_value_t = 1)]
         seed: u64,
+        /// number of runs of the profile `restores`
+        #[arg(long, default_value_t = 20)]
+        runs: u64,
         #[command(flatten)]
         setup: SetupFlags,
         #[command(flatten)]
@@ -103,18 +107,21 @@ enum ProfileName {
     Disks,
     Routes,
     Proxies,
+    Restores,
     Soak,
 }
 
-impl From<ProfileName> for Profile {
-    fn from(name: ProfileName) -> Self {
-        match name {
-            ProfileName::Smoke => Self::Smoke,
-            ProfileName::Ci => Self::Ci,
-            ProfileName::Disks => Self::Disks,
-            ProfileName::Routes => Self::Routes,
-            ProfileName::Proxies => Self::Proxies,
-            ProfileName::Soak => Self::Soak,
+impl ProfileName {
+    /// `None` for the profile that has a [`Script`] instead of a plan of faults.
+    fn planned(self) -> Option<Profile> {
+        match self {
+            Self::Restores => None,
+            Self::Smoke => Some(Profile::Smoke),
+            Self::Ci => Some(Profile::Ci),
+            Self::Disks => Some(Profile::Disks),
+            Self::Routes => Some(Profile::Routes),
+            Self::Proxies => Some(Profile::Proxies),
+            Self::Soak => Some(Profile::Soak),
         }
     }
 }
@@ -146,12 +153,23 @@ fn main() -> ExitCode {
 async fn run(command: Command) -> Result<bool> {
     let say = |line: &str| println!("{line}");
     let (what, common) = match command {
-        Command::Run { profile, seed, setup, common } => {
-            (What::Profile { profile: profile.into(), seed, setup: setup.into() }, common)
-        }
+        Command::Run { profile, seed, runs, setup, common } => match profile.planned() {
+            Some(profile) => (What::Profile { profile, seed, setup: setup.into() }, common),
+            None => {
+                ensure!(
+                    setup.masters == 3 && setup.target == Target::default(),
+                    "the profile `restores` takes neither --masters nor --target"
+                );
+                (What::Restores { seed, n_runs: runs }, common)
+            }
+        },
         Command::Replay { plan, times, common } => (What::Replay { plan, times }, common),
         Command::Plan { profile, seed, number, setup } => {
-            println!("{}", generate(profile.into(), number, seed, setup.into()).to_json());
+            let text = match profile.planned() {
+                Some(profile) => generate(profile, number, seed, setup.into()).to_json(),
+                None => serde_json::to_string_pretty(&Script::generate(seed))?,
+            };
+            println!("{text}");
             return Ok(true);
         }
         Command::Check { folder } => return campaign::check_again(&folder, &say),

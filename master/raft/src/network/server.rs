@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Peers;
+use super::{Peers, log_in_doubt};
 use crate::{
     codec,
     disk::Disk,
@@ -261,7 +261,7 @@ impl RaftPeer for PeerService {
             Health::Healthy => Some(pb::ping_reply::Writes::Fast(true)),
             Health::Slow { write } => Some(pb::ping_reply::Writes::SlowMs(millis(write))),
             Health::Hanging { write } => Some(pb::ping_reply::Writes::HangingMs(millis(write))),
-            Health::NotChecked | Health::Full { .. } | Health::Unreachable => None,
+            Health::NotChecked | Health::Full { .. } | Health::Stalled | Health::Unreachable => None,
         };
         let handed_over = *self.handed_over.lock();
 
@@ -296,8 +296,11 @@ impl RaftPeer for PeerService {
 
         let results =
             self.raft.stream_append(requests(Arc::clone(&self.peers), messages, self.stop.clone()));
-        let replies: Self::AppendStreamStream =
-            Box::pin(results.map(|result| result.map(append_reply).map_err(unavailable)));
+        let peers = Arc::clone(&self.peers);
+        let replies: Self::AppendStreamStream = Box::pin(results.map(move |result| {
+            let result = peers.reversion.on_entries(result.map_err(unavailable)?);
+            result.map(append_reply).ok_or_else(log_in_doubt)
+        }));
 
         Ok(self.peers.reply(replies))
     }
@@ -316,6 +319,8 @@ impl RaftPeer for PeerService {
         }
 
         let result = self.raft.append_entries(request).await.map_err(unavailable)?;
+        let result = self.peers.reversion.on_heartbeat(result).ok_or_else(log_in_doubt)?;
+
         Ok(self.peers.reply(append_reply(result)))
     }
 

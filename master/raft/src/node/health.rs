@@ -18,16 +18,17 @@ use std::{
 };
 
 use dm_proto::raft::{self as pb, ping_reply::Writes};
-use dm_state::{master_health::Health, state::DIGEST_FORMAT};
+use dm_state::{master_health::{Health, LogProgress}, state::DIGEST_FORMAT};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
-use super::{Node, identity};
+use super::{Node, RaftMember, identity};
 use crate::{
     error::Error,
-    network::{Peers, Traffic},
+    network::{self, Peers, Traffic},
     state_machine::{
         Raft,
         hashes::{Hashes, StateHashes},
@@ -52,6 +53,8 @@ struct PeerHealth {
     handed_over: Option<Instant>,
     /// Unanswered pings since the other fields were reported.
     n_missed: u32,
+    /// Only a leader observes it.
+    progress: LogProgress,
 }
 
 impl From<pb::PingReply> for PeerHealth {
@@ -74,6 +77,7 @@ impl From<pb::PingReply> for PeerHealth {
                 .checked_sub(since_handover)
                 .filter(|_| !since_handover.is_zero()),
             n_missed: 0,
+            progress: LogProgress::default(),
         }
     }
 }
@@ -225,6 +229,7 @@ async fn ask_others(watched: &Watched) {
     });
 
     let answers = futures::future::join_all(asked).await;
+    let metrics = raft.metrics().borrow_watched().clone();
     let mut reported = health.reported.lock();
     reported.retain(|node, _| members.iter().any(|(member, _)| member == node));
     for (node, _) in &members {
@@ -232,9 +237,14 @@ async fn ask_others(watched: &Watched) {
         peer.n_missed = peer.n_missed.saturating_add(1);
     }
 
-    for (node, answer) in answers.into_iter().flatten() {
-        // A peer that has restarted has forgotten its handover.
+    for (node, mut answer) in answers.into_iter().flatten() {
         let peer = reported.entry(node).or_default();
+        if let Some(stored) = metrics.replication.as_ref().and_then(|all| all.get(&node)) {
+            answer.progress = peer.progress;
+            answer.progress.on_ping(stored.map(|id| id.index), metrics.last_log_index);
+        }
+
+        // A peer that has restarted has forgotten its handover.
         *peer = PeerHealth { handed_over: answer.handed_over.or(peer.handed_over), ..answer };
     }
 }
@@ -322,17 +332,30 @@ impl Node {
         }
 
         let peer = self.shared.health.reported.lock().get(&node).cloned().unwrap_or_default();
+        let writes = peer.progress.health(peer.writes);
         match peer.n_missed {
-            0 if peer.disk_low => peer.writes.with_full_disk(peer.free_disk_bytes),
-            0 => peer.writes,
+            0 if peer.disk_low => writes.with_full_disk(peer.free_disk_bytes),
+            0 => writes,
             // A master that has just restarted answers heartbeats before the next ping.
             MAX_MISSED.. if self.silence_of(node) > LOOK => Health::Unreachable,
             _ => Health::NotChecked,
         }
     }
 
+    /// Pings `member` on a new connection to its peer port. The caller limits the wait.
+    ///
+    /// # Errors
+    /// The connection fails, or the member refuses this master.
+    pub async fn ping_on_new_connection(&self, member: &RaftMember) -> Result<(), Status> {
+        let peers = &self.shared.peers;
+        let mut client = network::lone_client(&member.master.raft_addr, peers.tls())
+            .map_err(|error| Status::internal(error.to_string()))?;
+
+        client.ping(pb::PingRequest { header: Some(peers.header(member.node)) }).await.map(drop)
+    }
+
     /// The time since `node` answered a heartbeat of this leader; the maximum if it never has.
-    pub(super) fn silence_of(&self, node: u64) -> Duration {
+    pub fn silence_of(&self, node: u64) -> Duration {
         let heartbeats = self.shared.raft.metrics().borrow_watched().heartbeat.clone();
         let heard = heartbeats.and_then(|heard| heard.get(&node).copied().flatten());
         heard.map_or(Duration::MAX, |at| at.into_inner().elapsed())

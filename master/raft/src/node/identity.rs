@@ -11,10 +11,12 @@
 //! entries, so it gains nothing by being believed. A caller of another cluster is believed only
 //! while this master has nothing to lose, see [`check_before_founding`].
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use dm_proto::raft as pb;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     error::Error,
@@ -64,6 +66,22 @@ pub(super) async fn check(raft: &Raft, peers: &Peers) -> Result<(), Error> {
 pub(super) async fn check_before_founding(peers: &Peers) -> Result<(), Error> {
     tokio::time::sleep(LISTEN).await;
     ask_callers(peers, Believe::Any).await
+}
+
+/// Ends the node if its store is the known one, but an older copy of it.
+pub(super) async fn watch_reversion(
+    peers: Arc<Peers>,
+    broken: watch::Sender<Option<Arc<Error>>>,
+    stop: CancellationToken,
+) {
+    if stop.run_until_cancelled(peers.reversion.reverted()).await.is_none() {
+        return;
+    }
+
+    if let Err(error) = peers.log().mark_reverted().await {
+        tracing::warn!(%error, "cannot record that the log has gone back");
+    }
+    broken.send_replace(Some(Arc::new(Error::LogReverted { name: peers.me().name.clone() })));
 }
 
 async fn ask_callers(peers: &Peers, believe: Believe) -> Result<(), Error> {

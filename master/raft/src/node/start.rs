@@ -62,10 +62,15 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let directory = options.data_dir.join("raft");
     let store = {
         let directory = directory.clone();
+        let name = options.name.clone();
         let medium = options.medium.take().unwrap_or_else(|| Box::new(writer::RocksDbDisk));
 
         tokio::task::spawn_blocking(move || {
             let log = LogStore::open_on(&directory, medium, options.log_bytes)?;
+            if log.is_marked_reverted()? {
+                return Err(Error::LogReverted { name });
+            }
+
             let snapshots = SnapshotStore::open(&directory.join("snapshots"))?;
             snapshots.check_covers(log.purged())?;
             Ok::<_, Error>((log, snapshots))
@@ -152,6 +157,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             shown,
             stop.clone(),
         )),
+        tokio::spawn(identity::watch_reversion(Arc::clone(&peers), broken.clone(), stop.clone())),
         tokio::spawn(health::watch_health(watched, stop.clone())),
         tokio::spawn(disk_watch::run(Arc::clone(&disk), peers.log().clone(), broken, stop.clone())),
         tokio::spawn(become_voter(raft.clone(), Arc::clone(&peers), stop.clone())),
@@ -353,17 +359,21 @@ async fn bootstrap(
 /// it.
 async fn check_address(raft: &Raft, peers: &Peers) -> Result<(), Error> {
     let me = peers.identity().node_id;
-    let member = raft
-        .with_raft_state(move |state| state.membership_state.effective().get_node(&me).cloned());
-    let member = member.await.map_err(|fatal| Error::Fatal(fatal.to_string()))?;
-    member.map_or(Ok(()), |member| same_address(&member.raft_addr, peers.me()))
-}
+    let stored = raft.with_raft_state(move |state| {
+        let member = state.membership_state.effective().get_node(&me).cloned();
+        (member, state.log_ids.last().map(|last| (last.leader_id.term, last.index)))
+    });
+    let (member, last) = stored.await.map_err(|fatal| Error::Fatal(fatal.to_string()))?;
 
-fn same_address(known: &str, me: &MasterNode) -> Result<(), Error> {
-    if known == me.raft_addr {
-        return Ok(());
+    let given = peers.me().raft_addr.clone();
+    match member {
+        Some(member) if member.raft_addr != given => {
+            // If all masters have moved, the one whose log ends last has every committed entry.
+            let (term, index) = last.unwrap_or((0, 0));
+            Err(Error::OtherAddress { known: member.raft_addr, given, term, index })
+        }
+        Some(_) | None => Ok(()),
     }
-    Err(Error::OtherAddress { known: known.to_owned(), given: me.raft_addr.clone() })
 }
 
 /// Whether this empty store may be that of a founder. The others are asked whether they know this
@@ -375,7 +385,10 @@ async fn founding(
 ) -> Result<Duty, Error> {
     let absent = || Error::NotInInitialCluster { name: me.name.clone() };
     let node_id = founders.node_id(&me.name).ok_or_else(absent)?;
-    same_address(founders.members.get(&me.name).ok_or_else(absent)?, me)?;
+    let listed = founders.members.get(&me.name).ok_or_else(absent)?;
+    if *listed != me.raft_addr {
+        return Err(Error::FounderAddress { listed: listed.clone(), given: me.raft_addr.clone() });
+    }
 
     let cluster_id = founders.cluster_id();
     let asked = founders.members.iter().filter(|(name, _)| **name != me.name).map(|(_, addr)| {

@@ -119,8 +119,8 @@ impl Node {
         Err(TransferError::NotTakenOver(self.name_of(to)))
     }
 
-    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and its disk
-    /// does not hang. Healthy voters come first, then the longest log. `None` when there is none.
+    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and stores
+    /// entries. Healthy voters come first, then the longest log. `None` when there is none.
     pub fn best_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {
         let stats = self.stats();
         let limit = self.shared.profile.election_max();
@@ -141,7 +141,7 @@ impl Node {
                 stats.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit)
             })
             .map(|(node, index)| (*node, self.health_of(*node), *index))
-            .filter(|(_, health, _)| !matches!(health, Health::Hanging { .. }))
+            .filter(|(_, health, _)| !matches!(health, Health::Hanging { .. } | Health::Stalled))
             .max_by_key(|(_, health, index)| (health.is_healthy(), !health.is_unhealthy(), *index))
             .map(|(node, ..)| node)
     }

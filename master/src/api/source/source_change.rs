@@ -4,16 +4,19 @@
 //! `operate-source update` may point a source to another server. Each subtask has stored its
 //! binlog locations in the target, and must be able to resume from them on the new server.
 
-use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_config::{
+    SourceConfig, SubtaskConfig, TaskConfig,
+    subtask::write_rules::{ConfigFile, WriteRules},
+};
 use dm_fence::source_position::Requirement;
 use dm_model::{
     GtidSet, SourceId,
     error::{Report, Scope},
 };
-use dm_mysql::{Connector, Purpose, facts, gtid_check};
+use dm_mysql::{Connector, Purpose, connector::background, facts, gtid_check};
 use dm_precheck::gather::meta_tables;
 use dm_state::{State, record::DesiredStage};
-use dm_store::source_position;
+use dm_store::{source_position, task_rules};
 use tokio::time::timeout;
 
 use crate::{
@@ -30,9 +33,15 @@ pub(super) async fn check(
     source: &SourceConfig,
 ) -> Result<(), Error> {
     for subtask in state.subtasks_of_source(&source.source_id).filter(|subtask| !subtask.finished) {
-        let old = config_of(context, state, &subtask.id)?;
+        let mut old = config_of(context, state, &subtask.id)?;
         let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
         let new = SubtaskConfig::resolve(&task, source, context.secret_key.as_ref())?;
+
+        // Restored masters may lack filters with which the subtask has already run (63002). Their
+        // record of its progress is outdated too, so it must not prevent that fix.
+        if old.filters != new.filters && has_stored_rules(&old, source).await {
+            old.filters.clone_from(&new.filters);
+        }
         check_change(subtask, &old, &new)?;
 
         if new.mode.has_source()
@@ -44,6 +53,25 @@ pub(super) async fn check(
     }
 
     Ok(())
+}
+
+/// Whether the subtask's target is known to have the rules of `source`.
+async fn has_stored_rules(subtask: &SubtaskConfig, source: &SourceConfig) -> bool {
+    if !subtask.mode.has_target() {
+        return false;
+    }
+
+    let read = async {
+        let target = meta_tables(subtask).await?;
+        let mut conn = target.connector().connect().await?;
+        let stored = task_rules::load(&mut conn, &target, ConfigFile::Source).await;
+        let _closed = conn.disconnect().await;
+
+        Ok(stored?)
+    };
+
+    let stored = in_target(subtask, Box::pin(read)).await;
+    matches!(stored, Ok(Some(stored)) if stored.rules == WriteRules::of_source(source))
 }
 
 /// By GTIDs the server must have all transactions that the target has. By position it must be the
@@ -131,10 +159,11 @@ pub(super) async fn without_gtids(
             Ok(stays)
         };
 
-        // The subtask itself reports a target that cannot be read.
+        // The subtask itself reports a target that cannot be read. The target's password may be the
+        // next one to be updated, and a note is not worth a locked account.
         if config.enable_gtid
             && config.mode.has_sync()
-            && in_target(&config, Box::pin(stays)).await.unwrap_or(false)
+            && in_target(&config, background::run(stays)).await.unwrap_or(false)
         {
             notes.push(format!(
                 "task {} still replicates by binlog position: let it catch up until no table is \

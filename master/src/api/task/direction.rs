@@ -1,14 +1,21 @@
 //! Keeps a task from replicating over the application's writes after its cutover, and a task and
 //! its reverse task from replicating each other's writes (ADR 47).
 
+use std::time::Duration;
+
 use dm_config::SubtaskConfig;
+use dm_cutover::primary;
 use dm_cutover_machine::Step;
 use dm_cutover_rules::rollback_plan::{HEADER, reverse_name};
+use dm_fence::primary::Side;
 use dm_model::TaskName;
 use dm_state::{Rejection, State};
-use dm_store::validation::ValidationStore;
+use dm_store::primary::{Row, has_any_ended};
 
-use crate::{error::Error, tables::in_target};
+use crate::{api::ApiError, error::Error, tables::in_target};
+
+/// How long a refusal waits for the servers, in order to name the primary.
+const SURVEY_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) fn check_start(state: &State, task: &TaskName, file: &str) -> Result<(), Error> {
     if state.cutover_in_force(task).is_some() {
@@ -41,12 +48,41 @@ pub(super) fn check_resume(state: &State, task: &TaskName) -> Result<(), Error> 
 
 /// Refuses checkpoints that a cutover has marked, also one of another cluster. A subtask reports an
 /// unreadable target itself.
-pub(super) async fn check_checkpoints(subtasks: &[SubtaskConfig]) -> Result<(), Error> {
-    for subtask in subtasks.iter().filter(|it| it.mode.has_target()) {
-        let settings = async { Ok(ValidationStore::connect(subtask).await?.settings().await?) };
-        if in_target(subtask, Box::pin(settings)).await.is_ok_and(|it| it.is_cut_over) {
-            return Err(Error::CutOver);
-        }
+pub(super) async fn check_checkpoints(subtasks: &[SubtaskConfig]) -> Result<(), ApiError> {
+    let Some(first) = subtasks.iter().find(|it| it.mode.has_target()) else { return Ok(()) };
+    let has_ended = async { Ok(has_any_ended(subtasks).await?) };
+    if !matches!(in_target(first, Box::pin(has_ended)).await, Ok(true)) {
+        return Ok(());
     }
-    Ok(())
+
+    let mut report = Error::CutOver.report();
+    let survey = Box::pin(primary::survey(subtasks, SURVEY_LIMIT)).await;
+    report.message = format!("{}; {}", report.message, survey.describe(None));
+
+    Err(ApiError::PrecheckFailed { report: report.to_string() })
+}
+
+/// Lets a task whose meta data was just removed write to a former primary. If a cutover starts it
+/// as its reverse task, the server records that, so that the meta data is removed only once.
+pub(super) async fn admit(state: &State, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
+    let Some(first) = subtasks.iter().find(|it| it.mode.has_target()) else { return Ok(()) };
+    let reversing = state.cutovers().find(|record| {
+        record.opposite == first.id.task && record.cutover.step == Some(Step::Reverse)
+    });
+
+    let write = async {
+        let row = Row::of(first, Side::Target);
+        let mut target = row.connect().await?;
+        let record = match reversing {
+            Some(record) => Some(primary::reversed(&record.cutover)),
+            None => row.read(&mut target).await?.map(|record| record.started_over()),
+        };
+
+        if let Some(record) = record {
+            row.write(&mut target, &record).await?;
+        }
+        Ok(())
+    };
+
+    in_target(first, Box::pin(write)).await
 }

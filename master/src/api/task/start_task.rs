@@ -11,15 +11,14 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_config::{
     SourceConfig, SubtaskConfig, TaskConfig, Warning, start_time::StartTime, task::ShardMode,
 };
-use dm_model::{Epoch, Revision, SourceId, SubtaskId, TaskName};
+use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_precheck::{Checkpoints, FindingLimits, PrecheckResult};
 use dm_proto::pb;
 use dm_shard::Mode;
 use dm_state::{
     Command, Rejection, State,
-    apply::member::RestoredTasks,
-    command::{BumpIncarnation, CreateTask, NewSubtask, ReplaceSubtasks, Sharding},
+    command::{CreateTask, NewSubtask, ReplaceSubtasks, Sharding},
     record::{ConfigText, DesiredStage, StartArguments},
 };
 use dm_store::validation::ValidationStore;
@@ -36,7 +35,7 @@ use crate::{
     context::Context,
     error::Error,
     jobs::Dumps,
-    leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, remove_meta, stored_epoch},
+    leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, outgrow, remove_meta, rules},
     leader_state::LeaderState,
 };
 
@@ -229,6 +228,8 @@ pub(super) async fn start_latched(
                 async { ValidationStore::connect(subtask).await?.inherit(inheritance).await };
             Box::pin(stored).await.map_err(Error::from)?;
         }
+
+        direction::admit(&state, &begun).await?;
     }
 
     let locks = sharding(&parsed.task);
@@ -241,6 +242,8 @@ pub(super) async fn start_latched(
             &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign))
                 .await?;
     }
+
+    Box::pin(rules::store_at_start(leading, &parsed.task, &begun)).await;
 
     let start = parsed
         .start_time
@@ -353,38 +356,6 @@ pub(crate) fn sharding(task: &TaskConfig) -> Option<Sharding> {
 /// The outcome for a source of `-s` that the task file does not name.
 fn not_in_file(source: String) -> SourceOutcome {
     SourceOutcome { source, worker: String::new(), result: Err(ApiError::SourceNotInTask) }
-}
-
-/// Makes the epochs of this cluster greater than all that another cluster has left in the targets.
-/// If they are not yet, the incarnation is raised. That ends every session once, and the workers
-/// take all subtasks over again.
-async fn outgrow(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    subtasks: &[SubtaskConfig],
-) -> Result<(), Error> {
-    let mut newest = None;
-    for subtask in subtasks {
-        newest = newest.max(stored_epoch(context, subtask).await?);
-    }
-
-    let Some(newest) = newest else { return Ok(()) };
-
-    loop {
-        let state = leading.read().await?;
-        if Epoch::new(state.incarnation(), state.applied()) > newest {
-            return Ok(());
-        }
-
-        info!(
-            stored = %newest,
-            incarnation = %state.incarnation(),
-            "raising the incarnation above another cluster's epochs"
-        );
-        leading
-            .propose(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep }))
-            .await?;
-    }
 }
 
 /// Everything that can be checked without a database.

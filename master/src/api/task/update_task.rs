@@ -9,7 +9,11 @@ use std::{
     sync::Arc,
 };
 
-use dm_config::{SubtaskConfig, redact, subtask::copy_rules::CopyRules, task::TaskMode};
+use dm_config::{
+    SubtaskConfig, redact,
+    subtask::{copy_rules::CopyRules, write_rules::ConfigFile},
+    task::TaskMode,
+};
 use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
 use dm_precheck::{Checkpoints, FindingLimits};
 use dm_proto::pb;
@@ -21,7 +25,9 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    Unfenced, lifecycle, membership, references,
+    Unfenced, lifecycle, membership,
+    new_target::TargetMove,
+    references,
     shared_tables::{SharedTables, target_of},
     start_task::{self, CheckedTask},
     stop, table_commands, throttle,
@@ -33,7 +39,7 @@ use crate::{
     },
     context::Context,
     error::Error,
-    leader::fence::config_of,
+    leader::fence::{config_of, rules},
     leader_state::LeaderState,
     tables,
 };
@@ -124,6 +130,7 @@ async fn replace_text(
 
     let pairs = Box::pin(evaluate(context, leading, &state, new, &ids)).await?;
     password::check_target(context, leading, &new.task).await?;
+    let target_move = Box::pin(TargetMove::check(&state, &pairs)).await?;
 
     let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
@@ -144,6 +151,7 @@ async fn replace_text(
     let is_same =
         task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
     let mut changes = differences(&texts, &new.text);
+    changes.extend(target_move.iter().flat_map(|it| it.describe(&state)));
     for (old, new) in &pairs {
         let source = &new.id.source;
         let added = added.get(source).cloned().unwrap_or_default();
@@ -188,15 +196,24 @@ async fn replace_text(
     let client = if keeps_tables { plain } else { with_tables };
     let proposal =
         leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command));
-    let done = if keeps_origins {
+    let done = if let Some(target_move) = &target_move {
+        let (done, former) = Box::pin(target_move.run(context, leading, proposal)).await?;
+        changes.push(former);
+        done
+    } else if keeps_origins {
         proposal.await?
     } else {
         Box::pin(references::while_paused(context, leading, &ids, proposal)).await?
     };
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
+    let warning = Box::pin(rules::store_update(context, leading, &ids, ConfigFile::Task)).await;
 
     let mut msg = not_running(leading, &ids, done.revision).await;
+    if let Some(warning) = warning {
+        msg = format!("{warning} {msg}");
+    }
+
     if !(new.task.mode.has_load() && keeps_origins)
         && let Err(error) = add_late_tables(leading, &pairs, &added).await
     {
@@ -210,7 +227,7 @@ async fn replace_text(
 }
 
 /// A subtask's configuration before and after the update.
-type Pair = (SubtaskConfig, SubtaskConfig);
+pub(super) type Pair = (SubtaskConfig, SubtaskConfig);
 type Added = BTreeMap<SourceId, BTreeSet<TableName>>;
 
 /// The existing tables that only the new allow list takes in, and the new origins of reference
@@ -483,7 +500,6 @@ fn refusal(
         ("shard-mode", old.shard_mode != new.shard_mode),
         ("meta-schema", old.meta_schema != new.meta_schema),
         ("case-sensitive", old.case != new.case),
-        ("host and port of target-database", !old.target.shares_address(&new.target)),
         ("where", old.dump.row_condition() != new.dump.row_condition()),
     ];
     if let Some((key, _)) = never.into_iter().find(|(_, differs)| *differs) {
@@ -584,13 +600,7 @@ mod tests {
         let word = |new: &SubtaskConfig, phase| refusal(&old, new, phase).map(|(key, _)| key);
 
         for (target, rest, copying, replicating, paused) in [
-            (
-                "b",
-                "",
-                Some("host and port of target-database"),
-                Some("host and port of target-database"),
-                true,
-            ),
+            ("b", "", None, None, false),
             ("a", routed, Some("routes"), Some("routes"), false),
             ("a", allowed, Some("block-allow-list"), None, false),
             ("a", syncer, None, None, false),

@@ -193,6 +193,9 @@ impl Comparison {
             let subtasks: Vec<_> =
                 back.sources.iter().map(|source| source.config.clone()).collect();
             Box::pin(remove_meta(run.leading, &subtasks, Foreign::Refuse)).await?;
+
+            // Restored masters would start it at the commit point again.
+            run.mark_cut_over(true).await?;
         }
 
         let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;

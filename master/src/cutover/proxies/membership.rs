@@ -5,9 +5,10 @@ use std::slice;
 
 use dm_config::{SourceConfig, TaskConfig, db::DbConfig};
 use dm_cutover::Failure;
-use dm_cutover_machine::Options;
+use dm_cutover_machine::{Options, Step};
 use dm_cutover_rules::rollback_plan::reverse_name;
-use dm_model::TaskName;
+use dm_model::{TaskName, error::Report};
+use dm_mysql::connector::background;
 use dm_proto::proxy::{Hello, Rejected, Server, Verification, Welcome};
 use dm_state::{
     Command, Rejection, State,
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::{
     context::Context,
-    cutover::{problem::DriverProblem, run},
+    cutover::{outdated, problem::DriverProblem, run},
     error::Error,
     leader_state::{LeaderState, proxies::attached},
 };
@@ -79,6 +80,8 @@ pub(super) async fn attach(
         return Err(rejected(Error::ProxyRuns { name: proxy.name }));
     }
 
+    Box::pin(check_side(context, leading, [&task, &opposite], hello)).await?;
+
     // Whatever has become of the task, the proxies that carry its traffic must be able to return.
     let servers = servers(context, &state, [&task, &opposite])
         .or_else(|it| if others.is_empty() { Err(it) } else { Ok(None) })?;
@@ -109,6 +112,51 @@ pub(super) async fn attach(
     ))
 }
 
+/// Refuses to direct a proxy while the masters may lack a cutover. The proxy then keeps its side,
+/// or serves nobody if it has none.
+async fn check_side(
+    context: &Context,
+    leading: &LeaderState,
+    tasks: [&TaskName; 2],
+    hello: &Hello,
+) -> Result<(), Rejected> {
+    let examination = outdated::examine(context, leading, &hello.task, outdated::SHORT_LIMIT).await;
+    let Some(outdated::Examination { survey, assumed, conflict, .. }) = examination else {
+        return Ok(());
+    };
+
+    let postponed = |report: Report| Rejected {
+        message: report.to_string(),
+        outdated: true,
+        ..Rejected::default()
+    };
+    if let Some(report) = conflict {
+        return Err(postponed(report));
+    }
+
+    let other = assumed.other();
+    let would_move =
+        hello.server == survey.address(other) && hello.server != survey.address(assumed);
+    if !would_move || survey.is_complete(other) {
+        return Ok(());
+    }
+
+    // Only a discard that is under way, or the proxy's removal, lets the side change without it.
+    let state = leading.cluster.local();
+    let is_member = attached(&state, tasks[0]).iter().any(|proxy| proxy.name == hello.name);
+    let is_explained = tasks.into_iter().filter_map(|task| state.cutover(task)).any(|record| {
+        record.cutover.step == Some(Step::Recall)
+            || (record.cutover.commit_point.is_some() && !is_member)
+    });
+    if is_explained {
+        return Ok(());
+    }
+
+    let problem =
+        DriverProblem::ProxyAhead { own: survey.address(other), assumed: survey.address(assumed) };
+    Err(postponed(Failure::from(problem).to_report()))
+}
+
 /// Refuses a source that is a replica, unless the application has left it. The refusal of a source
 /// that does not answer is not permanent.
 async fn check_source(
@@ -131,7 +179,8 @@ async fn check_source(
     .map_err(rejected)?;
 
     for source in &migration.sources {
-        let is_replica = async { source.connect().await?.is_replica().await }.await;
+        let is_replica =
+            background::run(async { source.connect().await?.is_replica().await }).await;
         let unanswered = |error: dm_mysql::Error| Rejected {
             message: Failure::from(error).to_report().to_string(),
             ..Rejected::default()
@@ -198,7 +247,7 @@ fn refused(problem: DriverProblem) -> Rejected {
 }
 
 /// From the task that exists, or else from the cutover that has ended it.
-fn servers(
+pub(in crate::cutover) fn servers(
     context: &Context,
     state: &State,
     tasks: [&TaskName; 2],

@@ -22,7 +22,7 @@ use crate::{
     cutover::{
         acceptances,
         evaluation::{self, LocalStatus, comparison},
-        primaries, run, status,
+        outdated, primaries, run, status,
     },
     leader_state::LeaderState,
 };
@@ -42,6 +42,8 @@ pub(crate) async fn prepare(
     request: pb::PrepareRequest,
 ) -> Result<pb::PrepareResponse, ApiError> {
     let state = leading.read().await?;
+    outdated::check(context, leading, &request.task).await?;
+
     let Subject { task, subtasks, rollback } =
         Box::pin(subject(context, &state, &request.task)).await?;
     let options = Options { accounts: request.accounts, rollback, ..Options::default() };

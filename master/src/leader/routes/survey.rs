@@ -1,19 +1,26 @@
 //! The leader's duty to find missing routes before a command needs them: every master logs in to
-//! each distinct server of the tasks, however many tasks use it.
+//! each distinct server of the tasks that are not paused, however many tasks use it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_model::{Revision, SubtaskId};
-use dm_state::master_routes::Logins;
+use dm_mysql::connector::background;
+use dm_state::{master_routes::Logins, record::DesiredStage};
 use futures::{StreamExt, stream};
-use tokio::{task::yield_now, time::sleep};
+use tokio::{
+    task::yield_now,
+    time::{sleep, timeout},
+};
 
 use super::Prober;
 use crate::{context::Context, leader::fence::config_of, leader_state::LeaderState};
 
 /// The pause between two surveys, with which a fault appears within a minute.
 const PERIOD: Duration = Duration::from_secs(20);
+/// How long the first survey waits for the workers.
+const WORKERS_LIMIT: Duration = Duration::from_secs(2);
+const WORKERS_POLL: Duration = Duration::from_millis(100);
 const MAX_CONCURRENT_SERVERS: usize = 64;
 
 /// The databases of each subtask, with the revisions of the files that they were parsed from.
@@ -25,6 +32,8 @@ pub(crate) async fn run(context: Context, leading: Arc<LeaderState>) {
     let mut parsed = Parsed::new();
 
     let surveys = async {
+        let _some_are_silent = timeout(WORKERS_LIMIT, hear_workers(&leading)).await;
+
         loop {
             let servers = servers(&context, &mut parsed).await;
             let peers = prober.peers(|_| true);
@@ -41,7 +50,19 @@ pub(crate) async fn run(context: Context, leading: Arc<LeaderState>) {
         }
     };
 
-    leading.cancel.run_until_cancelled(surveys).await;
+    leading.cancel.run_until_cancelled(background::run(surveys)).await;
+}
+
+/// After a restart of all masters, only the workers know which passwords were refused. They say so
+/// right after they have attached.
+async fn hear_workers(leading: &LeaderState) {
+    loop {
+        let have_attached = leading.sessions.unheard(&leading.cluster.local()).is_empty();
+        sleep(WORKERS_POLL).await;
+        if have_attached {
+            return;
+        }
+    }
 }
 
 /// One login for each address. A single master has nobody to be compared with, and gets none.
@@ -51,9 +72,12 @@ async fn servers(context: &Context, parsed: &mut Parsed) -> BTreeMap<String, DbC
     }
 
     let state = context.cluster.local();
-    parsed.retain(|id, _| state.subtask(id).is_some());
+    parsed.retain(|id, _| {
+        state.subtask(id).is_some_and(|it| it.desired_stage == DesiredStage::Running)
+    });
 
-    let subtasks: Vec<_> = state.subtasks().collect();
+    let subtasks: Vec<_> =
+        state.subtasks().filter(|it| it.desired_stage == DesiredStage::Running).collect();
     for subtask in subtasks {
         let Some(source) = state.source(&subtask.id.source) else { continue };
         let revisions = [subtask.config_revision, source.config_revision];

@@ -10,13 +10,20 @@ use std::{
 
 use dm_config::{SecretKey, SourceConfig, TaskConfig, db::DbConfig, secret};
 use dm_model::{Revision, SourceId};
-use dm_state::{State, record::Subtask, scheduler::reach::Server};
+use dm_mysql::connector::background;
+use dm_state::{
+    State,
+    record::{DesiredStage, Subtask},
+    scheduler::reach::Server,
+};
 
 /// The servers of each source, and the `login` of each server's probes.
 #[derive(Default)]
 pub(super) struct Needs {
     pub(super) servers: BTreeMap<SourceId, BTreeSet<Server>>,
     pub(super) texts: BTreeMap<Server, Arc<str>>,
+    /// Also those of paused subtasks, which are not probed.
+    pub(super) accounts: BTreeMap<SourceId, BTreeSet<String>>,
 }
 
 pub(super) struct Catalog {
@@ -24,13 +31,14 @@ pub(super) struct Catalog {
     /// Random, so that a server's id reveals nothing of the password, and differs between leaders.
     hasher: RandomState,
     /// Of the sources and the active subtasks at the last update.
-    revisions: Vec<(SourceId, Revision)>,
+    revisions: Vec<(SourceId, Revision, Option<DesiredStage>)>,
     files: BTreeMap<Arc<str>, File>,
 }
 
 #[derive(Clone, Default)]
 struct File {
     logins: Vec<(Server, Arc<str>)>,
+    accounts: Vec<String>,
     /// The task, or the source's relay log, connects to the source.
     reads_source: bool,
 }
@@ -45,8 +53,10 @@ impl Catalog {
         let active = || state.subtasks().filter(|subtask| is_active(subtask));
         let revisions: Vec<_> = state
             .sources()
-            .map(|source| (source.id.clone(), source.config_revision))
-            .chain(active().map(|subtask| (subtask.id.source.clone(), subtask.config_revision)))
+            .map(|source| (source.id.clone(), source.config_revision, None))
+            .chain(active().map(|subtask| {
+                (subtask.id.source.clone(), subtask.config_revision, Some(subtask.desired_stage))
+            }))
             .collect();
         if revisions == self.revisions {
             return None;
@@ -62,7 +72,12 @@ impl Catalog {
         };
 
         let mut needs = Needs::default();
-        let mut add = |source: &SourceId, file: File| {
+        let mut add = |source: &SourceId, file: File, is_probed: bool| {
+            needs.accounts.entry(source.clone()).or_default().extend(file.accounts);
+            if !is_probed {
+                return;
+            }
+
             let servers = file.logins.iter().map(|(server, _)| *server);
             needs.servers.entry(source.clone()).or_default().extend(servers);
             needs.texts.extend(file.logins);
@@ -71,15 +86,15 @@ impl Catalog {
         let mut read_by_tasks = BTreeSet::new();
         for subtask in active() {
             let file = read(&subtask.config.0, Self::parse_task);
-            read_by_tasks.extend(file.reads_source.then_some(&subtask.id.source));
-            add(&subtask.id.source, file);
+            let is_probed = subtask.desired_stage == DesiredStage::Running;
+            read_by_tasks.extend((is_probed && file.reads_source).then_some(&subtask.id.source));
+            add(&subtask.id.source, file, is_probed);
         }
 
         for source in state.sources() {
             let file = read(&source.config.0, Self::parse_source);
-            if file.reads_source || read_by_tasks.contains(&source.id) {
-                add(&source.id, file);
-            }
+            let is_probed = file.reads_source || read_by_tasks.contains(&source.id);
+            add(&source.id, file, is_probed);
         }
 
         Some(needs)
@@ -88,16 +103,25 @@ impl Catalog {
     fn parse_task(&self, text: &str) -> Option<File> {
         let (task, _) = TaskConfig::parse(text).ok()?;
         let target = task.target_database(None).ok().filter(|_| task.mode.has_target());
-        let logins = target.and_then(|db| self.login(db)).into_iter().collect();
-        Some(File { logins, reads_source: task.mode.has_source() })
+        Some(File { reads_source: task.mode.has_source(), ..self.file_with(target) })
     }
 
     fn parse_source(&self, text: &str) -> Option<File> {
         let (source, _) = SourceConfig::parse(text).ok()?;
         let from = source.database(None).ok()?;
         let replica = source.read_replica.as_ref().map(|replica| replica.database(&from));
-        let logins = replica.into_iter().chain([from]).filter_map(|db| self.login(db)).collect();
-        Some(File { logins, reads_source: source.enable_relay })
+        let databases = replica.into_iter().chain([from]);
+        Some(File { reads_source: source.enable_relay, ..self.file_with(databases) })
+    }
+
+    fn file_with(&self, databases: impl IntoIterator<Item = DbConfig>) -> File {
+        let mut file = File::default();
+        for db in databases {
+            file.accounts.extend(db.servers().iter().map(background::account));
+            file.logins.extend(self.login(db));
+        }
+
+        file
     }
 
     /// An encrypted password stays so in the text. The id depends on the plain one, because each

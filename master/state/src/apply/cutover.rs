@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply, State,
-    record::{CutoverRecord, SubtaskFiles},
+    record::{CutoverRecord, Direction, SubtaskFiles},
 };
 
 /// Replaces the task's last cutover by a new one, whose ID is the index of this entry.
@@ -59,6 +59,17 @@ impl AdvanceCutover {
 pub struct ForgetCutover {
     pub task: TaskName,
     pub revision: Revision,
+}
+
+/// Deletes the cutovers of both directions, because the servers record a later one, and sends the
+/// proxies to the primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamePrimary {
+    /// The direction that has the primary as its source. No such task needs to exist.
+    pub task: TaskName,
+    pub opposite: TaskName,
+    /// For proxies that have attached after the backup. `None` if the task cannot have any.
+    pub servers: Option<Direction>,
 }
 
 impl State {
@@ -252,6 +263,24 @@ impl Transition for ForgetCutover {
 
         cutovers.remove(&self.task);
         change.touched.cutovers.insert(self.task);
+
+        Ok(Reply::Done)
+    }
+}
+
+impl Transition for NamePrimary {
+    fn subject(&self) -> String {
+        self.task.to_string()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        for task in [&self.task, &self.opposite] {
+            if Arc::make_mut(&mut change.state.cutovers).remove(task).is_some() {
+                change.touched.cutovers.insert(task.clone());
+            }
+        }
+
+        change.route_to_source(&self.task, &self.opposite, self.servers);
 
         Ok(Reply::Done)
     }

@@ -192,6 +192,30 @@ impl StateUpdate<'_> {
         self.put_route(route);
     }
 
+    /// Sends the proxies to the source of `task`. A route without proxies gets `servers`.
+    pub(super) fn route_to_source(
+        &mut self,
+        task: &TaskName,
+        opposite: &TaskName,
+        servers: Option<Direction>,
+    ) {
+        let route = match (self.state.route(task).cloned(), servers) {
+            (None, None) => return,
+            (Some(route), Some(servers)) if route.proxies.is_empty() => Route { servers, ..route },
+            (Some(route), _) => route,
+            (None, Some(servers)) => Route {
+                task: task.min(opposite).clone(),
+                opposite: task.max(opposite).clone(),
+                servers,
+                side: Side::Source,
+                proxies: Vec::new(),
+                revision: self.index(),
+            },
+        };
+
+        self.put_route(Route { side: route.source_of(task), ..route });
+    }
+
     pub(super) fn remove_route(&mut self, task: &TaskName) {
         if let Some(key) = self.state.route(task).map(|it| it.task.clone()) {
             Arc::make_mut(&mut self.state.routes).remove(&key);

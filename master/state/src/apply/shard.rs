@@ -37,6 +37,11 @@ pub struct UnlockShards {
     pub unlock: Unlock,
 }
 
+impl ReportShards {
+    /// The cluster version that has introduced [`ShardReport::provenance`].
+    pub const PROVENANCE_SINCE: u32 = 9;
+}
+
 impl Transition for ReportShards {
     fn subject(&self) -> String {
         format!("{} with {} tables", self.subtask, self.report.members.len())

@@ -100,12 +100,16 @@ impl Transition for PutSource {
 
         let revision = change.index();
         let time = change.metadata.time;
+        let previous = change.state.sources.get(&self.source).and_then(|it| it.submitted_at);
+        let submitted_at = change.submission_time(previous);
+
         let source = Arc::make_mut(&mut change.state.sources)
             .entry(self.source.clone())
             .or_insert_with(|| Source {
                 id: self.source.clone(),
                 config: ConfigText::default(),
                 config_revision: revision,
+                submitted_at: None,
                 created_at: time,
                 placement: None,
                 last_worker: None,
@@ -115,6 +119,7 @@ impl Transition for PutSource {
 
         source.config = self.config;
         source.config_revision = revision;
+        source.submitted_at = submitted_at;
         change.touch_source(&self.source);
 
         let subtasks: Vec<_> = change

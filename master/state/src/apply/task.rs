@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_model::{Epoch, Revision, SourceId, SubtaskId, TableName, TaskName};
+use dm_model::{Epoch, Revision, SourceId, SubtaskId, TableName, TaskName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use super::{StateUpdate, Transition, shard::Sharding};
@@ -165,6 +165,7 @@ impl Transition for CreateTask {
                 created: revision,
                 config: self.config.clone(),
                 config_revision: revision,
+                submitted_at: change.submission_time(None),
                 desired_stage: self.desired_stage,
                 desired_revision: revision,
                 owner: None,
@@ -213,6 +214,12 @@ impl Transition for UpdateTask {
         change.set_task_config(&self.task, &self.config);
 
         for id in ids {
+            let previous = change.state.subtasks.get(&id).and_then(|it| it.submitted_at);
+            let submitted_at = change.submission_time(previous);
+            if let Some(subtask) = change.state.subtasks.get_mut(&id) {
+                subtask.submitted_at = submitted_at;
+            }
+
             change.set_subtask_config(&id, &self.config);
             change.renew(&id);
         }
@@ -335,6 +342,19 @@ impl Transition for ClearStartTime {
 }
 
 impl StateUpdate<'_> {
+    /// The time of a file that this entry stores in place of one from `previous`. It is `None`
+    /// while a master may run an earlier release, whose state would differ.
+    pub(super) fn submission_time(&self, previous: Option<UnixMillis>) -> Option<UnixMillis> {
+        const SINCE_VERSION: u32 = 9;
+
+        if self.state.cluster.version < SINCE_VERSION {
+            return None;
+        }
+
+        let after_previous = previous.map(|time| UnixMillis(time.0.saturating_add(1)));
+        after_previous.max(Some(self.metadata.time))
+    }
+
     fn check_config_revision(
         &self,
         task: &TaskName,

@@ -33,6 +33,9 @@ pub struct Source {
     pub config: ConfigText,
     /// The revision that last changed `config`.
     pub config_revision: Revision,
+    /// When a user last submitted the file. It grows with each file, even if the clock goes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitted_at: Option<UnixMillis>,
     pub created_at: UnixMillis,
     /// The session that has this source with all its subtasks.
     pub placement: Option<Placement>,

@@ -68,6 +68,9 @@ pub struct Subtask {
     pub created: Revision,
     pub config: ConfigText,
     pub config_revision: Revision,
+    /// When a user last submitted the file. It grows with each file, even if the clock goes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitted_at: Option<UnixMillis>,
     pub desired_stage: DesiredStage,
     /// The revision of the last `SetDesiredStage`, even if the stage was the same. So a worker
     /// notices a resume of a subtask that should run but is paused by an error.

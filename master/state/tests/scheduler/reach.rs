@@ -1,6 +1,8 @@
 //! Workers that are cut off from servers. All sources need both servers, and the first is on worker
 //! 0.
 
+use std::collections::BTreeMap;
+
 use dm_state::scheduler::{
     Millis,
     reach::{Fitness, Outcome, Probe, Reach, Server, Standby},
@@ -18,6 +20,8 @@ struct World {
     /// How long each worker's outcomes take to arrive.
     delays_ms: Vec<u64>,
     in_flight: Vec<(u64, SessionId, Probe, Outcome)>,
+    /// A restart of a server ends the connections of its witnesses.
+    n_restarts: BTreeMap<Server, u64>,
 }
 
 impl World {
@@ -27,13 +31,25 @@ impl World {
         let mut reach = Reach::default();
         reach.set_needs((0..n_sources).map(|n| (source(n), [SOURCE, TARGET].into())).collect());
 
-        Self { cluster, reach, now_ms: 0, delays_ms: vec![0; n_workers], in_flight: Vec::new() }
+        Self {
+            cluster,
+            reach,
+            now_ms: 0,
+            delays_ms: vec![0; n_workers],
+            in_flight: Vec::new(),
+            n_restarts: BTreeMap::new(),
+        }
     }
 
     /// Returns the number of placements.
-    fn run(&mut self, seconds: u64, mut log_in: impl FnMut(usize, Server) -> Outcome) -> usize {
+    fn run(&mut self, seconds: u64, log_in: impl FnMut(usize, Server) -> Outcome) -> usize {
+        self.beat(seconds * 2, log_in)
+    }
+
+    /// The same for a number of heartbeats.
+    fn beat(&mut self, n_beats: u64, mut log_in: impl FnMut(usize, Server) -> Outcome) -> usize {
         let mut n_placed = 0;
-        for _ in 0..seconds * 2 {
+        for _ in 0..n_beats {
             self.now_ms += 500;
             let now = Millis(self.now_ms);
             for (_, session, probe, outcome) in
@@ -45,7 +61,11 @@ impl World {
             for (n, delay_ms) in self.delays_ms.iter().enumerate() {
                 let Some(session) = self.cluster.state.session_of(&worker(n)) else { continue };
                 for probe in self.reach.take_probes(session.id, now) {
-                    let outcome = log_in(n, probe.server);
+                    let mut outcome = log_in(n, probe.server);
+                    if probe.is_witness && outcome == Outcome::Reached {
+                        outcome =
+                            Outcome::Witnessed(*self.n_restarts.entry(probe.server).or_default());
+                    }
                     self.in_flight.push((now.0 + delay_ms, session.id, probe, outcome));
                 }
             }
@@ -108,6 +128,50 @@ fn an_outage_of_a_server_moves_nothing_however_late_the_outcomes_are() {
             assert_eq!(n_moves, 0, "{delays_ms:?}, {length} s from {start}");
         }
     }
+}
+
+proptest::proptest! {
+    /// `periods` repeat. They count the heartbeats for which the server is down, and then up.
+    #[test]
+    fn a_crash_loop_moves_and_blames_nothing_but_a_lost_route_afterwards_does(
+        periods in proptest::collection::vec((1..24_u64, 1..12_u64), 1..4),
+        delays_ms in proptest::collection::vec(
+            proptest::prop_oneof![0..1_500_u64, 0..9_000_u64],
+            2..4,
+        ),
+        phase in 0..64_u64,
+        server in proptest::sample::select(vec![SOURCE, TARGET]),
+    ) {
+        let n_workers = delays_ms.len();
+        let mut world = World { delays_ms, ..World::new(n_workers, 1) };
+        world.beat(phase, cut(&[]));
+
+        let everybody: Vec<_> = (0..n_workers).map(|n| (n, server)).collect();
+        for (n_down, n_up) in periods.into_iter().cycle().take(20) {
+            *world.n_restarts.entry(server).or_default() += 1;
+            for beat in 0..n_down + n_up {
+                assert_eq!(world.beat(1, cut(if beat < n_down { &everybody } else { &[] })), 0);
+
+                let findings = world.reach.findings();
+                let is_blamed = |n| matches!(findings.worker(&worker(n)), Fitness::Unhealthy(_));
+                assert!(!(0..n_workers).any(is_blamed), "{findings:?}");
+            }
+        }
+
+        assert_eq!(world.run(90, cut(&[(0, server)])), 1);
+    }
+}
+
+#[test]
+fn a_worker_without_the_target_loses_a_source_that_is_in_a_crash_loop() {
+    let mut world = World::new(2, 1);
+    for _ in 0..10 {
+        *world.n_restarts.entry(SOURCE).or_default() += 1;
+        world.beat(8, cut(&[(0, TARGET), (0, SOURCE), (1, SOURCE)]));
+        world.beat(3, cut(&[(0, TARGET)]));
+    }
+
+    assert_eq!(world.cluster.loads(), [0, 1]);
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
 
     let table_defs = [before, after].map(|table| (table.hash(), table)).into();
     let report =
-        ShardReport { version, members: vec![member], table_defs, merged_tables: Vec::new() };
+        ShardReport { version, members: vec![member], table_defs, ..ShardReport::default() };
 
     Command::ReportShards(ReportShards { subtask, epoch, report })
 }

@@ -26,11 +26,12 @@ pub struct Members {
     workers: pb::ListWorkerMember,
     proxies: Vec<pb::ProxyInfo>,
     placement: pb::ListPlacement,
+    warnings: String,
 }
 
 impl From<pb::ListMemberResponse> for Members {
     fn from(response: pb::ListMemberResponse) -> Self {
-        let mut all = Self::default();
+        let mut all = Self { warnings: response.warnings().to_owned(), ..Self::default() };
         for member in response.members.into_iter().filter_map(|it| it.member) {
             match member {
                 Member::Leader(leader) => all.leader = leader,
@@ -62,7 +63,7 @@ impl Members {
 
 /// `status` is the answer for all tasks.
 pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> String {
-    let Members { leader, masters, workers, proxies, placement } = members;
+    let Members { leader, masters, workers, proxies, placement, warnings } = members;
     let pb::ListWorkerMember { workers, sources_without_standby, summary, .. } = workers;
 
     // A cluster that was built without redundancy would show these warnings for ever.
@@ -89,6 +90,7 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
             ui::command("dmctl list-member"),
         ))
         @if !masters.msg.is_empty() { (ui::failure(&masters.msg)) }
+        @for warning in warnings.lines() { (ui::notice(Tone::Warn, warning)) }
         @if lacks_master { (ui::notice(Tone::Warn, &masters.summary)) }
         @if lacks_standby { (ui::notice(Tone::Warn, summary)) }
         dl.stats id="totals" {

@@ -202,7 +202,7 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
 fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
     let link = Some(("Show workers", Url::new("cluster")));
     if subtask.state == State::NoWorker {
-        let advice = "Start a dm-worker, or cancel the drain of one. \
+        let advice = "Check that a dm-worker runs, is not drained, and can connect to the leader. \
                       The task then continues from its checkpoint.";
         return Some(TaskProblem {
             link,

@@ -42,14 +42,18 @@ pub(super) fn exchange(
 ) -> Vec<wire::Probe> {
     for result in results {
         let is_reached = result.outcome() == probe_result::Outcome::Reached;
-        let outcome =
-            if is_reached { Outcome::Reached } else { Outcome::Unreachable(result.reason) };
+        let outcome = match (is_reached, result.connection) {
+            (true, 0) => Outcome::Reached,
+            (true, id) => Outcome::Witnessed(id),
+            (false, _) => Outcome::Unreachable(result.reason),
+        };
         reach.on_outcome(session, Server(result.server), result.number, outcome, now());
     }
 
     let probes = reach.take_probes(session, now()).into_iter().map(|probe| wire::Probe {
         server: probe.server.0,
         number: probe.number,
+        witness: probe.is_witness,
         ..wire::Probe::default()
     });
     probes.collect()

@@ -179,7 +179,7 @@ async fn converse(
                     }
                 }
                 Some(Up::Goodbye(_)) => return End::Goodbye,
-                Some(Up::Hello(_)) => {}
+                Some(Up::Hello(_) | Up::Credentials(_)) => {}
                 None => return End::Broken,
             },
         }

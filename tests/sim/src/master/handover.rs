@@ -1,17 +1,18 @@
 //! Keeps an unhealthy master from leading. It has the structure of production's pings and of its
 //! loop for evictions; `dm_state::master_health` classifies the disk and decides.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
 
-use dm_state::master_health::{Candidacy, Health, Role, Situation};
+use dm_state::{links::{Master, Member, Topology}, master_health::{Candidacy, Health, LogProgress, Role, Situation}};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use super::{ELECTION_MAX, Service};
+use super::{ELECTION_MAX, Service, links};
 use crate::{
     history::{self, Event},
     mutants::{self, Mutant},
     network::{self, Addr},
     runtime::{self, SimInstant, sleep, timeout},
+    world,
 };
 
 const LOOK: Duration = Duration::from_millis(100);
@@ -38,8 +39,51 @@ impl Handover {
     }
 }
 
+impl Service {
+    /// The health of any master, as this one sees it.
+    pub fn health_of(&self, node: u64) -> Health {
+        if node == self.node {
+            return self.log.health();
+        }
+        self.handover.lock().peers.get(&node).copied().unwrap_or(Health::NotChecked)
+    }
+
+    /// The links that this master knows.
+    pub fn topology(&self) -> Topology {
+        let state = self.local();
+        let online = state.sessions().map(|session| Member::Worker(session.worker.to_string()));
+
+        self.links.lock().topology(self.masters(), online.collect())
+    }
+
+    /// What `list-member` prints.
+    pub fn failure_tolerance(&self) -> Option<usize> {
+        if !mutants::is(Mutant::CountsAnswers) {
+            return self.topology().failure_tolerance();
+        }
+
+        let all = self.masters();
+        let answering = all.iter().filter(|it| it.health.can_commit() || it.health == Health::Stalled);
+        answering.count().checked_sub(all.len() / 2 + 1)
+    }
+
+    fn masters(&self) -> Vec<Master> {
+        let masters = world::masters().into_iter().map(|node| Master {
+            node,
+            member: links::member(Addr::Master(node)),
+            addr: node.to_string(),
+            is_voter: true,
+            health: self.health_of(node),
+        });
+
+        masters.collect()
+    }
+}
+
 /// Asks `peer` for its health, for as long as the process lives.
 pub(super) async fn ping(service: Arc<Service>, peer: u64) {
+    let mut progress = LogProgress::default();
+
     loop {
         sleep(PING_PERIOD).await;
 
@@ -51,8 +95,16 @@ pub(super) async fn ping(service: Arc<Service>, peer: u64) {
         let reply = timeout(PING_LIMIT, call).await.ok().and_then(Result::ok);
         let (health, age) = reply.unwrap_or((Health::Unreachable, None));
 
+        let metrics = service.raft.metrics().borrow_watched().clone();
+        match metrics.replication.as_ref().and_then(|all| all.get(&peer)) {
+            _ if health == Health::Unreachable => {}
+            Some(stored) => progress.on_ping(stored.map(|id| id.index), metrics.last_log_index),
+            None => progress = LogProgress::default(),
+        }
+        service.links.lock().on_tick(&service.masters(), links::now());
+
         let mut handover = service.handover.lock();
-        handover.peers.insert(peer, health);
+        handover.peers.insert(peer, progress.health(health));
         handover.reported.extend(age.map(|age| (peer, (age, runtime::now()))));
     }
 }
@@ -64,10 +116,14 @@ pub(super) async fn run(service: Arc<Service>, n_masters: u64) {
 
     while !mutants::is(Mutant::NoHandover) {
         let successor = successor(&service, n_masters);
+        let better = service.token().and_then(|leader| {
+            service.topology().better_than(leader.node, &BTreeSet::new()).pop_first()
+        });
         let situation = Situation {
             health: service.log.health(),
             is_evicted: false,
             has_healthy_peer: successor.is_some(),
+            has_better_peer: better.is_some(),
             role: role(&service, &mut led_at),
             since_handover: service.handover.lock().since_handover(),
             has_progressing_cutover: false,
@@ -79,7 +135,7 @@ pub(super) async fn run(service: Arc<Service>, n_masters: u64) {
 
         due_since = (candidacy == Candidacy::TransferLeadership)
             .then(|| due_since.unwrap_or_else(runtime::now));
-        if let Some(to) = successor
+        if let Some(to) = better.or(successor)
             && due_since.is_some_and(|since| since.elapsed() >= CONFIRMATION)
         {
             history::record(Event::HandsOver { from: service.node, to });

@@ -12,9 +12,9 @@ use dm_raft::{
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _, raft::ReadPolicy};
 use parking_lot::Mutex;
 
-use super::{ELECTION_MAX, Service, handover};
+use super::{ELECTION_MAX, Service, handover, links};
 use crate::{
-    disk::Disk,
+    disk::{Defect, Disk},
     history::{self, Event},
     leader,
     log_store::LogStore,
@@ -39,7 +39,7 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         Err(error) => return format!("cannot open the log: {error}"),
     };
 
-    let (machine, applied, revision) = Machine::new(node, disk);
+    let (machine, applied, revision) = Machine::new(node, disk.clone());
     let config = match parts::config(Profile::Lan, SNAPSHOTS, "sim") {
         Ok(config) => config,
         Err(error) => return error.to_string(),
@@ -57,6 +57,8 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         applied,
         revision,
         heard_leader: Mutex::default(),
+        reversion: parts::ReversionCheck::default(),
+        links: Mutex::default(),
         handover: Mutex::default(),
         token: Mutex::default(),
         leading: Mutex::default(),
@@ -73,6 +75,7 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
     runtime::spawn(leader::supervise(Arc::clone(&service)));
     runtime::spawn(early_election::run(service.raft.clone(), node, Prober(Arc::clone(&service))));
 
+    runtime::spawn(links::report(Addr::Master(node), Some(Arc::clone(&service))));
     runtime::spawn(handover::run(Arc::clone(&service), n_masters));
     for peer in (1..=n_masters).filter(|peer| *peer != node) {
         runtime::spawn(handover::ping(Arc::clone(&service), peer));
@@ -81,6 +84,10 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
     tokio::select! {
         biased;
         why = fatal(&service) => why,
+        () = service.reversion.reverted() => {
+            assert!(disk.has(Defect::Reverted), "m{node} lacks entries that it has acknowledged");
+            "its log has gone back".to_owned()
+        }
         error = service.log.probe() => error.to_string(),
     }
 }

@@ -29,6 +29,8 @@ impl Prober {
                     server: probe.server,
                     number: probe.number,
                     outcome: login.unwrap_or(Outcome::Unreachable).into(),
+                    // No simulated server is in a crash loop, so a witness keeps its connection.
+                    connection: probe.witness.into(),
                     ..ProbeResult::default()
                 });
             });

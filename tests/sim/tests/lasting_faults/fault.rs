@@ -9,13 +9,26 @@ use dm_sim::{
     world::{self, Power},
 };
 
-/// How a worker is cut off from a database.
+/// How a client is cut off from a server.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cut {
     Refusal,
     Silence,
-    /// The server still executes the worker's statements.
+    /// The server still executes the client's requests.
     LostReplies,
+}
+
+impl Cut {
+    pub(super) fn impose(self, client: Addr, server: Addr) {
+        match self {
+            Self::Refusal => network::reject(client, server, true),
+            Self::LostReplies => network::cut(server, client, true),
+            Self::Silence => {
+                network::cut(client, server, true);
+                network::cut(server, client, true);
+            }
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -53,12 +66,7 @@ impl Fault {
                     network::cut(master, node, true);
                 }
             }
-            Self::CutOff { worker, server, cut } => {
-                let worker = Addr::Worker(worker);
-                network::reject(worker, server, matches!(cut, Cut::Refusal));
-                network::cut(worker, server, matches!(cut, Cut::Silence));
-                network::cut(server, worker, matches!(cut, Cut::Silence | Cut::LostReplies));
-            }
+            Self::CutOff { worker, server, cut } => cut.impose(Addr::Worker(worker), server),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dm_model::TableName;
-use dm_mysql::Connector;
+use dm_mysql::{Connector, connector::background};
 use dm_subtask::ownership::Ownership;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep, timeout};
@@ -73,7 +73,7 @@ async fn history_growth(source: &Connector, limit: u64) {
 
 async fn history_length(source: &Connector, conn: &mut Option<Conn>) -> Option<u64> {
     if conn.is_none() {
-        *conn = source.connect().await.ok();
+        *conn = background::run(source.connect()).await.ok();
     }
 
     for sql in QUERIES {

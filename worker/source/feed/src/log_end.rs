@@ -10,6 +10,7 @@ use dm_config::db::DbConfig;
 use dm_model::{Location, UnixMillis, error::Report};
 use dm_mysql::{
     Connector, Purpose, ServerFacts,
+    connector::background,
     schema::{self, BinlogFile},
 };
 use dm_runtime::{
@@ -168,7 +169,7 @@ async fn ask(
 ) -> dm_mysql::Result<SourceEnd> {
     let conn = match conn {
         Some(conn) => conn,
-        None => conn.insert(source.connect().await?),
+        None => conn.insert(background::run(source.connect()).await?),
     };
 
     let before = clock::wall();

@@ -7,7 +7,7 @@ use dm_model::{
     Location, Pauses,
     error::{Chain, Retry},
 };
-use dm_mysql::{Connector, Purpose, addresses, facts, schema};
+use dm_mysql::{Connector, Purpose, addresses, connector::background, facts, schema};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
@@ -43,8 +43,8 @@ pub(crate) async fn run(shared: &Shared, stop: &CancellationToken) {
             let in_use = addresses::locate(&settings.db).await.ok().map(|server| server.address());
             tokio::select! {
                 never = Box::pin(keep_writing(shared, settings)) => match never {},
-                never = Box::pin(keep_purging(shared, settings)) => match never {},
-                never = Box::pin(keep_polling(shared, settings)) => match never {},
+                never = background::run(keep_purging(shared, settings)) => match never {},
+                never = background::run(keep_polling(shared, settings)) => match never {},
                 () = Box::pin(addresses::moved(&settings.db, in_use.as_deref())) => {}
             }
         };
@@ -97,7 +97,7 @@ async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> Infallible {
 
         let is_local = matches!(error, Error::Folder { .. });
         if is_local && settings.source.purge.interval_s > 0 {
-            let _reported_above = purge::automatically(shared, settings).await;
+            let _reported_above = background::run(purge::automatically(shared, settings)).await;
         }
 
         // Loading again discards an incomplete transaction, and finds what an operator has

@@ -244,6 +244,8 @@ pub struct OwnershipView {
     /// Something that was sent to the target has no answer and may still take effect. The next
     /// takeover prevents that.
     pub unsettled: bool,
+    /// The identity of the server that this owner has last taken over. It is not reported.
+    pub last_server: Option<String>,
 }
 
 /// The one-time instructions that the subtask has carried out.

@@ -11,7 +11,7 @@ use dm_ddl::{
 };
 use dm_fence::StreamId;
 use dm_insight::profile::StatementSample;
-use dm_mysql::{Product, Purpose, schema};
+use dm_mysql::{Product, Purpose, connector::background, schema};
 use dm_row::search::Search;
 use dm_runtime::Tasks;
 use dm_store::fence::{
@@ -61,7 +61,7 @@ impl Sampler {
 
         tasks.spawn("sampler", async move {
             let work = async {
-                Box::pin(run(target, product, requests, &samples_tx)).await;
+                background::run(run(target, product, requests, &samples_tx)).await;
                 // A target that refuses connections must not get another one at each tick.
                 sleep(PATIENCE).await;
             };

@@ -159,7 +159,7 @@ impl ControlConnection {
     }
 
     /// Commits one fenced transaction, even if it has no statements.
-    async fn commit(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
+    pub(super) async fn commit(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
         let written = Box::pin(self.writer()?.write(statements)).await;
         written.map(drop).map_err(WriteRefusal::into_early_end)
     }

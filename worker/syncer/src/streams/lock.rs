@@ -3,14 +3,9 @@
 //! One request is in flight at a time. Without an answer, tables stay suspended and everything else
 //! continues. A DDL on a merged table has an applier of its own, so no stream waits for it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+mod reports;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_config::task::OnRefused;
 use dm_fence::{Fallback, Intent, ProgressRow, Resumption, StreamId};
@@ -36,24 +31,20 @@ use dm_subtask::{
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, warn};
 
-use super::{BUG, Streams};
+use self::reports::Reports;
+use super::{BUG, Streams, control::ControlConnection};
 use crate::{applier, running_ddls::DdlStatuses};
 
 /// The interval between requests: while a table waits or the report has changed, and otherwise.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
-/// A subtask may begin again within one epoch, so the versions of its reports are counted for the
-/// whole process.
-static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
-
 #[derive(Debug)]
 pub(super) struct LockWork {
     tasks: JoinSet<LockEvent>,
     /// When the last request completed; `None` while one is in flight.
     answered_at: Option<Instant>,
-    /// The last report, with the coordinator's revision that it was built from.
-    report: (u64, Arc<dm_shard::ShardReport>),
+    reports: Reports,
     /// The progress rows of idle appliers.
     free: Vec<ProgressRow>,
     /// The target tables with a running DDL, and when each DDL started.
@@ -80,7 +71,7 @@ impl LockWork {
         Self {
             tasks: JoinSet::new(),
             answered_at: Some(Instant::now()),
-            report: (0, Arc::default()),
+            reports: Reports::default(),
             free,
             executing: BTreeMap::new(),
             postponed: Vec::new(),
@@ -104,32 +95,24 @@ impl LockWork {
     }
 
     /// Sends the coordinator's report to the leader if that is due and no request is in flight.
-    pub(super) fn ask(&mut self, core: &Coordinator, ownership: &Arc<Ownership>) {
-        let Some(answered_at) = self.answered_at else { return };
-        let (revision, last) = &mut self.report;
-        let is_changed = *revision != core.revision();
-        if answered_at.elapsed()
-            < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE }
-        {
-            return;
+    pub(super) async fn ask(
+        &mut self,
+        core: &Coordinator,
+        control: &mut ControlConnection,
+        ownership: &Arc<Ownership>,
+    ) -> Result<(), EarlyEnd> {
+        let is_outdated = self.reports.is_outdated(core);
+        let pause = if is_outdated || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE };
+        if self.answered_at.is_none_or(|at| at.elapsed() < pause) {
+            return Ok(());
         }
 
-        if is_changed {
-            *revision = core.revision();
-
-            // The leader ignores a version that it has seen, so changed content needs a new one. 0
-            // means never sent.
-            let report = dm_shard::ShardReport { version: last.version, ..core.report() };
-            if report != **last || report.version == 0 {
-                *last = Arc::new(dm_shard::ShardReport {
-                    version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed),
-                    ..report
-                });
-            }
+        if is_outdated {
+            Box::pin(self.reports.update(core, control, &ownership.target)).await?;
         }
 
         let ownership = Arc::clone(ownership);
-        let report = Arc::clone(last);
+        let report = Arc::clone(self.reports.last());
         self.answered_at = None;
         self.tasks.spawn(async move {
             let context = &ownership.context;
@@ -137,6 +120,8 @@ impl LockWork {
                 context.locks.exchange(&context.id, context.assignment.epoch, &report).await,
             )
         });
+
+        Ok(())
     }
 
     /// Cancel safe.
@@ -195,6 +180,10 @@ impl Streams {
     /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that
     /// need a new copy, and starts the executions.
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
+        if !self.lock.reports.confirm(&answer, &mut self.control, &self.ownership.target).await? {
+            return Ok(());
+        }
+
         let mut changes = self.core.on_answer(answer);
 
         // Another worker may have altered these merged tables, so every stream rereads their
@@ -228,7 +217,7 @@ impl Streams {
         // A DDL that the target refused pauses the subtask, but only once a report has carried the
         // refusal: the leader needs it to accept `shard-ddl-lock unlock`, and a paused subtask
         // sends no reports.
-        let reported = &self.lock.report.1.merged_tables;
+        let reported = &self.lock.reports.last().merged_tables;
         if self.ownership.config.on_refused_ddl != OnRefused::Suspend
             && let Some(merged) = reported
                 .iter()

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, error::Chain};
-use dm_mysql::Purpose;
+use dm_mysql::{Purpose, connector::background};
 use dm_replication::{
     coordinator::{Coordinator, FIRST_EXECUTION_NUMBER, LONG_DDL},
     engine::Blocked,
@@ -159,7 +159,8 @@ impl Streams {
             return Ok(());
         }
 
-        let running = merged_ddls(&self.ownership).await;
+        let is_optional = self.long_ddls.awaited_merged.is_empty();
+        let running = background::run_if(is_optional, merged_ddls(&self.ownership)).await;
         self.long_ddls.looked_at = Some(Instant::now());
         let Some(running) = running else { return Ok(()) };
 

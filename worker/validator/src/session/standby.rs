@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, db::DbConfig};
+use dm_mysql::connector::background;
 use dm_runtime::shared::{Publisher, Watches};
 use dm_store::validation::{Overview, ValidationStore};
 use dm_validation::record::Settings;
@@ -49,7 +50,7 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
 
 async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
     loop {
-        let mut store = match Box::pin(ValidationStore::connect(&config)).await {
+        let mut store = match background::run(ValidationStore::connect(&config)).await {
             Ok(store) => store,
             Err(dm_mysql::Error::ConnectTimeout { .. }) => continue,
             Err(_) => return,

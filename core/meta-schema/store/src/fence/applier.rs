@@ -13,6 +13,7 @@
 //! all progress rows with the commits acknowledged so far, to detect a target that lost some.
 
 pub(super) mod ddl_waiting;
+pub(super) mod marker_poll;
 pub mod open;
 pub mod resolve_commit;
 mod sql_mode_hint;
@@ -293,6 +294,8 @@ impl Applier {
             Ok(Err(_)) | Err(_) => self.abandon(),
         }
 
+        marker_poll::run(self).await;
+
         if self.applier == 0 {
             // One applier also checks while idle whether TiDB was rewound (FLASHBACK CLUSTER). A
             // failure drops the connection; the next one compares again and reports the loss.
@@ -351,6 +354,7 @@ impl Applier {
         statements: &[SqlWrite],
     ) -> ApplierOutcome {
         self.spent.clear();
+        marker_poll::run(self).await;
         if let Err(outcome) = self.open().await {
             return outcome;
         }

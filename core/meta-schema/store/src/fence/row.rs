@@ -49,6 +49,19 @@ pub async fn newest_epoch(conn: &mut Conn, target: &FenceTarget) -> Result<Optio
     }
 }
 
+/// The clusters that the subtask's rows belong to; none without rows.
+pub async fn clusters(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ClusterId>> {
+    let sql = format!(
+        "SELECT DISTINCT cluster_id FROM {} WHERE {}",
+        target.table(tables::PROGRESS),
+        target.condition()
+    );
+    match conn.query_map(sql, ClusterId).await {
+        Err(error) if dm_mysql::catalog::schema::is_absent(&error) => Ok(Vec::new()),
+        found => found.map_err(Error::query("read the owner of the progress rows")),
+    }
+}
+
 /// The main stream's largest watermark; 0 without rows.
 pub(crate) async fn low_watermark(conn: &mut Conn, target: &FenceTarget) -> Result<SequenceNumber> {
     let sql = format!(
@@ -209,7 +222,7 @@ pub(crate) fn column<T: FromValue>(
 }
 
 /// A column that holds JSON.
-pub(super) fn json_column<T: DeserializeOwned>(
+pub(crate) fn json_column<T: DeserializeOwned>(
     row: &Row,
     table: &'static str,
     at: usize,
@@ -220,7 +233,7 @@ pub(super) fn json_column<T: DeserializeOwned>(
     })
 }
 
-pub(super) fn json_literal(value: &impl Serialize) -> String {
+pub(crate) fn json_literal(value: &impl Serialize) -> String {
     literal(
         &serde_json::to_string(value)
             .expect("invariant: stored values have only texts and numbers as keys"),

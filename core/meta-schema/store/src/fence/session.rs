@@ -5,6 +5,8 @@
 //! subtask. So each connection records its id and its owner's epoch. Ids are reused after a
 //! restart, so the [`ServerRun`] is recorded too.
 
+pub(crate) mod owner;
+
 use std::time::Duration;
 
 use dm_fence::{RegisteredSession, ServerRun, StreamId};

@@ -12,14 +12,18 @@ use mysql_async::{Conn, prelude::Queryable};
 use crate::fail_point;
 
 pub const PROGRESS: &str = "dm_applier_progress";
+pub const MARKER: &str = "dm_applier_marker";
 pub const SESSION: &str = "dm_fence_session";
 pub const INTENT: &str = "dm_ddl_intent";
 pub const CHUNK: &str = "dm_snapshot_chunk";
 pub const TABLE_DEF: &str = "dm_table_structure";
 pub const FACT: &str = "dm_task_fact";
+pub const RULES: &str = "dm_task_rules";
+pub const OWNER_SESSION: &str = "dm_owner_session";
 pub const PREPARED: &str = "dm_prepared_transaction";
 pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
+pub const SHARD_REPORT: &str = "dm_shard_report";
 pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
 pub const COPY_INCIDENT: &str = "dm_copy_incident";
@@ -31,14 +35,17 @@ pub const DIFFERENCE: &str = "dm_validation_difference";
 pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
 /// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target
-/// tables.
-pub const ALL: [&str; 17] = [
+/// tables, and [`SHARD_REPORT`], whose rows the remaining sources of the task still check.
+pub const ALL: [&str; 20] = [
+    MARKER,
     PROGRESS,
     SESSION,
     INTENT,
     CHUNK,
     TABLE_DEF,
     FACT,
+    RULES,
+    OWNER_SESSION,
     PREPARED,
     TABLE_STREAM,
     MERGED_TABLE,
@@ -52,7 +59,14 @@ pub const ALL: [&str; 17] = [
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 18] = [
+const COLUMNS: [(&str, &str); 22] = [
+    (
+        MARKER,
+        "task VARCHAR(128), source VARCHAR(64), id CHAR(36),
+  server_uuid VARCHAR(255) NOT NULL, exact_float FLOAT NOT NULL,
+  is_refused BOOL NOT NULL DEFAULT 0,
+  PRIMARY KEY (task, source, id)",
+    ),
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -129,6 +143,17 @@ const COLUMNS: [(&str, &str); 18] = [
   PRIMARY KEY (task, source)",
     ),
     (
+        RULES,
+        "task VARCHAR(128), source VARCHAR(64), file VARCHAR(8),
+  submitted_at BIGINT NOT NULL, rules LONGTEXT NOT NULL,
+  PRIMARY KEY (task, source, file)",
+    ),
+    (
+        OWNER_SESSION,
+        "task VARCHAR(128), source VARCHAR(64), owner TEXT NOT NULL,
+  PRIMARY KEY (task, source)",
+    ),
+    (
         PREPARED,
         "task VARCHAR(128), source VARCHAR(64), xid VARCHAR(300), piece INT UNSIGNED,
   events LONGBLOB NOT NULL,
@@ -146,6 +171,11 @@ const COLUMNS: [(&str, &str); 18] = [
         "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
   lock_state LONGTEXT NOT NULL,
   PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        SHARD_REPORT,
+        "task VARCHAR(128), source VARCHAR(64), lineage TEXT NOT NULL,
+  PRIMARY KEY (task, source)",
     ),
     (
         TABLE_COPY,

@@ -4,7 +4,7 @@
 //! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken
 //! connection is an answer like any other. Repeating a takeover is harmless.
 //!
-//! C1 to C5 are step numbers of control-plane.md.
+//! C0 to C5 are step numbers of control-plane.md.
 
 mod regions;
 
@@ -43,7 +43,8 @@ pub struct TakeoverReport {
 pub struct TakeoverOptions {
     pub n_appliers: u16,
     pub slicing: Slicing,
-    /// Take the rows of another cluster, if their epochs are older (`start-task --take-over`).
+    /// `--take-over`: take the rows of another cluster if their epochs are older, and fence a live
+    /// worker that reports to other masters.
     pub from_foreign_cluster: bool,
     /// [`RowColumns::Trusted`] to continue from the rows. A caller that only ends an earlier owner,
     /// or removes the rows, ignores their contents; `taken.resume` has no meaning then.
@@ -174,7 +175,7 @@ impl TakeoverRun<'_> {
                 .map(|()| TakeoverAnswer::Killed),
             TakeoverStep::LockRows => at.lock_rows(self.target, self.options.contents).await,
             TakeoverStep::Claim { n_rows, insert } => {
-                at.claim(self.target, self.options.slicing, n_rows, &insert).await
+                at.claim(self.target, self.options, n_rows, &insert).await
             }
             TakeoverStep::RollBack => {
                 query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack)
@@ -256,6 +257,12 @@ impl TakeoverRun<'_> {
             }
 
             let facts = facts(&mut conn).await?;
+
+            // C0 precedes C1, which kills the owner's connections.
+            if !self.options.from_foreign_cluster {
+                session::owner::refuse_live(&mut conn, &facts, self.target).await?;
+            }
+
             let session = session::identify(&mut conn, &facts, self.target.epoch, None).await?;
             Ok::<_, Error>((conn, facts, session))
         };
@@ -270,6 +277,10 @@ impl TakeoverRun<'_> {
                     gone: Vec::new(),
                 });
                 Ok(TakeoverAnswer::Connected(session))
+            }
+            // The user must see this while the caller retries.
+            Err(error) if matches!(error.downcast_ref(), Some(StoreError::LiveOwner { .. })) => {
+                Err(error)
             }
             Err(error) => match error.retry() {
                 Retry::Backoff => {
@@ -376,7 +387,7 @@ impl TakeoverConnection {
     async fn claim(
         &mut self,
         target: &FenceTarget,
-        slicing: Slicing,
+        options: TakeoverOptions,
         n_rows: usize,
         insert: &[u16],
     ) -> Result<TakeoverAnswer> {
@@ -397,13 +408,16 @@ impl TakeoverConnection {
                 *it,
                 target.cluster_id.clone(),
                 target.epoch,
-                slicing,
+                options.slicing,
             )
         };
 
         let mut writes: Vec<String> =
             insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
         writes.push(session::register_sql(target, &self.session));
+        if options.from_foreign_cluster {
+            writes.push(session::owner::forget_sql(target));
+        }
 
         // The server stops at the first error.
         if let Err(error) = self.conn.query_drop(writes.join(";")).await {

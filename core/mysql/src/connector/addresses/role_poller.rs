@@ -15,7 +15,9 @@ use super::{
     choice::{self, Choice, Member},
 };
 use crate::{
-    Connector, Error, Purpose, Result, ServerFacts, facts,
+    Connector, Error, Purpose, Result, ServerFacts,
+    connector::background,
+    facts,
     query::typed,
     replica_status::{self, Replication},
 };
@@ -111,7 +113,7 @@ impl RolePoller {
                 }
             };
 
-            let asked = Box::pin(ask(server.config.clone(), kept));
+            let asked = background::inherit(ask(server.config.clone(), kept));
             let limit = Connector::CONNECT_TIMEOUT;
             let silent = Error::Timeout { seconds: limit.as_secs() };
             self.requests
@@ -143,6 +145,14 @@ impl RolePoller {
                 Err(AddressError::SeveralClusters { addresses: self.db.address() })
             }
         }
+    }
+
+    /// Whether the server at `address` could not be asked because of a refused password.
+    pub(super) fn is_password_refused(&self, address: &str) -> bool {
+        self.servers.iter().any(|server| {
+            server.config.address() == address
+                && matches!(&server.state, State::Failed(error, _) if error.is_refused_password())
+        })
     }
 
     /// If no server has answered: an error that needs an operator, such as a wrong password.
@@ -239,12 +249,7 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
 
 impl ProbedServer {
     async fn refresh(mut self) -> Result<Self> {
-        // The readers of Aurora have only the second variable on.
-        let sql = "SELECT CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') \
-                   AND CONCAT(@@GLOBAL.innodb_read_only) IN ('0', 'OFF')";
-        let answer =
-            typed::first(&mut self.conn, if self.facts.is_tidb { "SELECT 1" } else { sql }).await;
-        self.member.is_writable = answer.map_err(Error::query(DOING))? == Some(1_u8);
+        self.member.is_writable = replica_status::is_writable(&mut self.conn, &self.facts).await?;
         self.member.replication = replica_status::replication(&mut self.conn, &self.facts).await?;
 
         Ok(self)

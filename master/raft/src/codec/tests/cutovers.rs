@@ -9,7 +9,9 @@ use dm_cutover_machine::{
 use dm_model::Revision;
 use dm_state::{
     Command,
-    command::{AdvanceCutover, AttachProxy, BeginCutover, DetachProxies, ForgetCutover},
+    command::{
+        AdvanceCutover, AttachProxy, BeginCutover, DetachProxies, ForgetCutover, NamePrimary,
+    },
     record::{ConfigText, Direction, Proxy, SubtaskFiles},
 };
 
@@ -80,6 +82,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
 
     let servers =
         Some(Direction { task: task(), files: begin.subtasks[0].clone(), target_address: text() });
+    let name = NamePrimary { task: task(), opposite: task(), servers: servers.clone() };
+    let name = Command::NamePrimary(name);
     let proxy = Proxy { name: text(), instance_uuid: text(), address: text() };
     let attach = Command::AttachProxy(AttachProxy {
         task: task(),
@@ -90,5 +94,6 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     });
 
     let detach = Command::DetachProxies(DetachProxies { instances: vec![text()] });
-    [vec![Command::BeginCutover(begin)], advances.into(), vec![forget, attach, detach]].concat()
+    [vec![Command::BeginCutover(begin)], advances.into(), vec![forget, attach, detach, name]]
+        .concat()
 }

@@ -82,6 +82,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
             last_worker: Some(worker(1)),
             moving_to: Some(worker(2)),
             is_relay_paused: true,
+            submitted_at: None,
         }],
         tasks: vec![Task {
             name: task(),
@@ -134,6 +135,7 @@ fn full_subtask(fill: &Fill, desired_stage: DesiredStage) -> Subtask {
         finished: true,
         start: Some(start()),
         take_over: true,
+        submitted_at: None,
         operators,
         table_commands: (7..)
             .map(|id| OperatorId(Revision(id)))

@@ -60,6 +60,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
             executing: Some(executing),
             refusal: Some(fill.text.clone()),
         }],
+        provenance: None,
     }
 }
 

@@ -22,7 +22,7 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
         assert!(
             matches!(
                 &error,
-                Error::OtherAddress { known, given }
+                Error::OtherAddress { known, given, .. }
                     if *known == cluster.initial.members["m2"] && given == "127.0.0.1:1"
             ),
             "{error}"
@@ -39,7 +39,7 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
     let mut pristine = Cluster::new(&["m1"]);
     pristine.initial.members.insert("m1".into(), "127.0.0.1:1".into());
     let error = pristine.open("m1").await.err().unwrap();
-    assert!(matches!(error, Error::OtherAddress { .. }), "{error}");
+    assert!(matches!(error, Error::FounderAddress { .. }), "{error}");
     cluster.shut_down().await;
 }
 

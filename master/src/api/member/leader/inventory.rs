@@ -127,6 +127,10 @@ pub(super) fn take(state: &State, leading: &LeaderState) -> Inventory {
             activity: activity(state, subtask, &status, reported_epoch),
             epoch: subtask.owner.map(|owner| owner.epoch),
             desired_revision: subtask.desired_revision,
+            should_run: subtask.desired_stage == DesiredStage::Running,
+            has_worker: subtask.owner.is_some_and(|owner| {
+                matches!(sessions.liveness(owner.session, now(), silence), Liveness::Alive)
+            }),
         };
 
         if entry.activity == Activity::Running && !status.unresolved_ddl_lock_id.is_empty() {

@@ -31,7 +31,7 @@ pub(super) enum Fitness {
 
 impl Fitness {
     pub(super) fn of(leading: &LeaderState, master: u64) -> Self {
-        let report = Masters::assess(leading.cluster.node(), Some(leading));
+        let report = Masters::assess(&leading.cluster, Some(leading));
         let listed = report.all.into_iter().find(|listed| listed.member.node == master);
 
         match listed.map(|listed| listed.condition) {

@@ -2,8 +2,9 @@
 //! is due.
 //!
 //! A fault is *confirmed* as the worker's own by three probes, each ordered after the outcome of
-//! the one before: the worker fails, another worker succeeds, and the first fails again. A server
-//! that stops or restarts cannot cause this order, however late the messages are.
+//! the one before: another worker, the *witness*, opens a connection, the worker fails, and the
+//! witness logs in again and still has that connection. A server cannot cause this by stopping,
+//! however often it restarts and however late the messages are.
 
 use std::{
     cmp::Reverse,
@@ -45,12 +46,16 @@ pub struct Probe {
     /// Another worker has logged in since this one's last probe, so this one may send a password
     /// that the server has refused.
     pub is_password_valid: bool,
+    /// Another worker fails, so this one shall keep a connection open, and report its ID.
+    pub is_witness: bool,
 }
 
 /// How a probe has ended. A text names the server and the cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Reached,
+    /// Reached by a witness, whose open connection has this ID.
+    Witnessed(u64),
     Unreachable(String),
     /// The server has refused the password.
     Denied(String),
@@ -85,11 +90,27 @@ struct Link {
     last: Option<Observation>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Pending {
     number: u64,
     asked_at: Millis,
-    would_confirm: bool,
+    /// The faults that are confirmed if the witness still has its connection.
+    would_confirm: Vec<Suspect>,
+}
+
+/// A worker's unbroken series of failures.
+#[derive(Debug)]
+struct Suspect {
+    session: SessionId,
+    since: Millis,
+}
+
+/// The connection that a witness keeps open.
+#[derive(Debug, Clone, Copy)]
+struct Connection {
+    id: u64,
+    /// When the leader first heard of it.
+    since: Millis,
 }
 
 /// The login took place between `asked_at` and `heard_at`.
@@ -101,6 +122,7 @@ struct Observation {
     /// When the first of an unbroken series of such outcomes was heard.
     since: Millis,
     is_confirmed: bool,
+    connection: Option<Connection>,
 }
 
 impl Observation {
@@ -111,16 +133,17 @@ impl Observation {
     fn failure(&self) -> Option<&str> {
         match &self.outcome {
             Outcome::Unreachable(reason) | Outcome::Denied(reason) => Some(reason),
-            Outcome::Reached | Outcome::Inconclusive => None,
+            Outcome::Reached | Outcome::Witnessed(_) | Outcome::Inconclusive => None,
         }
     }
 
-    /// Whether one more failure would be the third of the confirming probes.
-    fn awaits_confirmation(&self, last_success: Option<Millis>, now: Millis) -> bool {
-        self.failure().is_some()
-            && !self.is_confirmed
-            && now.since(self.since) >= HOLD
-            && last_success >= Some(self.since)
+    fn is_suspect(&self) -> bool {
+        self.failure().is_some() && !self.is_confirmed
+    }
+
+    /// Whether a failure of the probe ordered at `asked_at` is one that `connection` can confirm.
+    fn is_covered(&self, asked_at: Millis, connection: Connection) -> bool {
+        self.is_suspect() && asked_at >= self.since.plus(HOLD) && asked_at >= connection.since
     }
 }
 
@@ -142,10 +165,10 @@ impl Evidence {
         let mut due = Vec::new();
         for (server, roles) in roles {
             let links = self.servers.entry(*server).or_default();
-            let last_success = last_success(links);
             let may_standbys_probe = may_standbys_probe(links, roles, now);
 
             for (session, role) in roles {
+                let confirms = is_next_to_confirm(links, *session, now);
                 let new = Link { created_at: now, pending: None, last: None };
                 let link = links.entry(*session).or_insert(new);
                 if link.pending.is_some() || (*role != Role::Owner && !may_standbys_probe) {
@@ -161,7 +184,6 @@ impl Evidence {
                 };
 
                 let last = link.last.as_ref();
-                let confirms = last.is_some_and(|last| last.awaits_confirmation(last_success, now));
                 let due_at = last.map_or(link.created_at, |last| last.heard_at.plus(pause));
                 if confirms || now >= due_at {
                     due.push((Reverse(confirms), due_at, *session, *server));
@@ -193,18 +215,19 @@ impl Evidence {
         for server in self.due.remove(&session).into_iter().flatten().take(MAX_PROBES) {
             let Some(links) = self.servers.get_mut(&server) else { continue };
             let last_success = last_success(links);
+            let would_confirm = witnessed_by(links, session);
+            let is_witness =
+                observations(links).any(|(other, last)| other != session && last.is_suspect());
             let Some(link) = links.get_mut(&session) else { continue };
 
             let last = link.last.as_ref();
-            let would_confirm =
-                last.is_some_and(|last| last.awaits_confirmation(last_success, now));
             let is_password_valid = last.is_some_and(|last| {
                 matches!(last.outcome, Outcome::Denied(_)) && last_success >= Some(last.heard_at)
             });
 
             self.n_probes += 1;
             link.pending = Some(Pending { number: self.n_probes, asked_at: now, would_confirm });
-            probes.push(Probe { server, number: self.n_probes, is_password_valid });
+            probes.push(Probe { server, number: self.n_probes, is_password_valid, is_witness });
         }
 
         probes
@@ -218,23 +241,40 @@ impl Evidence {
         outcome: Outcome,
         now: Millis,
     ) {
-        let link = self.servers.get_mut(&server).and_then(|links| links.get_mut(&session));
-        let Some(link) = link else { return };
+        let Some(links) = self.servers.get_mut(&server) else { return };
+        let Some(link) = links.get_mut(&session) else { return };
         let Some(pending) = link.pending.take_if(|pending| pending.number == number) else {
             return;
         };
 
+        let earlier = link.last.as_ref().and_then(|last| last.connection);
+        let kept = earlier.filter(|earlier| outcome == Outcome::Witnessed(earlier.id));
+        let (outcome, connection) = if let Outcome::Witnessed(id) = outcome {
+            (Outcome::Reached, kept.or(Some(Connection { id, since: now })))
+        } else {
+            (outcome, None)
+        };
+
         let asked_at = pending.asked_at;
-        let mut next =
-            Observation { outcome, asked_at, heard_at: now, since: now, is_confirmed: false };
+        let mut next = Observation {
+            outcome,
+            asked_at,
+            heard_at: now,
+            since: now,
+            is_confirmed: false,
+            connection,
+        };
         if let Some(last) = &link.last
             && std::mem::discriminant(&last.outcome) == std::mem::discriminant(&next.outcome)
         {
             next.since = last.since;
-            next.is_confirmed = last.is_confirmed || pending.would_confirm;
+            next.is_confirmed = last.is_confirmed;
         }
 
         link.last = Some(next);
+        if kept.is_some() {
+            confirm(links, &pending.would_confirm);
+        }
     }
 
     fn last(&self, session: SessionId, server: Server) -> Option<&Observation> {
@@ -314,6 +354,43 @@ impl Evidence {
                     self.fails(owner, *server) || success(*server, fault.since).is_some()
                 })
         })
+    }
+}
+
+fn observations(links: &Links) -> impl Iterator<Item = (SessionId, &Observation)> {
+    links.iter().filter_map(|(session, link)| Some((*session, link.last.as_ref()?)))
+}
+
+/// The workers that have failed since `witness` opened its connection.
+fn witnessed_by(links: &Links, witness: SessionId) -> Vec<Suspect> {
+    let connection = links.get(&witness).and_then(|link| link.last.as_ref()?.connection);
+    let Some(connection) = connection else { return Vec::new() };
+
+    observations(links)
+        .filter(|(_, last)| last.is_covered(last.asked_at, connection))
+        .map(|(session, last)| Suspect { session, since: last.since })
+        .collect()
+}
+
+/// Whether the next probe of `session` would be the second or third of the confirming ones.
+fn is_next_to_confirm(links: &Links, session: SessionId, now: Millis) -> bool {
+    let Some(last) = links.get(&session).and_then(|link| link.last.as_ref()) else { return false };
+    if !last.is_suspect() {
+        return !witnessed_by(links, session).is_empty();
+    }
+
+    let connections = observations(links).filter_map(|(_, other)| other.connection);
+    connections.min_by_key(|connection| connection.since).is_some_and(|oldest| {
+        last.is_covered(now, oldest) && !last.is_covered(last.asked_at, oldest)
+    })
+}
+
+/// A worker that has logged in meanwhile is not blamed.
+fn confirm(links: &mut Links, suspects: &[Suspect]) {
+    for suspect in suspects {
+        if let Some(last) = links.get_mut(&suspect.session).and_then(|link| link.last.as_mut()) {
+            last.is_confirmed |= last.since == suspect.since;
+        }
     }
 }
 

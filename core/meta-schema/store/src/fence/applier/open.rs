@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{Acknowledged, Attempt, classify_update};
+use dm_fence::{Acknowledged, Attempt, Breach, classify_update};
 use dm_mysql::{Error, error_number, facts};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -45,6 +45,9 @@ impl Applier {
 
     /// Connects and registers, unless there is a connection.
     pub async fn open(&mut self) -> Result<(), ApplierOutcome> {
+        if self.target.marker_poll.has_seen_dump() {
+            return Err(ApplierOutcome::Broken(Breach::LoadedFromDump));
+        }
         if self.connected.is_some() {
             return Ok(());
         }

@@ -6,7 +6,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_fence::{Intent, as_row_step};
-use dm_mysql::{Connector, Product, Purpose, Result};
+use dm_mysql::{Connector, Product, Purpose, Result, connector::background};
 use mysql_async::prelude::Queryable;
 
 use crate::fence::{
@@ -29,7 +29,7 @@ pub(super) async fn watch(
         tokio::time::sleep(INTERVAL).await;
 
         let watched: Result<()> = async {
-            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+            let mut conn = background::run(connector.for_purpose(Purpose::Check).connect()).await?;
             while conn.ping().await.is_ok() {
                 if product != Product::TiDb || as_row_step(&sent.statement).is_some() {
                     notify(activity::of_connection(&mut conn, product, id).await);

@@ -1,6 +1,9 @@
 //! What a subtask has executed on merged tables, or is executing (`dm_merged_table`), as JSON.
 //!
 //! The stored state lets a restarted worker continue an ALTER that the shard-DDL lock has ordered.
+//! `dm_shard_report` has the subtask's *lineage*, which identifies its reports to that lock.
+
+use std::collections::BTreeMap;
 
 use dm_model::{TableName, quoting::literal};
 use dm_mysql::{Error, Result};
@@ -9,8 +12,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::fence::{
     FenceTarget, SqlWrite,
-    row::{json_column, json_literal},
-    tables::MERGED_TABLE,
+    row::{column, json_column, json_literal},
+    tables::{MERGED_TABLE, SHARD_REPORT},
 };
 
 pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize) -> SqlWrite {
@@ -35,4 +38,32 @@ pub async fn load<S: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) ->
         conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
 
     rows.iter().map(|row| json_column(row, MERGED_TABLE, 0, "lock_state")).collect()
+}
+
+pub fn put_lineage(target: &FenceTarget, lineage: &impl Serialize) -> SqlWrite {
+    SqlWrite::new(format!(
+        "REPLACE INTO {} (task, source, lineage) VALUES ({}, {})",
+        target.table(SHARD_REPORT),
+        target.key(),
+        json_literal(lineage),
+    ))
+}
+
+/// The lineages of all sources that the task has or had, by source id.
+pub async fn lineages<L: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<String, L>> {
+    let sql = format!(
+        "SELECT source, lineage FROM {} WHERE task = {}",
+        target.table(SHARD_REPORT),
+        literal(target.subtask.task.as_str())
+    );
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the ids of the shard reports"))?;
+
+    let read = |row: &Row| {
+        Ok((column(row, SHARD_REPORT, 0, "source")?, json_column(row, SHARD_REPORT, 1, "lineage")?))
+    };
+    rows.iter().map(read).collect()
 }

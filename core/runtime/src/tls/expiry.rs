@@ -1,0 +1,197 @@
+//! When the certificates that a process uses expire, and from when that needs a warning.
+//!
+//! An open connection outlives its certificates, so nothing else fails until the next election.
+
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
+use rustls::pki_types::CertificateDer;
+use serde::{Deserialize, Serialize};
+use yasna::{Tag, models::TaggedDerValue, tags::TAG_UTCTIME};
+
+use super::client_name::rest;
+
+/// The warning begins so long before the expiry, or a third of the lifetime if that is less.
+const NOTICE_SECONDS: i64 = 14 * 86_400;
+const CERT: &str = "ssl-cert";
+const CA: &str = "ssl-ca";
+const LISTENER: &str = "listen-ssl-cert";
+
+/// The validity of the certificates of one process. All times are in seconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Certificates(Vec<Validity>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Validity {
+    /// The setting that names the file.
+    setting: String,
+    not_before: i64,
+    not_after: i64,
+}
+
+struct Parsed {
+    issuer: TaggedDerValue,
+    subject: TaggedDerValue,
+    validity: Validity,
+}
+
+impl Certificates {
+    /// The chain, and the authority that has issued it. The others do not count, because a bundle
+    /// may keep an expired predecessor.
+    pub(super) fn of_member(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> Self {
+        let chain: Vec<_> = chain.iter().filter_map(|der| parse(CERT, der)).collect();
+        let authority = roots.iter().filter_map(|der| parse(CA, der)).max_by_key(|root| {
+            (chain.iter().any(|issued| issued.issuer == root.subject), root.validity.not_after)
+        });
+
+        Self(chain.into_iter().chain(authority).map(|parsed| parsed.validity).collect())
+    }
+
+    /// The chain that a proxy presents to applications.
+    pub fn of_listener(chain: &[CertificateDer<'_>]) -> Self {
+        Self(chain.iter().filter_map(|der| Some(parse(LISTENER, der)?.validity)).collect())
+    }
+
+    pub(super) fn extend(&mut self, others: Self) {
+        self.0.extend(others.0);
+    }
+
+    /// For a message to the leader; empty if there are none.
+    pub fn encode(&self) -> Vec<u8> {
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+
+        serde_json::to_vec(&self.0).expect("invariant: the list contains no map")
+    }
+
+    /// A member without TLS, or of an earlier release, reports none.
+    pub fn decode(encoded: &[u8]) -> Self {
+        Self(serde_json::from_slice(encoded).unwrap_or_default())
+    }
+
+    /// Names a certificate that has expired, with the fix.
+    pub fn fault(&self) -> Option<String> {
+        self.0.iter().find_map(Validity::fault)
+    }
+
+    /// Names each certificate that expires soon or has expired, with the fix.
+    pub fn warnings(&self) -> Vec<String> {
+        let now = Timestamp::now().as_second();
+        self.0.iter().filter(|it| now >= it.warning_time()).map(|it| it.describe(now)).collect()
+    }
+
+    /// As [`Self::fault`], for the one certificate that every peer certainly checks.
+    pub(super) fn leaf_fault(&self) -> Option<String> {
+        self.0.first().filter(|leaf| leaf.setting == CERT)?.fault()
+    }
+
+    pub(crate) fn first_expiry(&self) -> Option<i64> {
+        self.0.iter().map(|validity| validity.not_after).min()
+    }
+
+    pub(crate) fn first_warning(&self) -> Option<i64> {
+        self.0.iter().map(Validity::warning_time).min()
+    }
+}
+
+impl Validity {
+    fn warning_time(&self) -> i64 {
+        let lifetime = self.not_after.saturating_sub(self.not_before);
+        self.not_after.saturating_sub((lifetime / 3).clamp(0, NOTICE_SECONDS))
+    }
+
+    fn fault(&self) -> Option<String> {
+        let now = Timestamp::now().as_second();
+        (now > self.not_after).then(|| self.describe(now))
+    }
+
+    fn describe(&self, now: i64) -> String {
+        let verb = if now > self.not_after { "expired" } else { "expires" };
+        let time = Timestamp::from_second(self.not_after).unwrap_or(Timestamp::MAX);
+        let restart = if self.setting == LISTENER {
+            "and restart the proxy"
+        } else {
+            "which needs no restart"
+        };
+
+        format!(
+            "its certificate in `{}` {verb} at {time}; replace the file, {restart}",
+            self.setting
+        )
+    }
+}
+
+/// RFC 5280, section 4.1.
+fn parse(setting: &str, certificate: &CertificateDer<'_>) -> Option<Parsed> {
+    let fields = yasna::parse_der(certificate, |reader| {
+        reader.read_sequence(|certificate| {
+            let fields = certificate.next().collect_sequence_of(|field| field.read_tagged_der())?;
+            rest(certificate).map(|()| fields)
+        })
+    });
+
+    // The optional version, the serial number and the signature's algorithm come first.
+    let mut fields = fields.ok()?.into_iter().filter(|it| it.tag() != Tag::context(0)).skip(2);
+    let issuer = fields.next()?;
+    let period = fields.next()?;
+    let subject = fields.next()?;
+
+    let period = yasna::construct_der(|writer| writer.write_tagged_der(&period));
+    let times =
+        yasna::parse_der(&period, |it| it.collect_sequence_of(|time| time.read_tagged_der()));
+    let [not_before, not_after]: [TaggedDerValue; 2] = times.ok()?.try_into().ok()?;
+    let validity = Validity {
+        setting: setting.to_owned(),
+        not_before: seconds(&not_before)?,
+        not_after: seconds(&not_after)?,
+    };
+
+    Some(Parsed { issuer, subject, validity })
+}
+
+fn seconds(time: &TaggedDerValue) -> Option<i64> {
+    let text = str::from_utf8(time.value()).ok()?;
+    let century = match time.tag() {
+        TAG_UTCTIME if text < "50" => "20",
+        TAG_UTCTIME => "19",
+        _ => "",
+    };
+
+    // The last second of 9999 means "never", and is beyond the range of a timestamp.
+    let civil = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
+    Some(Offset::UTC.to_timestamp(civil).unwrap_or(Timestamp::MAX).as_second())
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    fn self_signed(name: &str, last_year: i32) -> CertificateDer<'static> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = date_time_ymd(last_year, 1, 1);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    #[test]
+    fn the_notice_is_14_days_or_a_third_of_the_lifetime() {
+        const DAY: i64 = 86_400;
+
+        for (lifetime, notice) in [(365 * DAY, 14 * DAY), (30 * DAY, 10 * DAY), (DAY, DAY / 3)] {
+            let validity = Validity { setting: CERT.into(), not_before: 0, not_after: lifetime };
+            assert_eq!(lifetime - validity.warning_time(), notice);
+        }
+    }
+
+    #[test]
+    fn only_the_newest_certificate_of_the_issuing_authority_counts() {
+        let chain = [self_signed("ours", 2200)];
+        let mut roots = vec![self_signed("ours", 2001), self_signed("other", 2300)];
+        let fault = Certificates::of_member(&chain, &roots).fault().unwrap();
+        assert!(fault.contains("`ssl-ca` expired at 2001-01-01T00:00:00Z"), "{fault}");
+
+        roots.extend([self_signed("ours", 2100), self_signed("former", 1999)]);
+        assert_eq!(Certificates::of_member(&chain, &roots).first_expiry(), Some(4_102_444_800));
+    }
+}

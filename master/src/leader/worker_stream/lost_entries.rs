@@ -1,0 +1,36 @@
+//! Recognizes from a worker's hello that the masters have lost committed entries, as after all data
+//! directories were reverted to a snapshot. Pure.
+//!
+//! Unlike a restore, that keeps the incarnation. The masters would issue epochs and revisions for
+//! the second time, and the worker would ignore them as outdated.
+
+use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+use dm_proto::session::{HeldSubtask, Hello};
+use dm_state::{State, record::Subtask};
+
+/// Whether the worker has an assignment of this incarnation that `state` lacks. The state of a
+/// deposed leader may lack it too, but that leader cannot commit anything.
+pub(super) fn are_shown_by(hello: &Hello, state: &State) -> bool {
+    hello.held_subtasks.iter().any(|held| {
+        let epoch = Epoch(held.epoch);
+        if epoch.incarnation() != state.incarnation() {
+            return false;
+        }
+        if hello.held_revision > state.applied().0 {
+            return true;
+        }
+
+        // New entries may have taken the indexes of the lost ones.
+        let Some(subtask) = stored(state, held) else { return false };
+        let created = Epoch::new(state.incarnation(), subtask.created);
+
+        epoch > subtask.last_epoch.max(created)
+            || held.desired_revision > subtask.desired_revision.0
+    })
+}
+
+fn stored<'a>(state: &'a State, held: &HeldSubtask) -> Option<&'a Subtask> {
+    let task = TaskName::parse(held.task.as_str()).ok()?;
+    let source = SourceId::parse(held.source.as_str()).ok()?;
+    state.subtask(&SubtaskId::new(task, source))
+}

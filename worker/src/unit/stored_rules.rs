@@ -1,0 +1,113 @@
+//! Compares a subtask's rules with those that the target has stored, and stores them, before any
+//! row is written (control-plane.md C8).
+//!
+//! Masters that were restored from a backup may lack an update, such as a filter that protects an
+//! archive. `ignore-columns` is stricter: not even a file that the user submits may drop a rule.
+
+use dm_config::subtask::write_rules::{ConfigFile, SubmittedRules};
+use dm_model::{
+    SubtaskId,
+    error::{Class, Code, Level, Report, Retry, Scope},
+    shell_word,
+};
+use dm_mysql::Purpose;
+use dm_projection::rule::check_update;
+use dm_store::{
+    fence::{task_fact, task_fact::Fact},
+    task_rules,
+};
+use dm_subtask::{
+    config::ResolvedSubtask, end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal,
+};
+
+const OUTDATED_TASK: Code = Code::new(
+    63001,
+    Class::Config,
+    Scope::Downstream,
+    Level::High,
+    "Run `stop-task`, and then `start-task` with the current task file. The task continues from \
+     its checkpoint.",
+);
+
+const OUTDATED_SOURCE: Code = Code::new(
+    63002,
+    Class::Config,
+    Scope::Downstream,
+    Level::High,
+    "Run `dmctl operate-source update FILE` with the current source file.",
+);
+
+/// Fails if the target has the rules of a later file, or ignores more columns.
+pub(super) async fn reconcile(
+    ownership: &mut Ownership,
+    resolved: &ResolvedSubtask,
+) -> Result<(), EarlyEnd> {
+    let target = &ownership.target;
+    let issuer = &ownership.context.assignment.issuer;
+    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+
+    for (file, rules, submitted_at) in [
+        (ConfigFile::Source, &resolved.source_rules, issuer.source_submitted_at),
+        (ConfigFile::Task, &resolved.task_rules, issuer.task_submitted_at),
+    ] {
+        let assigned = SubmittedRules { rules: rules.clone(), submitted_at };
+        let stored = task_rules::load(&mut conn, target, file).await?;
+
+        if let Some(stored) = &stored {
+            let differences = assigned.outdated_by(stored);
+            if !differences.is_empty() {
+                return Err(outdated(&target.subtask, file, &differences).into());
+            }
+        }
+
+        if stored.as_ref() != Some(&assigned) {
+            task_rules::advance(&mut conn, target, file, &assigned).await?;
+        }
+    }
+
+    let ignored_columns = task_fact::ignored_columns(&mut conn, target).await?;
+    let _closed = conn.disconnect().await;
+
+    record_ignored_columns(ownership, ignored_columns).await
+}
+
+fn outdated(subtask: &SubtaskId, file: ConfigFile, differences: &[String]) -> Report {
+    let message = format!(
+        "the masters lack an update of the {} file that the target has recorded: {}",
+        file.as_str(),
+        differences.join("; ")
+    );
+
+    match file {
+        ConfigFile::Source => Report::new(OUTDATED_SOURCE, Retry::Never, message),
+        // `config task update` would judge the file by the masters' outdated rules and progress.
+        ConfigFile::Task => {
+            Report::new(OUTDATED_TASK, Retry::Never, message).with_workaround(format!(
+                "Run `dmctl stop-task {}`, and then `dmctl start-task FILE` with the current task \
+                 file. The task continues from its checkpoint.",
+                shell_word(subtask.task.as_str())
+            ))
+        }
+    }
+}
+
+async fn record_ignored_columns(
+    ownership: &mut Ownership,
+    stored: Vec<dm_projection::Rule>,
+) -> Result<(), EarlyEnd> {
+    let rules = &ownership.config.ignore_columns;
+    check_update(&stored, rules).map_err(|error| Report::of(&error, Retry::Never))?;
+
+    let mut rows = ownership.takeover.taken.rows.clone();
+    let Some(row) = rows.first_mut().filter(|_| stored != *rules) else { return Ok(()) };
+
+    let mut writer = ownership.writer(row.clone());
+    let written = writer
+        .write(&[task_fact::put(&ownership.target, &Fact::IgnoredColumns(rules.clone()))])
+        .await;
+    *row = writer.close().await;
+    written.map_err(WriteRefusal::into_early_end)?;
+    ownership.know_rows(&rows);
+
+    Ok(())
+}

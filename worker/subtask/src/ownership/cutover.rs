@@ -1,0 +1,30 @@
+//! Refuses the takeover of a subtask that a cutover or rollback has ended. Only masters that have
+//! gone back in time assign one, and it would replay changes over the application's writes. No flag
+//! overrides that.
+
+use std::time::Duration;
+
+use dm_config::SubtaskConfig;
+use dm_fence::primary::{Side, Survey};
+use dm_model::error::Report;
+use dm_store::primary::{Row, has_ended};
+use mysql_async::Conn;
+
+/// How long the refusal waits for a server, in order to name the primary.
+const SURVEY_LIMIT: Duration = Duration::from_secs(10);
+
+/// `None` if the subtask may write to the target, to which `conn` is connected. Only reads.
+pub(super) async fn refusal(
+    conn: &mut Conn,
+    config: &SubtaskConfig,
+) -> dm_mysql::Result<Option<Report>> {
+    if !has_ended(conn, &config.meta_schema, &config.id).await? {
+        return Ok(None);
+    }
+
+    let ask = |side| Box::pin(Row::of(config, side).ask(SURVEY_LIMIT));
+    let (source, target) = tokio::join!(ask(Side::Source), ask(Side::Target));
+    let survey = Survey { task: config.id.task.clone(), sources: vec![source], target };
+
+    Ok(Some(survey.to_report(None)))
+}

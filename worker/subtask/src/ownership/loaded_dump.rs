@@ -1,0 +1,118 @@
+//! Refuses a target into which a dump was loaded since `start-task` ([`dm_fence::marker`]).
+//!
+//! The evidence is in the target, so the refusal survives failovers. Only a subtask that has not
+//! run yet accepts the dump.
+
+use dm_config::SubtaskConfig;
+use dm_fence::marker::{History, Marker, MarkerVerdict, evaluate};
+use dm_model::{
+    ClusterId, Epoch, Flavor,
+    error::{Chain, Class, Code, Level, Report, Retry, Scope},
+    shell_word,
+};
+use dm_mysql::{Connector, Purpose, facts};
+use dm_store::{fence::FenceTarget, marker};
+use mysql_async::Conn;
+use tracing::warn;
+
+use crate::{end::EarlyEnd, status::StatusCell};
+
+/// A dump has replaced the meta tables of a task that was not stopped.
+pub const LOADED_DUMP: Code = Code::new(
+    63100,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "Run `dmctl stop-task TASK`, load the dump again, and run `dmctl start-task FILE`. To copy the \
+     tables again instead, stop the task, drop them in the target, and start it with --remove-meta.",
+);
+
+/// The markers of a subtask before its takeover.
+#[derive(Debug)]
+pub(super) struct Markers {
+    found: Vec<Marker>,
+    server: String,
+    verdict: MarkerVerdict,
+}
+
+impl Markers {
+    pub(super) async fn read(
+        conn: &mut Conn,
+        target: &FenceTarget,
+        cell: &StatusCell,
+    ) -> dm_mysql::Result<Self> {
+        let server = facts(conn).await?.run().uuid;
+        let found = marker::read(conn, target).await?;
+
+        let view = cell.read();
+        let last_server = view.ownership.last_server.as_deref();
+        let history =
+            if view.has_seen_checkpoint() { History::HasRun { last_server } } else { History::New };
+        let verdict = evaluate(&found, &server, history);
+
+        if verdict == MarkerVerdict::Refuse
+            && let Err(error) = marker::refuse(conn, target).await
+        {
+            warn!(error = %Chain(&error), "cannot record in the target that a dump was loaded");
+        }
+
+        Ok(Self { found, server, verdict })
+    }
+
+    /// The error that prevents the takeover, if there is one.
+    pub(super) fn refusal(&self, target: &FenceTarget) -> Option<Report> {
+        if self.verdict != MarkerVerdict::Refuse {
+            return None;
+        }
+
+        let message = format!(
+            "the tables of `{}` were created again from a dump while the task was not stopped, \
+             so changes may be missing or applied twice in the target",
+            target.meta_schema
+        );
+        let task = shell_word(target.subtask.task.as_str());
+        let workaround = LOADED_DUMP.workaround.replace("TASK", &task);
+
+        Some(Report::new(LOADED_DUMP, Retry::Never, message).with_workaround(workaround))
+    }
+
+    /// Leaves one exact marker. Call it after the takeover, and before any applier writes.
+    pub(super) async fn renew(
+        self,
+        target: &FenceTarget,
+        cell: &StatusCell,
+    ) -> Result<(), EarlyEnd> {
+        if self.verdict == MarkerVerdict::Replace {
+            let mut conn = target.connector().connect().await?;
+            marker::replace(&mut conn, target, &self.server, &self.found).await?;
+            let _closed = conn.disconnect().await;
+        }
+
+        cell.update(|view| view.ownership.last_server = Some(self.server));
+        Ok(())
+    }
+}
+
+/// Whether a takeover would now fail with [`LOADED_DUMP`].
+///
+/// # Errors
+/// The target cannot be read.
+pub async fn is_refused(config: &SubtaskConfig, cell: &StatusCell) -> dm_mysql::Result<bool> {
+    // The markers depend on neither an owner nor the source's flavor.
+    let connector = Connector::new(&config.target, Purpose::Check);
+    let target = FenceTarget::new(
+        &connector,
+        config.meta_schema.clone(),
+        config.id.clone(),
+        ClusterId(String::new()),
+        Epoch(0),
+        "",
+        Flavor::MySql,
+    );
+
+    let mut conn = connector.connect().await?;
+    let markers = Markers::read(&mut conn, &target, cell).await;
+    let _closed = conn.disconnect().await;
+
+    Ok(markers?.verdict == MarkerVerdict::Refuse)
+}

@@ -1,0 +1,106 @@
+//! Ties the messages of the shard-DDL lock to the target, which may go back in time.
+//!
+//! A report is sent only after its id is committed, and an answer is obeyed only if the target has
+//! the reports that it is based on. [`Reporter`] decides; this module reads and writes.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::SystemTime,
+};
+
+use dm_replication::coordinator::Coordinator;
+use dm_shard::{Lineage, LockAnswer, Reporter, ShardReport};
+use dm_store::fence::{FenceTarget, merged_table};
+use dm_subtask::end::EarlyEnd;
+use tracing::info;
+
+use crate::streams::control::ControlConnection;
+
+/// The reports of one ownership.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// `None` before the first report.
+    reporter: Option<Reporter>,
+    last: Arc<ShardReport>,
+    /// The coordinator's revision that `last` describes.
+    revision: u64,
+    /// The leader repeats its answer, so an idle task does not query the target again.
+    confirmed: Option<LockAnswer>,
+}
+
+impl Reports {
+    pub(super) fn last(&self) -> &Arc<ShardReport> {
+        &self.last
+    }
+
+    pub(super) fn is_outdated(&self, core: &Coordinator) -> bool {
+        self.revision != core.revision() || self.reporter.as_ref().is_none_or(Reporter::owes_report)
+    }
+
+    /// Builds a new report and commits its id, unless the last one still serves.
+    pub(super) async fn update(
+        &mut self,
+        core: &Coordinator,
+        control: &mut ControlConnection,
+        target: &FenceTarget,
+    ) -> Result<(), EarlyEnd> {
+        let reporter = match &mut self.reporter {
+            Some(reporter) => reporter,
+            None => {
+                let stored = lineages(control, target).await?;
+                let run = RandomState::new().hash_one(SystemTime::now());
+                self.reporter.insert(Reporter::new(target.subtask.source.clone(), run, &stored))
+            }
+        };
+
+        self.revision = core.revision();
+        let report = ShardReport { provenance: self.last.provenance.clone(), ..core.report() };
+        if report == *self.last && !reporter.owes_report() {
+            return Ok(());
+        }
+
+        let provenance = reporter.next_report();
+        control.write(&[merged_table::put_lineage(target, &provenance.lineage)]).await?;
+        self.last = Arc::new(ShardReport { provenance: Some(provenance), ..report });
+
+        Ok(())
+    }
+
+    /// Whether the answer may be obeyed. If not, the next report corrects the leader.
+    pub(super) async fn confirm(
+        &mut self,
+        answer: &LockAnswer,
+        control: &mut ControlConnection,
+        target: &FenceTarget,
+    ) -> Result<bool, EarlyEnd> {
+        if self.confirmed.as_ref() == Some(answer) {
+            return Ok(true);
+        }
+
+        // `Reporter::confirm` explains why this commit must precede the query.
+        control.commit(&[]).await?;
+        let stored = lineages(control, target).await?;
+
+        let reporter = self.reporter.as_mut().expect("invariant: an answer follows a report");
+        if !reporter.confirm(&answer.basis, &stored) {
+            info!("the shard-DDL lock does not match the target; reporting the shards again");
+            return Ok(false);
+        }
+
+        self.confirmed = Some(answer.clone());
+        Ok(true)
+    }
+}
+
+async fn lineages(
+    control: &ControlConnection,
+    target: &FenceTarget,
+) -> Result<BTreeMap<String, Lineage>, EarlyEnd> {
+    let mut conn = control.connect_reader().await?;
+    let stored = merged_table::lineages(&mut conn, target).await?;
+    let _closed = conn.disconnect().await;
+
+    Ok(stored)
+}
