@@ -8,7 +8,7 @@ use dm_tests::{Server, ServerKind, cluster::Options, http, wait};
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
-use super::fixture::{LIMIT, prints};
+use super::fixture::{LIMIT, prints, start_task};
 use crate::cluster::fixture::Bench;
 
 /// Each is the name of a task, its source and its database.
@@ -54,7 +54,7 @@ async fn start_tasks(bench: &Bench, password: &str) -> Result<()> {
         let [source, task] = files(bench, name, password)?;
         bench.make_rows(name, 5).await?;
         bench.dmctl().ok(&["operate-source", "create", &source]).await?;
-        bench.dmctl().ok(&["start-task", &task]).await?;
+        start_task(&bench.dmctl(), &task).await?;
         bench.wait_stage(name, "Running", "Sync").await?;
     }
 
@@ -77,7 +77,7 @@ async fn works(bench: &Bench, id: u32) -> Result<()> {
     .await
 }
 
-/// Also resets the servers' counts of failed logins.
+/// Also resets `Aborted_connects`.
 async fn change_password(bench: &Bench, password: &str) -> Result<()> {
     let alter = format!("ALTER USER app IDENTIFIED BY '{password}'");
     for server in [&bench.source, &bench.target] {
@@ -116,7 +116,7 @@ async fn update_and_resume(bench: &Bench, password: &str) -> Result<()> {
         let [source, task] = files(bench, name, password)?;
         bench.dmctl().ok(&["config", "source", "update", &source]).await?;
         bench.dmctl().ok(&["config", "task", "update", &task]).await?;
-        bench.dmctl().ok(&["resume-task", name]).await?;
+        bench.dmctl().run(&["resume-task", name]).await?;
     }
 
     works(bench, 101).await

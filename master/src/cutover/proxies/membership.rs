@@ -120,7 +120,9 @@ async fn check_side(
     tasks: [&TaskName; 2],
     hello: &Hello,
 ) -> Result<(), Rejected> {
-    let examination = outdated::examine(context, leading, &hello.task, outdated::SHORT_LIMIT).await;
+    let examination =
+        background::run(outdated::examine(context, leading, &hello.task, outdated::SHORT_LIMIT))
+            .await;
     let Some(outdated::Examination { survey, assumed, conflict, .. }) = examination else {
         return Ok(());
     };

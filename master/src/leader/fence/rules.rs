@@ -10,6 +10,7 @@ use dm_config::{
     subtask::write_rules::{ConfigFile, SubmittedRules, WriteRules},
 };
 use dm_model::{Epoch, SubtaskId, UnixMillis, error::Chain};
+use dm_mysql::connector::background;
 use dm_state::State;
 use dm_store::task_rules;
 use tokio::time::timeout;
@@ -31,7 +32,9 @@ pub(crate) async fn store_update(
 ) -> Option<String> {
     let state = &leading.cluster.local();
     let writes = subtasks.iter().map(|id| async move {
-        let error = Box::pin(store_present(context, leading, state, id, file)).await.err()?;
+        // An update of a source must not lock the account of a target whose password is next.
+        let write = store_present(context, leading, state, id, file);
+        let error = background::run_if(matches!(file, ConfigFile::Source), write).await.err()?;
         Some(format!(
             "the target has not stored the rules of {id} ({}), so a restore of the masters would \
              undo this update unnoticed; run `dmctl backup` now.",
