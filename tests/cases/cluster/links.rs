@@ -1,9 +1,12 @@
 //! Faults of a master's log, and of the links to the masters, that Raft's heartbeats do not show.
 
-use std::{fs, net::SocketAddr, path::Path, process::Command};
+use std::{fs, net::SocketAddr, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use dm_proto::{cluster::Health, meta::{PutRequest, meta_client::MetaClient}};
+use dm_proto::{
+    cluster::Health,
+    meta::{PutRequest, meta_client::MetaClient},
+};
 use dm_tests::{
     ServerKind,
     cluster::{Cluster, Options, faults::Route},
@@ -12,13 +15,8 @@ use dm_tests::{
 
 use super::fixture::{Bench, SOON};
 
-/// These tests need a leader that stays, also on a busy machine.
-fn options(folder: &Path, n_workers: usize) -> Result<Options> {
-    let config = folder.join("master.toml");
-    fs::write(&config, "raft.profile = 'wan'")?;
-
-    let master_args = vec![format!("--config={}", config.display())];
-    Ok(Options { n_workers, master_args, has_faults: true, ..Options::default() })
+fn options(n_workers: usize) -> Options {
+    Options { n_workers, has_faults: true, ..Options::default() }
 }
 
 fn port(addr: &str) -> Result<u16> {
@@ -71,7 +69,7 @@ async fn commit_through(cluster: &Cluster, master: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_with_an_older_folder_exits_with_a_fix_that_works() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let cluster = &mut Cluster::start(folder.path(), options(folder.path(), 0)?).await?;
+    let cluster = &mut Cluster::start(folder.path(), options(0)).await?;
     let [leader, follower, other] = wait_redundant(cluster).await?;
     let data = folder.path().join(format!("{follower}.data"));
     let copy = folder.path().join("copy");
@@ -113,7 +111,7 @@ async fn a_follower_with_an_older_folder_exits_with_a_fix_that_works() -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_link_between_the_followers_is_named() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let cluster = &mut Cluster::start(folder.path(), options(folder.path(), 0)?).await?;
+    let cluster = &mut Cluster::start(folder.path(), options(0)).await?;
     let faults = cluster.faults()?;
     let [leader, one, other] = wait_redundant(cluster).await?;
 
@@ -138,7 +136,7 @@ async fn a_broken_link_between_the_followers_is_named() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_hands_over_to_the_master_that_the_workers_reach() -> Result<()> {
-    let mut bench = Bench::start_with(ServerKind::MariaDb, |folder| options(folder, 2)).await?;
+    let mut bench = Bench::start(ServerKind::MariaDb, options(2)).await?;
     let faults = bench.cluster.faults()?;
     bench.make_rows("shop", 1).await?;
     bench.create_source("s1").await?;

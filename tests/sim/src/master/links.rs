@@ -78,5 +78,11 @@ async fn exchange(me: Addr, master: u64, report: Report) -> Option<Vec<Report>> 
         table.reports(now())
     };
 
-    timeout(REPORT_LIMIT, network::call(me, Addr::Master(master), answer)).await.ok()?.ok()
+    // A worker's kept connection outlives a REJECT rule, as that of its session does.
+    let to = Addr::Master(master);
+    let is_kept =
+        matches!(me, Addr::Worker(_)) && !network::is_cut(me, to) && !network::is_cut(to, me);
+    let call = network::call(if is_kept { to } else { me }, to, answer);
+
+    timeout(REPORT_LIMIT, call).await.ok()?.ok()
 }

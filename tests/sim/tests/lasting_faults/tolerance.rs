@@ -53,13 +53,25 @@ impl Latent {
     }
 
     /// A link also counts as named if one of its ends is shown as not answering.
-    fn is_named_by(self, leader: &Service) -> bool {
+    fn is_named_by(self, leader: &Service, first_leader: u64) -> bool {
+        // Without commits, the session of a worker that nobody hears cannot end.
+        let masters = world::masters();
+        let n_storing = masters.iter().filter(|it| leader.health_of(**it).can_commit()).count();
+        let is_stuck = n_storing <= masters.len() / 2;
+
         let is_down = |addr| match addr {
             Addr::Master(node) => leader.health_of(node) == Health::Unreachable,
+            _ if is_stuck => true,
             _ => leader.local().sessions().all(|it| it.worker.as_str() != member(addr).name()),
         };
 
         match self {
+            // Nobody sends entries to a leader.
+            Self::NoEntries(master) if master == leader.node => true,
+            // A new leader collects its own evidence, and does not count the master meanwhile.
+            Self::NoEntries(master) if leader.node != first_leader => {
+                !leader.health_of(master).can_commit()
+            }
             Self::NoEntries(master) => leader.health_of(master).is_unhealthy(),
             Self::Link { from, to, .. } => {
                 let reason = leader.topology().fault_of(&member(from));
@@ -108,6 +120,7 @@ async fn kill_as_many_as_may_fail() {
     }
 
     random_pause(SECOND * 5).await;
+    let first_leader = leader();
     let faults: Vec<_> = (0..pick(&[1, 1, 2, 3, 4])).map(|_| Latent::random()).collect();
     for fault in &faults {
         fault.impose();
@@ -116,7 +129,8 @@ async fn kill_as_many_as_may_fail() {
 
     let claim = ask_leader(move |leader| {
         for fault in faults {
-            assert!(fault.is_named_by(leader), "{fault:?} is not named: {:?}", leader.topology());
+            let is_named = fault.is_named_by(leader, first_leader);
+            assert!(is_named, "{fault:?} is not named: {:?}", leader.topology());
         }
         (leader.failure_tolerance(), leader.local().sessions().len())
     });
