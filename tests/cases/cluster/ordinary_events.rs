@@ -55,7 +55,7 @@ impl Migration {
 
         let migration = Self { cluster, source, next_id: 0, folder };
         migration.write_task_file(port)?;
-        migration.dmctl().ok(&["start-task", "shop.yaml"]).await?;
+        migration.launch(&["start-task", "shop.yaml"]).await?;
         migration.all_show("\"synced\":true").await?;
 
         Ok(migration)
@@ -63,6 +63,14 @@ impl Migration {
 
     fn dmctl(&self) -> Dmctl {
         self.cluster.dmctl()
+    }
+
+    /// Starts or resumes the task. A takeover may outlast the command's wait: TiDB creates tables
+    /// slowly, and the sessions of another server have to time out.
+    async fn launch(&self, words: &[&str]) -> Result<()> {
+        let answer = self.dmctl().json(words).await?;
+        ensure!(answer["result"] == true, "{answer:#}");
+        self.all_show("\"stage\":\"Running\",\"unit\"").await
     }
 
     fn write_task_file(&self, port: u16) -> Result<()> {
@@ -166,7 +174,7 @@ routes: {{t: {{schema-pattern: "*", table-pattern: t, target-schema: merged, tar
     async fn load_while_stopped(&mut self, target: &Server, files: &[&Path]) -> Result<()> {
         self.dmctl().ok(&["stop-task", "shop"]).await?;
         load(target, files).await?;
-        self.dmctl().ok(&["start-task", "shop.yaml"]).await?;
+        self.launch(&["start-task", "shop.yaml"]).await?;
         self.replicates_to(target).await
     }
 
@@ -235,7 +243,15 @@ async fn a_task_moves_to_the_promoted_replica_of_its_target() -> Result<()> {
     // Another address of the same server.
     let alias = Middleman::start(new.port()).await?;
     says(&migration.update_target(alias.port()).await?, &["is fenced"])?;
-    migration.replicates_to(&new).await
+    migration.replicates_to(&new).await?;
+
+    // DM's user could write to a demoted server, but must not.
+    let follow = "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1, MASTER_USER = 'dm'";
+    new.execute(&["SET GLOBAL read_only = ON", follow, "START REPLICA"]).await?;
+    let epoch = new.number(NEWEST_EPOCH).await?;
+    says(&migration.update_target(old.port()).await?, &["is a read-only replica"])?;
+    assert_eq!(new.number(NEWEST_EPOCH).await?, epoch);
+    migration.replicates_to(&old).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -253,7 +269,9 @@ async fn a_dead_or_hanging_target_does_not_block_the_move() -> Result<()> {
     migration.replicates_to(&second).await?;
     first.kill();
 
+    // Appliers retry for two minutes, whereas a takeover reports the error within seconds.
     second.kill();
+    migration.restart_workers().await?;
     migration.all_show("dmctl config task update").await?;
 
     // Without an answer of the workers, `stop-task` needs the target.
@@ -266,7 +284,7 @@ async fn a_dead_or_hanging_target_does_not_block_the_move() -> Result<()> {
     migration.restart_workers().await?;
 
     says(&migration.update_target(third.port()).await?, &["is not fenced"])?;
-    migration.dmctl().ok(&["resume-task", "shop"]).await?;
+    migration.launch(&["resume-task", "shop"]).await?;
     migration.replicates_to(&third).await
 }
 
@@ -316,7 +334,7 @@ async fn load_dumps(version: Version) -> Result<()> {
     // The error's other fix.
     migration.dmctl().ok(&["stop-task", "shop"]).await?;
     target.execute(&["DROP TABLE east.log, west.log, merged.t"]).await?;
-    migration.dmctl().ok(&["start-task", "shop.yaml", "--remove-meta"]).await?;
+    migration.launch(&["start-task", "shop.yaml", "--remove-meta"]).await?;
     migration.replicates_to(&target).await
 }
 
@@ -355,7 +373,8 @@ async fn maintenance_of_the_target_is_not_mistaken_for_a_dump() -> Result<()> {
     // A copy of the data folder keeps the server's UUID.
     target.stop().await?;
     let options = ServerOptions::default().with_server_id(2);
-    let snapshot = Server::start_from(target.version(), options, &target.dir().join("data")).await?;
+    let snapshot =
+        Server::start_from(target.version(), options, &target.dir().join("data")).await?;
     target.start_again().await?;
     migration.restart_workers().await?;
     migration.replicates_to(&target).await.context("rebuilt tables, and a restart")?;
