@@ -95,16 +95,13 @@ impl Run<'_> {
                 deployment.write_task_file(self.has_filter)?;
                 dmctl.ok(&["config", "task", "update", deployment::TASK_FILE]).await?;
             }
-            Step::ChangeSides => {
-                operator.leave(self.primary).await?;
-                self.primary = self.primary.other();
-            }
+            Step::ChangeSides => self.primary = operator.leave(self.primary).await?,
             Step::Save(subject) => deployment.save(subject).await?,
             Step::Revert { subject, workers } => {
                 if subject == Subject::Target {
                     application.ledger().replay_purges(self.has_filter);
                 }
-                operator.forget_fixes();
+                operator.note_revert();
                 deployment.revert(subject, workers).await?;
             }
             Step::Resume => operator.resume_all().await?,

@@ -64,7 +64,10 @@ impl Deployment {
         let mut deployment =
             Self { cluster, topology, sources, target, proxy: None, saved, snapshot: None };
         deployment.write_task_file(false)?;
-        dmctl.ok(&["start-task", TASK_FILE]).await?;
+
+        // On a busy machine, the subtasks may start after the command has given up waiting.
+        let answer = dmctl.json(&["start-task", TASK_FILE]).await?;
+        ensure!(answer["result"] == true, "{answer:#}");
 
         if topology == (Topology::Single { has_proxy: true }) {
             let flags = ["--data-dir", "proxy.data"];

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use dm_proto::pb::{ProcessError, Stage};
+use dm_proto::pb::Stage;
 use dm_tests::cluster::Dmctl;
 use tokio::time::Instant;
 
@@ -21,13 +21,21 @@ pub(super) struct Operator<'a> {
     /// When each fix was run since the last revert.
     fixes: BTreeMap<Vec<String>, Instant>,
     n_fixes: usize,
+    has_seen_revert: bool,
     has_ended_replication: bool,
     say: &'a (dyn Fn(&str) + Sync),
 }
 
 impl<'a> Operator<'a> {
     pub(super) fn new(dmctl: Dmctl, say: &'a (dyn Fn(&str) + Sync)) -> Self {
-        Self { dmctl, fixes: BTreeMap::new(), n_fixes: 0, has_ended_replication: false, say }
+        Self {
+            dmctl,
+            fixes: BTreeMap::new(),
+            n_fixes: 0,
+            has_seen_revert: false,
+            has_ended_replication: false,
+            say,
+        }
     }
 
     pub(super) fn n_fixes(&self) -> usize {
@@ -40,12 +48,13 @@ impl<'a> Operator<'a> {
     }
 
     /// After another revert, the same fix may be needed again.
-    pub(super) fn forget_fixes(&mut self) {
+    pub(super) fn note_revert(&mut self) {
+        self.has_seen_revert = true;
         self.fixes.clear();
     }
 
-    /// Cuts over or rolls back.
-    pub(super) async fn leave(&self, primary: Side) -> Result<()> {
+    /// Cuts over or rolls back, and returns the primary. Reverted masters may refuse with a fix.
+    pub(super) async fn leave(&mut self, primary: Side) -> Result<Side> {
         let command: &[&str] = match primary {
             Side::Source => &["cutover", TASK],
             Side::Target => &["rollback", TASK, "--method=reverse"],
@@ -53,9 +62,16 @@ impl<'a> Operator<'a> {
         let flags = ["--reverse", "--block=accounts", "--accounts", USER, "--output=table"];
 
         let output = self.dmctl.run(&[command, &flags].concat()).await?;
-        ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
+        if output.code == Some(0) {
+            return Ok(primary.other());
+        }
 
-        Ok(())
+        let text = format!("{}{}", output.stdout, output.stderr);
+        ensure!(self.has_seen_revert, "{text}");
+        self.fix(&text, primary).await.with_context(|| text.clone())?;
+        ensure!(self.has_ended_replication, "{text}");
+
+        Ok(primary)
     }
 
     /// A task may be unknown or refuse. The status then has to say what to do.
@@ -89,7 +105,7 @@ impl<'a> Operator<'a> {
                 if let Some(error) = subtask.result.iter().flat_map(|it| &it.errors).next() {
                     let text = format!("{task}: {} {}", error.err_code, error.message);
                     if subtask.resumes_in_seconds < 0 {
-                        let fixed = self.fix(error, primary).await;
+                        let fixed = self.fix(&error.workaround, primary).await;
                         fixed.with_context(|| format!("{text}. {}", error.workaround))?;
                         return Ok(Some(text));
                     }
@@ -107,15 +123,15 @@ impl<'a> Operator<'a> {
         Ok(obstacle)
     }
 
-    async fn fix(&mut self, error: &ProcessError, primary: Side) -> Result<()> {
-        let commands = commands_in(&error.workaround).context("it has no command as its fix")?;
+    async fn fix(&mut self, workaround: &str, primary: Side) -> Result<()> {
+        let commands = commands_in(workaround).context("it has no command as its fix")?;
         if let Some(run_at) = self.fixes.get(&commands) {
             ensure!(run_at.elapsed() < FIX_LIMIT, "the error has outlasted its fix");
             return Ok(());
         }
 
         for command in &commands {
-            (self.say)(&format!("           {}: dmctl {command}", error.err_code));
+            (self.say)(&format!("           fix: dmctl {command}"));
             let words: Vec<_> = command.split_whitespace().collect();
             if command.starts_with("cutover forget") {
                 // Both servers answer, so DM has to know the primary.
@@ -123,7 +139,9 @@ impl<'a> Operator<'a> {
                 self.has_ended_replication = true;
             }
 
-            self.dmctl.ok(&words).await?;
+            // A subtask may now refuse for a second reason, which the status then shows.
+            let answer = self.dmctl.json(&words).await?;
+            ensure!(answer["result"] == true, "{answer:#}");
         }
 
         self.n_fixes += 1;

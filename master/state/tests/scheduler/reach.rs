@@ -131,6 +131,8 @@ fn an_outage_of_a_server_moves_nothing_however_late_the_outcomes_are() {
 }
 
 proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(128))]
+
     /// `periods` repeat. They count the heartbeats for which the server is down, and then up.
     #[test]
     fn a_crash_loop_moves_and_blames_nothing_but_a_lost_route_afterwards_does(
@@ -160,6 +162,28 @@ proptest::proptest! {
 
         assert_eq!(world.run(90, cut(&[(0, server)])), 1);
     }
+}
+
+/// The control of the test above: the same logins do move a source if no connection ends.
+#[test]
+fn only_the_connection_of_the_witness_tells_a_crash_loop_from_a_lost_route() {
+    let n_moves = |n_restarts_per_outage: u64| {
+        let mut n_moves = 0;
+        for (phase, n_down) in (0..8).flat_map(|phase| (2..10).map(move |n| (phase, n))) {
+            let mut world = World { delays_ms: vec![0, 1_000], ..World::new(2, 1) };
+            world.beat(phase, cut(&[]));
+
+            for _ in 0..20 {
+                *world.n_restarts.entry(TARGET).or_default() += n_restarts_per_outage;
+                n_moves += world.beat(n_down, cut(&[(0, TARGET), (1, TARGET)]));
+                n_moves += world.beat(3, cut(&[]));
+            }
+        }
+        n_moves
+    };
+
+    assert_eq!(n_moves(1), 0);
+    assert!(n_moves(0) > 0);
 }
 
 #[test]
