@@ -4,13 +4,21 @@
 //! Unlike a restore, that keeps the incarnation. The masters would issue epochs and revisions for
 //! the second time, and the worker would ignore them as outdated.
 
-use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+use dm_model::{Epoch, SessionId, SourceId, SubtaskId, TaskName};
 use dm_proto::session::{HeldSubtask, Hello};
 use dm_state::{State, record::Subtask};
 
 /// Whether the worker has an assignment of this incarnation that `state` lacks. The state of a
 /// deposed leader may lack it too, but that leader cannot commit anything.
 pub(super) fn are_shown_by(hello: &Hello, state: &State) -> bool {
+    // A worker without subtasks has no epoch, but no session outlives its incarnation.
+    let session = state.session(SessionId(hello.session_id));
+    if session.is_some_and(|known| known.instance_uuid == hello.instance_uuid)
+        && hello.held_revision > state.applied().0
+    {
+        return true;
+    }
+
     hello.held_subtasks.iter().any(|held| {
         let epoch = Epoch(held.epoch);
         if epoch.incarnation() != state.incarnation() {
