@@ -39,7 +39,8 @@ fn reflect<M: Message>(message: &M, name: &str) -> Result<DynamicMessage> {
     let descriptor = json::descriptors()
         .get_message_by_name(name)
         .with_context(|| format!("find message {name}"))?;
-    DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()).context("reflect message")
+    DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice())
+        .context("reflect message")
 }
 
 #[cfg(test)]

@@ -51,8 +51,10 @@ groups:
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.member }} runs, but is unhealthy. `list-member` has the reason."
       # The last value counts, because Prometheus cannot scrape a port whose certificate has expired.
+      # Such a port still has `up`, unlike a replaced pod. cert-manager renews when the warning begins.
       - alert: DM_certificate_expires
-        expr: max by (instance) (last_over_time(dm_certificate_warning_time_seconds[1d])) <= time()
+        expr: max by (instance) (last_over_time(dm_certificate_warning_time_seconds[1d])) <= time() and on (instance) up
+        for: 10m
         labels: {level: critical}
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires soon, or has expired. See `list-member`."

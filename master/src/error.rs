@@ -414,9 +414,10 @@ impl Coded for Error {
             Self::CutOver => master(
                 60969,
                 Level::High,
-                "If the application uses the source again, \
-                 run `dmctl rollback TASK --method discard` on the cluster that made the cutover. \
-                 To migrate anew, empty the target, and run `start-task --remove-meta`.",
+                "To migrate other data to this target, use another task name. \
+                 Only if the application uses the source again, \
+                 run `dmctl rollback TASK --method discard` on the cluster that made the cutover, \
+                 or drop the task's tables in the target and run `start-task --remove-meta`.",
             ),
             Self::MirrorWithoutProxy { .. } => master(
                 63503,
@@ -543,8 +544,9 @@ impl Coded for Error {
             Self::DrillFailed { .. } => master(
                 60373,
                 Level::High,
-                "Check `dmctl list-member` and `dmctl query-status`. Start the workers that are \
-                 offline. Every worker must reach the `advertise-addr` of every master.",
+                "For a subtask that is paused or interrupted, `dmctl query-status` shows the \
+                 error. If a worker is missing, see `dmctl list-member`: it must run, and reach \
+                 the `advertise-addr` of every master.",
             ),
             Self::RefusedElsewhere { .. } => {
                 master(60313, Level::Medium, "Please repeat the request.")

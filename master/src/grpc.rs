@@ -20,9 +20,8 @@ use axum::response::IntoResponse;
 use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
     pb::{
-        audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer,
-        links_server::LinksServer,
-        route_check_server::RouteCheckServer,
+        audit_log_server::AuditLogServer, links_server::LinksServer, master_client::MasterClient,
+        master_server::MasterServer, route_check_server::RouteCheckServer,
     },
     proxy::proxies_server::ProxiesServer,
     session::session_server::SessionServer,
@@ -63,7 +62,8 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     Routes::new(master)
         .add_service(meta)
         .add_service(audit)
-        .add_service(links).add_service(route_check)
+        .add_service(links)
+        .add_service(route_check)
         .add_service(session)
         .add_service(proxies)
         .into_axum_router()

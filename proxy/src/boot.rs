@@ -376,6 +376,7 @@ fn hello(flags: &Flags, host: &str, addr: SocketAddr) -> Hello {
         task: flags.task.clone(),
         cluster_id: String::new(),
         server: String::new(),
+        is_on_target: false,
         version: version::VERSION.to_owned(),
     }
 }

@@ -144,6 +144,7 @@ impl Leader {
     /// Reports the proxy's side in its attempts to attach, until one succeeds.
     pub(crate) fn announce(&mut self, servers: &Servers, side: Side) {
         self.hello.server = servers.address(side).to_owned();
+        self.hello.is_on_target = side == Side::Target;
     }
 
     /// Tries the next master, and the leader that it names.
@@ -331,6 +332,7 @@ impl Leader {
             welcome.master_addrs.iter().chain(&self.configured).filter(|it| **it != addr).collect();
         self.masters = others.into_iter().cloned().chain([addr]).collect();
         self.hello.server.clear();
+        self.hello.is_on_target = false;
         self.hello.cluster_id.clone_from(&welcome.cluster_id);
         (self.stream, self.is_serving) = (Some(stream), true);
         self.logged.clear();

@@ -44,6 +44,7 @@ async fn put_task(masters: &Masters, source_id: &str) {
             "source-id: {source_id}\nfrom: {{host: 127.0.0.1, password: hush}}\n"
         )),
         expect: Expect::Absent,
+        keeps_rules: false,
     };
     masters.propose(Command::PutSource(put)).await;
 

@@ -481,15 +481,20 @@ tests:
       - {eval_time: 6m, alertname: DM_source_without_standby, exp_alerts: []}
 
   # The first worker's certificate is renewed. The second one's expires, which ends its scrapes.
+  # The third worker is replaced.
   - interval: 1m
     input_series:
       - {series: 'dm_certificate_warning_time_seconds{instance="w1"}', values: '120+0x3 9000+0x9'}
       - {series: 'dm_certificate_warning_time_seconds{instance="w2"}', values: '120+0x3 stale'}
+      - {series: 'dm_certificate_warning_time_seconds{instance="w3"}', values: '120+0x3 stale'}
+      - {series: 'up{instance="w1"}', values: '1+0x13'}
+      - {series: 'up{instance="w2"}', values: '1+0x3 0+0x9'}
+      - {series: 'up{instance="w3"}', values: '1+0x3 stale'}
       - {series: 'dm_master_refused_passwords{instance="m1"}', values: '0 1 0 1+0x9'}
     alert_rule_test:
-      - {eval_time: 1m, alertname: DM_certificate_expires, exp_alerts: []}
+      - {eval_time: 3m, alertname: DM_certificate_expires, exp_alerts: []}
       - {eval_time: 1m, alertname: DM_password_refused, exp_alerts: []}
-      - eval_time: 10m
+      - eval_time: 13m
         alertname: DM_certificate_expires
         exp_alerts:
           - exp_labels: {level: critical, instance: w2}

@@ -151,8 +151,12 @@ async fn run(
         secret_key,
     );
 
-    let links =
-        session::links::report(config.name.clone(), tls.clone(), session.masters(), session.desired());
+    let links = session::links::report(
+        config.name.clone(),
+        tls.clone(),
+        session.masters(),
+        session.desired(),
+    );
     let proxies = session.proxy_certificates();
     let api = crate::api::routes(
         &config,

@@ -122,8 +122,7 @@ pub fn connect_lazy(endpoint: &Endpoint, tls: Option<&Tls>) -> Channel {
 /// TCP, then TLS. The endpoint's scheme stays `http`, because encryption happens here.
 fn connector(
     tls: Tls,
-) -> impl Service<Uri, Response = TokioIo<ClientStream>, Error = io::Error, Future: Send> + Send + 'static
-{
+) -> impl Service<Uri, Response = TokioIo<ClientStream>, Error = io::Error, Future: Send> + Send {
     tower::service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {

@@ -259,10 +259,8 @@ impl CutoverArgs {
         match &mut self.verb {
             Some(Verb::Rehearse { traffic, .. }) => traffic,
             Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &mut takeover.traffic,
-            None
-            | Some(Verb::Status(_) | Verb::Forget { .. } | Verb::Done { .. } | Verb::Reverse(_)) => {
-                &mut self.traffic
-            }
+            Some(Verb::Status(_) | Verb::Forget { .. } | Verb::Done { .. } | Verb::Reverse(_))
+            | None => &mut self.traffic,
         }
     }
 }

@@ -393,8 +393,7 @@ async fn hand_over_and_offline(
     request: pb::OfflineMemberRequest,
 ) -> Result<(), Error> {
     let node = leading.cluster.node();
-    let to = evict::successor(context)
-        .ok_or(Error::NoLeader { waited_ms: 0 })?;
+    let to = evict::successor(context).ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
     node.transfer_leader(to).await?;
 

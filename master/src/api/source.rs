@@ -7,7 +7,10 @@ mod source_change;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::{SourceConfig, TaskConfig, subtask::write_rules::ConfigFile};
+use dm_config::{
+    SourceConfig, TaskConfig,
+    subtask::write_rules::{ConfigFile, WriteRules},
+};
 use dm_model::{
     Flavor, SourceId, WorkerName,
     error::Scope,
@@ -141,8 +144,12 @@ async fn create(
 
     let mut created: Vec<SourceId> = Vec::new();
     for (id, text, client) in verified {
-        let put =
-            PutSource { source: id.clone(), config: ConfigText::new(text), expect: Expect::Absent };
+        let put = PutSource {
+            source: id.clone(),
+            config: ConfigText::new(text),
+            expect: Expect::Absent,
+            keeps_rules: false,
+        };
         match leading.cluster.propose_once(leading.token, client, Command::PutSource(put)).await {
             Ok(_) => created.push(id),
             Err(error) => {
@@ -273,21 +280,31 @@ async fn update(
             id,
             fill(&text, &source, &facts),
             present.config_revision,
+            rules::are_dated(&state)
+                && WriteRules::of_source(&old) == WriteRules::of_source(&source),
             not_replicable(&source, &facts),
         ));
     }
 
     let mut elements = Vec::new();
-    for (source, text, revision, warning) in verified {
+    for (source, text, revision, keeps_rules, warning) in verified {
         let expect = Expect::ChangedAt(revision);
-        let put = PutSource { source: source.clone(), config: ConfigText::new(text), expect };
+        let put = PutSource {
+            source: source.clone(),
+            config: ConfigText::new(text),
+            expect,
+            keeps_rules,
+        };
         let done = leading.propose(Command::PutSource(put)).await?;
         info!(%source, "source updated");
 
         let subtasks: Vec<_> =
             state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
-        let unstored =
-            Box::pin(rules::store_update(context, leading, &subtasks, ConfigFile::Source)).await;
+        let unstored = if keeps_rules {
+            None
+        } else {
+            Box::pin(rules::store_update(context, leading, &subtasks, ConfigFile::Source)).await
+        };
 
         let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
         notes.extend(unstored);

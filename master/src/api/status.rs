@@ -224,6 +224,7 @@ mod tests {
             source: SourceId::parse(name).unwrap(),
             config: ConfigText::new("source-id: s"),
             expect: Expect::Absent,
+            keeps_rules: false,
         })
     }
 

@@ -21,6 +21,7 @@ pub(crate) mod update_task;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dm_config::SubtaskConfig;
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, TaskOp};
 use dm_state::{
@@ -40,6 +41,9 @@ use crate::{
     leader::fence::{fence_off, take_back},
     leader_state::LeaderState,
 };
+
+/// A subtask's configuration before and after an update.
+type Pair = (SubtaskConfig, SubtaskConfig);
 
 pub(crate) async fn operate(
     context: &Context,

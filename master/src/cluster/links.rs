@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use dm_model::MasterName;
 use dm_proto::pb::LinkReport;
 use dm_raft::Node;
 use dm_state::{
@@ -27,16 +28,23 @@ impl Links {
         Self { node, table: Arc::default(), origin: Instant::now() }
     }
 
-    /// The age of `report` counts back from `at`.
-    pub(crate) fn on_report(&self, report: LinkReport, at: Instant) {
-        let kind = if report.is_master { Member::Master } else { Member::Worker };
-        let report = Report {
-            member: kind(report.member),
-            errors: report.errors.into_iter().collect(),
-            age: Duration::from_millis(report.age_ms),
-        };
+    /// The ages of `reports` count back from `at`.
+    pub(crate) fn on_reports(&self, reports: impl IntoIterator<Item = LinkReport>, at: Instant) {
+        let masters = self.masters();
+        let state = self.node.state();
 
-        self.table.lock().on_report(report, at - self.origin);
+        for report in reports {
+            let kind = if report.is_master { Member::Master } else { Member::Worker };
+            let report = Report {
+                member: kind(report.member),
+                errors: report.errors.into_iter().collect(),
+                age: Duration::from_millis(report.age_ms),
+            };
+
+            if let Some(report) = report.sanitized(&masters, |name| state.worker(name).is_some()) {
+                self.table.lock().on_report(report, at - self.origin);
+            }
+        }
     }
 
     pub(crate) fn on_tick(&self) {
@@ -84,6 +92,8 @@ impl Links {
             node: member.node,
             addr: client_address(&state, &member),
             is_voter: member.voter,
+            is_evicted: MasterName::parse(&member.master.name)
+                .is_ok_and(|name| state.master(&name).is_some_and(|master| master.evicted)),
             health: self.health_of(member.node),
             member: Member::Master(member.master.name),
         });

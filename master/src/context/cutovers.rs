@@ -20,6 +20,8 @@ pub(crate) struct Cutovers {
     live: Mutex<HashMap<TaskName, Live>>,
     /// By the task that the operator has named. A channel closes when its dry run ends.
     dry_runs: Mutex<HashMap<String, watch::Receiver<String>>>,
+    /// For each task that its servers have contradicted, the revision of its state at that time.
+    pub(crate) contradicted: Mutex<HashMap<TaskName, Revision>>,
 }
 
 /// The names of a cutover's sides in messages.

@@ -170,6 +170,7 @@ mod tests {
             source: source.clone(),
             config: ConfigText::new(SOURCE),
             expect: Expect::Absent,
+            keeps_rules: false,
         };
         run(&mut state, Command::PutSource(put));
 
@@ -218,6 +219,7 @@ mod tests {
             expect: None,
             sharding: None,
             added: BTreeMap::new(),
+            keeps_rules: false,
         };
         run(&mut state, Command::UpdateTask(update));
         assert_eq!(writers(&destinations, &state), (vec![task(3), task(5)], 1));

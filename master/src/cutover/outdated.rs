@@ -14,7 +14,7 @@ use dm_cutover_machine::{
 };
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_fence::primary::{Known, Side, Survey};
-use dm_model::{TaskName, error::Report};
+use dm_model::{Revision, TaskName, error::Report};
 use dm_mysql::connector::background;
 use dm_runtime::clock;
 use dm_state::{State, record::SubtaskFiles};
@@ -95,7 +95,7 @@ pub(super) async fn examine(
 
     loop {
         let assumption = Assumption::of(context, &leading.cluster.local(), &tasks)?;
-        let examination = Box::pin(assumption.examine(context, limit)).await?;
+        let mut examination = Box::pin(assumption.examine(context, limit)).await?;
 
         // A cutover of this leader may have written a record meanwhile.
         let state = leading.cluster.local();
@@ -103,11 +103,21 @@ pub(super) async fn examine(
             continue;
         }
 
-        let is_complete =
-            [Side::Source, Side::Target].iter().all(|side| examination.survey.is_complete(*side));
-        for record in tasks.iter().filter_map(|task| state.cutover(task)) {
-            let doubt = examination.conflict.clone().map(Doubt::Outdated);
-            if doubt.is_some() || is_complete {
+        // A conflict does not end because the server that has shown it stops answering.
+        let Examination { survey, running, conflict, .. } = &mut examination;
+        let is_complete = survey.is_complete(Side::Source) && survey.is_complete(Side::Target);
+        let revision = last_change(&state, &tasks);
+        let mut contradicted = context.cutovers.contradicted.lock();
+        if contradicted.remove(&survey.task) == Some(revision) && !is_complete {
+            *conflict = Some(survey.to_report(*running));
+        }
+        if conflict.is_some() {
+            contradicted.insert(survey.task.clone(), revision);
+        }
+
+        if conflict.is_some() || is_complete {
+            for record in tasks.iter().filter_map(|task| state.cutover(task)) {
+                let doubt = conflict.clone().map(Doubt::Outdated);
                 context.cutovers.note_doubt(&record.cutover, leading.token.term, doubt);
             }
         }
@@ -201,6 +211,15 @@ impl Assumption {
 
         Some(Examination { survey, subtasks, assumed: self.primary, running, conflict })
     }
+}
+
+/// The last log entry that may have resolved a conflict.
+fn last_change(state: &State, tasks: &[TaskName; 2]) -> Revision {
+    let subtasks = tasks.iter().flat_map(|task| state.subtasks_of_task(task)).map(|it| it.created);
+    let cutovers = tasks.iter().filter_map(|task| state.cutover(task)).map(|it| it.revision);
+    let route = state.route(&tasks[0]).map(|route| route.revision);
+
+    subtasks.chain(cutovers).chain(route).max().unwrap_or_default()
 }
 
 fn resolve(

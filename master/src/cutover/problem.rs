@@ -79,6 +79,13 @@ pub(super) enum DriverProblem {
          lack a cutover, and {own} cannot confirm their view"
     )]
     ProxyAhead { own: String, assumed: String },
+    #[error(
+        "this proxy stays on {own}, to which a cutover has moved it: the masters do not know that \
+         server, and may lack a change of the task's target"
+    )]
+    ProxyElsewhere { own: String },
+    #[error("the masters would direct proxy {name} to {address}, which the task no longer uses")]
+    RouteOutdated { name: String, address: String },
     #[error("no server of task {task} reports a cutover or rollback that the masters lack")]
     NotOutdated { task: String },
     #[error("the rollback is not recorded in {server}: {reason}")]
@@ -95,6 +102,17 @@ impl Coded for DriverProblem {
                 63021,
                 "When that server answers, run `dmctl cutover status TASK`. If it is not the \
                  primary, restart the proxy with an empty `--data-dir`.",
+            ),
+            Self::ProxyElsewhere { .. } => (
+                63140,
+                "Run `dmctl config task update FILE` with that server as the target, and then \
+                 `dmctl cutover status TASK`. If it is not the primary, restart the proxy with an \
+                 empty `--data-dir`.",
+            ),
+            Self::RouteOutdated { .. } => (
+                63141,
+                "Stop that proxy unless it forwards to the primary. \
+                 Run `dmctl offline-member --proxy --name NAME`, and repeat the command.",
             ),
             Self::NotOutdated { .. } => {
                 (63022, "Make sure that both sides answer, and run `dmctl cutover status TASK`.")

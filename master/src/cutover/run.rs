@@ -1,26 +1,30 @@
 //! One cutover under one leader: its record, its servers, and the cluster's commands that its steps
 //! need.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover::{Failure, Migration, Result, checklist};
 use dm_cutover_machine::{
     Cutover, Event, Options, Secret, Step,
+    checklist::{Finding, Severity},
     plan::{Account, Restriction},
 };
 use dm_cutover_rules::rollback_plan::{HEADER, reverse_name};
-use dm_model::{Revision, SourceId, SubtaskId, TaskName};
+use dm_model::{Revision, SourceId, SubtaskId, TaskName, error::Coded, shell_word};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
     command::{AdvanceCutover, DeleteSource},
     record::{CutoverRecord, SubtaskFiles},
 };
-use dm_store::validation::{Setting, ValidationStore};
+use dm_store::{
+    LIVE_OWNER,
+    validation::{Setting, ValidationStore},
+};
 use dm_validation::record::Inheritance;
 use futures::future::try_join_all;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use super::problem::DriverProblem;
 use crate::{
@@ -31,6 +35,8 @@ use crate::{
     leader_state::LeaderState,
 };
 
+/// Between attempts to stop a task that a worker of other masters owns.
+const LIVE_OWNER_PAUSE: Duration = Duration::from_secs(10);
 /// Well below the limit of a log entry.
 pub(super) const PART_BYTES: usize = 256 << 10;
 /// The file of a record that lists the accounts which only its target had, one on each line.
@@ -237,7 +243,21 @@ impl Run<'_> {
 
     /// See [`stop_task`].
     pub(super) async fn stop_task(&self, task: &TaskName, source: &str) -> Result<()> {
-        stop_task(self.context, self.leading, task, source).await
+        let stopped = stop_task(self.context, self.leading, task, source).await;
+
+        // An immediate retry would hide the error, and hold the latch that its fix needs.
+        if let Err(failure) = &stopped
+            && failure.0.iter().any(|finding| finding.code == LIVE_OWNER.number)
+        {
+            self.migration.say(format!("task {task} to stop: {}", failure.to_report()));
+
+            let mut applied = self.leading.cluster.node().revision();
+            let exists = || self.leading.cluster.local().task(task).is_some();
+            let deleted = async { while exists() && applied.changed().await.is_ok() {} };
+            let _remains = timeout(LIVE_OWNER_PAUSE, deleted).await;
+        }
+
+        stopped
     }
 
     /// `operate-source create` unless the source exists.
@@ -287,7 +307,19 @@ pub(super) async fn stop_task(
             ..Default::default()
         };
         let stopped = Box::pin(api::task::operate(context, leading, request)).await;
-        succeeded("stop the task", stopped.map(|response| response.sources))?;
+        match stopped.and_then(|it| api::task::lifecycle::require_success(it.sources)) {
+            Err(ApiError::Coded(error)) if error.code() == LIVE_OWNER => {
+                let fix = format!(
+                    "If these masters replace the others, run `dmctl stop-task {} --take-over`.",
+                    shell_word(task.as_str())
+                );
+                return Err(Failure(vec![Finding {
+                    fix,
+                    ..Finding::new(Severity::Fatal, &*error)
+                }]));
+            }
+            outcome => succeeded("stop the task", outcome.map(|()| Vec::new()))?,
+        }
     }
 
     let state = leading.cluster.local();

@@ -32,7 +32,7 @@ impl Links for ApiService {
 
         if let Some(report) = report_in(&self.context, request.into_inner())? {
             let report = LinkReport { is_master: false, ..report };
-            self.context.cluster.links.on_report(report, Instant::now());
+            self.context.cluster.links.on_reports([report], Instant::now());
         }
 
         Ok(Response::new(LinksResponse::default()))
@@ -48,7 +48,7 @@ impl Links for ApiService {
 
         let mut reports = Vec::new();
         if let Some(report) = report_in(&self.context, request.into_inner())? {
-            self.context.cluster.links.on_report(report, Instant::now());
+            self.context.cluster.links.on_reports([report], Instant::now());
             reports = self.context.cluster.links.reports();
         }
 
@@ -99,12 +99,10 @@ async fn round(context: &Context, prober: &mut Prober) {
     };
 
     let asked = Instant::now();
-    context.cluster.links.on_report(own.clone(), asked);
+    context.cluster.links.on_reports([own.clone()], asked);
 
     let answers = prober.report(|channel| exchange(context, channel, Some(own.clone()))).await;
-    for report in answers.into_iter().flatten() {
-        context.cluster.links.on_report(report, asked);
-    }
+    context.cluster.links.on_reports(answers.into_iter().flatten(), asked);
 }
 
 /// The other masters whose client address is known, with that address.

@@ -127,26 +127,38 @@ async fn hand_over(context: &Context, situation: Situation) {
 
 /// The master to which a leader that has to go hands over, even if it is not healthy.
 pub(crate) fn successor(context: &Context) -> Option<u64> {
-    let evicted = evicted_nodes(&context.cluster);
-    healthy_successor(context).or_else(|| context.cluster.node().best_successor(&evicted))
-}
-
-/// Prefers a master that loses no worker, and then one that reaches all databases.
-fn healthy_successor(context: &Context) -> Option<u64> {
     let node = context.cluster.node();
     let evicted = evicted_nodes(&context.cluster);
-    let worse = all_but(context, &context.cluster.links.topology().no_worse_than(node.node_id()));
+
+    healthy_successor(context)
+        .or_else(|| node.best_successor(&(&evicted | &worse_nodes(context))))
+        .or_else(|| node.best_successor(&evicted))
+}
+
+/// Never one of the [`worse_nodes`]. Prefers a master that is proven to lose no worker, and then
+/// one that reaches all databases.
+fn healthy_successor(context: &Context) -> Option<u64> {
+    let node = context.cluster.node();
+    let excluded = &evicted_nodes(&context.cluster) | &worse_nodes(context);
+    let proven = context.cluster.links.topology().no_worse_than(node.node_id());
+    let unproven = all_but(context, &proven);
     let cut_off = cut_off_nodes(context);
 
-    [&worse | &cut_off, worse, cut_off, BTreeSet::new()]
+    [&unproven | &cut_off, unproven, cut_off, BTreeSet::new()]
         .iter()
-        .find_map(|left_out| node.healthy_successor(&(left_out | &evicted)))
+        .find_map(|left_out| node.healthy_successor(&(left_out | &excluded)))
+}
+
+/// The members that would lose a worker which this master can serve.
+pub(super) fn worse_nodes(context: &Context) -> BTreeSet<u64> {
+    let cluster = &context.cluster;
+    cluster.links.topology().worse_than(cluster.node().node_id())
 }
 
 /// The members that may lead, and would gain a worker and lose none.
 fn better_nodes(context: &Context) -> BTreeSet<u64> {
     let cluster = &context.cluster;
-    cluster.links.topology().better_than(cluster.node().node_id(), &evicted_nodes(cluster))
+    cluster.links.topology().better_than(cluster.node().node_id())
 }
 
 fn all_but(context: &Context, nodes: &BTreeSet<u64>) -> BTreeSet<u64> {

@@ -30,13 +30,19 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
         SubtaskId::new(TaskName::parse(message.task).ok()?, SourceId::parse(message.source).ok()?);
     let progress = message.progress.as_ref();
     let status = message.status.as_ref();
+    let result = status.and_then(|status| status.result.as_ref());
     let count = |n: i64| u64::try_from(n).unwrap_or(0);
 
     Some(ObservedSubtask {
         desired_revision: Revision(message.desired_revision),
         stage: status.and_then(|status| stage_of(status.stage())),
         unit: status.and_then(|status| unit_of(status.unit())),
-        errors: status.and_then(|status| status.result.as_ref()).map(errors).unwrap_or_default(),
+        errors: result.map(errors).unwrap_or_default(),
+        error_codes: result
+            .iter()
+            .flat_map(|result| &result.errors)
+            .map(|error| error.err_code.unsigned_abs())
+            .collect(),
         error_position: BinlogPosition::parse(&message.error_position),
         seconds_behind: status.and_then(seconds_behind),
         low_watermark: progress.and_then(watermark),

@@ -5,7 +5,7 @@
 
 pub(super) mod survey;
 
-use std::{num::NonZeroU64, time::Duration};
+use std::{collections::BTreeSet, num::NonZeroU64, time::Duration};
 
 use dm_config::{db::DbConfig, secret};
 use dm_mysql::connector::{
@@ -34,6 +34,8 @@ pub(crate) struct Detour {
     pub(crate) address: String,
     pub(crate) master: String,
     pub(crate) node: u64,
+    /// Such a master proves that the server is alive, but gets no automatic handover.
+    pub(crate) loses_workers: bool,
 }
 
 impl Detour {
@@ -83,19 +85,23 @@ impl<'a> Prober<'a> {
         let logins = join_all(comparisons).await;
 
         let better = better_off(leader, &logins);
-        let left_out = node
+        let left_out: BTreeSet<u64> = node
             .members()
             .into_iter()
             .filter(|member| !better.contains(member.master.name.as_str()))
-            .map(|member| member.node);
+            .map(|member| member.node)
+            .collect();
 
-        let successor = node.best_successor(&left_out.collect())?;
+        let preferred = node.best_successor(&(&left_out | &evict::worse_nodes(self.context)));
+        let successor = preferred.or_else(|| node.best_successor(&left_out))?;
+        let loses_workers = preferred.is_none();
+
         let master = node.name_of(successor);
         let (server, _) = servers.iter().zip(&logins).find(|(_, logins)| {
             logins.is_cut_off(leader) && logins.of(&master) == Login::Succeeded
         })?;
 
-        Some(Detour { address: server.address(), master, node: successor })
+        Some(Detour { address: server.address(), master, node: successor, loses_workers })
     }
 
     /// The other voters that work, and for whose node ID `is_wanted` holds.

@@ -8,6 +8,7 @@
 //! The *key* is the one that decrypts passwords in configuration files.
 
 mod in_flight;
+mod live_owners;
 mod lost_entries;
 
 use std::{sync::Arc, time::Duration};
@@ -127,6 +128,12 @@ pub async fn serve(
         }
     };
     let stream = leading.sessions.attach(session, now());
+
+    if hello.session_id == 0 {
+        context
+            .tasks
+            .spawn("live owners", live_owners::retry(context.clone(), Arc::clone(&leading)));
+    }
 
     // With TLS the worker gets the masters' key.
     let kept_key = context.secret_key.as_ref().filter(|_| !context.is_encrypted);

@@ -3,11 +3,18 @@
 
 mod catalog;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_config::SecretKey;
 use dm_model::{SessionId, SourceId};
-use dm_proto::session::{self as wire, probe_result};
+use dm_proto::{
+    session::{self as wire, probe_result},
+    state::State as Phase,
+};
 use dm_state::{
     State,
     scheduler::{
@@ -20,10 +27,13 @@ use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
 use self::catalog::Catalog;
-use super::{LeaderState, now};
+use super::{LeaderState, now, subtask_status};
 
 /// How often the stored tasks are checked for changes.
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// The error of a subtask whose own login with a `password-file` was refused.
+const PASSWORD_DENIED: i32 = 61362;
 
 /// Has no `Debug`, because it holds passwords.
 #[derive(Default)]
@@ -108,8 +118,27 @@ pub(crate) async fn follow_tasks(leading: Arc<LeaderState>, key: Option<SecretKe
             leading.logins.reach.lock().set_needs(needs.servers);
         }
 
+        let stalled = stalled_sources(&leading);
+        leading.logins.reach.lock().set_stalled(stalled);
+
         if leading.cancel.run_until_cancelled(sleep(PERIOD)).await.is_none() {
             return;
         }
     }
+}
+
+/// See [`Reach::set_stalled`]. They matter only while a password is withheld.
+fn stalled_sources(leading: &LeaderState) -> BTreeSet<SourceId> {
+    if leading.credentials.refused_accounts().is_empty() {
+        return BTreeSet::new();
+    }
+
+    let state = leading.cluster.local();
+    let stalled = state.subtasks().filter(|subtask| {
+        let status = subtask_status::of(&state, subtask, Some(&leading.statuses));
+        let mut errors = status.result.iter().flat_map(|result| &result.errors);
+        status.phase() == Phase::Retrying && errors.all(|error| error.err_code != PASSWORD_DENIED)
+    });
+
+    stalled.map(|subtask| subtask.id.source.clone()).collect()
 }

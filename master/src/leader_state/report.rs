@@ -33,6 +33,7 @@ pub struct ObservedSubtask {
     /// Why the subtask is paused, each error as dmctl prints it. Empty when it runs, or when an
     /// operator paused it.
     pub errors: Vec<String>,
+    pub error_codes: Vec<u32>,
     /// Where the DDL begins that the error is about.
     pub error_position: Option<BinlogPosition>,
     /// How far replication was behind when this was said.
@@ -61,6 +62,7 @@ impl ObservedSubtask {
             stage: None,
             unit: None,
             errors: Vec::new(),
+            error_codes: Vec::new(),
             error_position: None,
             seconds_behind: None,
             low_watermark: None,

@@ -13,6 +13,7 @@ use dm_proto::cluster::Health;
 use dm_raft::node::RaftMember;
 use dm_state::{
     State, links, master_health,
+    record::DesiredStage,
     scheduler::reach::{Fitness, Standby},
 };
 
@@ -39,6 +40,11 @@ impl Condition {
             (Some(fault), Self::Healthy | Self::NotChecked(_)) => Self::Unhealthy(fault),
             (_, condition) => condition,
         }
+    }
+
+    /// Replaces [`NO_LOGIN`] by the result of [`why_no_probes`].
+    fn with_cause(self, cause: Option<&'static str>) -> Self {
+        if self == NO_LOGIN { cause.map_or(self, Self::NotChecked) } else { self }
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -94,6 +100,7 @@ impl Masters {
         let node = cluster.node();
         let stats = node.stats();
         let topology = cluster.links.topology();
+        let cause = leading.and_then(why_no_probes);
         let mut all = Vec::new();
 
         for member in node.members() {
@@ -107,7 +114,7 @@ impl Masters {
             let condition = if stats.agreement.differing.contains(&member.node) {
                 Condition::Unhealthy("state differs from that of the other masters".to_owned())
             } else {
-                master_condition(health, routes).with_broken_links(links)
+                master_condition(health, routes).with_cause(cause).with_broken_links(links)
             };
 
             let condition =
@@ -129,6 +136,17 @@ impl Masters {
     }
 }
 
+fn why_no_probes(leading: &LeaderState) -> Option<&'static str> {
+    if !leading.credentials.refused_accounts().is_empty() {
+        return Some("its probes of a database have stopped, because a password was refused");
+    }
+
+    let state = leading.cluster.local();
+    let is_paused = leading.logins.findings().standbys.is_empty()
+        && state.subtasks().any(|subtask| subtask.desired_stage == DesiredStage::Paused);
+    is_paused.then_some("the databases of paused tasks are not probed")
+}
+
 fn master_condition(health: master_health::Health, routes: Option<RouteHealth>) -> Condition {
     match routes {
         _ if health == master_health::Health::Unreachable => Condition::Unreachable,
@@ -138,7 +156,9 @@ fn master_condition(health: master_health::Health, routes: Option<RouteHealth>) 
         Some(RouteHealth::Missing { reason }) => Condition::Unhealthy(reason),
         _ if health.is_unhealthy() => Condition::Unhealthy(health.to_string()),
         None => NO_LEADER,
-        _ if !health.is_healthy() => Condition::NotChecked("no proof yet that it stores log entries"),
+        _ if !health.is_healthy() => {
+            Condition::NotChecked("no proof yet that it stores log entries")
+        }
         Some(RouteHealth::NotChecked) => NO_LOGIN,
         Some(RouteHealth::Complete) => Condition::Healthy,
     }
@@ -166,13 +186,14 @@ impl Workers {
         };
 
         let findings = leading.logins.findings();
+        let cause = why_no_probes(leading);
         let topology = leading.cluster.links.topology();
         for worker in state.workers() {
             let condition = match findings.worker(&worker.name) {
                 _ if worker.session.is_none() => Condition::Unreachable,
                 Fitness::Healthy => Condition::Healthy,
                 Fitness::Unhealthy(reason) => Condition::Unhealthy(reason),
-                Fitness::NotChecked => NO_LOGIN,
+                Fitness::NotChecked => NO_LOGIN.with_cause(cause),
             };
             let links = topology.fault_of(&links::Member::Worker(worker.name.to_string()));
             let condition = condition.with_broken_links(links);

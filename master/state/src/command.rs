@@ -37,8 +37,8 @@ pub use crate::apply::{
     source::{DeleteSource, Expect, PutSource, SetRelay},
     table::PutTableCommands,
     task::{
-        ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage,
-        ThrottleTask, UpdateTask,
+        ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SUBMISSIONS_SINCE,
+        SetDesiredStage, ThrottleTask, UpdateTask,
     },
 };
 
@@ -215,8 +215,13 @@ impl Command {
                 Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. })
             );
 
+        let keeps_rules = matches!(self, Self::PutSource(it) if it.keeps_rules)
+            || matches!(self, Self::UpdateTask(it) if it.keeps_rules);
+
         if matches!(self, Self::ReportShards(it) if it.report.provenance.is_some()) {
             ReportShards::PROVENANCE_SINCE
+        } else if keeps_rules {
+            SUBMISSIONS_SINCE
         } else if has_finding_ids || is_rollback {
             8
         } else if matches!(

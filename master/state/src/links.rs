@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+use dm_model::WorkerName;
+
 use self::topology::Link;
 pub use self::topology::{Master, Member, Topology};
 use crate::master_health::Health;
@@ -21,6 +23,9 @@ const BROKEN_AFTER: Duration = Duration::from_secs(8);
 /// An older report is no evidence. While packets vanish, a member reports only every five seconds,
 /// and another master may need as long to pass the report on.
 const MAX_AGE: Duration = Duration::from_secs(15);
+/// With so many rows, a table accepts no further worker. The masters exchange it in one message.
+const MAX_ROWS: usize = 2000;
+const MAX_ERROR_BYTES: usize = 256;
 
 /// The results of one member's last attempts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +34,33 @@ pub struct Report {
     /// By the master's client address. The error is empty after a success.
     pub errors: BTreeMap<String, String>,
     pub age: Duration,
+}
+
+impl Report {
+    /// What may be stored of a report from the network: short, printable errors for the addresses
+    /// of `masters`. `None` unless it is from one of them, or from a registered worker.
+    pub fn sanitized(
+        mut self,
+        masters: &[Master],
+        is_registered: impl Fn(&WorkerName) -> bool,
+    ) -> Option<Self> {
+        let is_member = match &self.member {
+            Member::Master(_) => masters.iter().any(|master| master.member == self.member),
+            Member::Worker(name) => WorkerName::parse(name).is_ok_and(|it| is_registered(&it)),
+        };
+        if !is_member {
+            return None;
+        }
+
+        self.errors.retain(|addr, _| masters.iter().any(|master| master.addr == *addr));
+        for error in self.errors.values_mut() {
+            // Control characters are replaced, because an empty error would mean success.
+            let kept = error.char_indices().take_while(|(idx, _)| *idx < MAX_ERROR_BYTES);
+            *error = kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect();
+        }
+
+        Some(self)
+    }
 }
 
 /// The newest report of each member.
@@ -48,6 +80,11 @@ impl Table {
     /// Ignores a report that is older than the known one. For a report in a response, `now` is the
     /// time of the request, so that a report which circulates among the masters still expires.
     pub fn on_report(&mut self, report: Report, now: Duration) {
+        let has_room = self.rows.len() < MAX_ROWS || self.rows.contains_key(&report.member);
+        if !has_room && matches!(report.member, Member::Worker(_)) {
+            return;
+        }
+
         let Some(at) = now.checked_sub(report.age) else { return };
         let row = self.rows.entry(report.member).or_default();
         if at < row.at {

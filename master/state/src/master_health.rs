@@ -227,7 +227,9 @@ impl Situation {
     /// An eviction is an operator's order, and waits for nothing. Any leader is better than none,
     /// which could not even receive the command that cancels an eviction.
     pub fn decide(&self) -> Candidacy {
-        let should_yield = self.is_evicted || self.has_better_peer || (self.health.is_unhealthy() && self.has_healthy_peer);
+        let should_yield = self.is_evicted
+            || self.has_better_peer
+            || (self.health.is_unhealthy() && self.has_healthy_peer);
         if !should_yield {
             return Candidacy::Stand;
         }

@@ -108,6 +108,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             source: source(a),
             config: ConfigText::new("x"),
             expect: if b == 0 { Expect::Absent } else { Expect::Any },
+            keeps_rules: false,
         }),
         14 => Command::DeleteSource(DeleteSource { source: source(a) }),
         17 if b < 2 => Command::ReplaceSubtasks(ReplaceSubtasks {
@@ -139,6 +140,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             expect: None,
             sharding: None,
             added: [].into(),
+            keeps_rules: false,
         }),
         19 => Command::DeleteSubtasks(DeleteSubtasks { task: task(a), sources: vec![source(b)] }),
         20 | 21 => Command::SetDesiredStage(SetDesiredStage {
@@ -309,6 +311,7 @@ fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
             expect: None,
             sharding: Some(Sharding { mode: Mode::Pessimistic, sources: [source(b)].into() }),
             added: [(id.source, [reports::table()].into())].into(),
+            keeps_rules: false,
         }),
         42..=44 => reports::waiting(id, epoch, b as u64),
         45 => Command::UnlockShards(UnlockShards {

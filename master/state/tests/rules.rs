@@ -97,7 +97,12 @@ fn open(n: usize, instance: &str, takeover: SessionTakeover) -> Command {
 }
 
 fn put_source(n: usize, expect: Expect) -> Command {
-    Command::PutSource(PutSource { source: source(n), config: ConfigText::new("text"), expect })
+    Command::PutSource(PutSource {
+        source: source(n),
+        config: ConfigText::new("text"),
+        expect,
+        keeps_rules: false,
+    })
 }
 
 fn create(t: usize, sources: &[usize], desired_stage: DesiredStage) -> Command {
@@ -588,11 +593,13 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
             expect: None,
             sharding: None,
             added: [].into(),
+            keeps_rules: false,
         }),
         Command::PutSource(PutSource {
             source: source(1),
             config: config(),
             expect: Expect::Present,
+            keeps_rules: false,
         }),
     ] {
         world.ok(command);

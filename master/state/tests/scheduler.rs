@@ -49,6 +49,7 @@ impl Cluster {
                 source: source(n),
                 config,
                 expect: Expect::Any,
+                keeps_rules: false,
             }));
 
             cluster.apply(Command::CreateTask(CreateTask {

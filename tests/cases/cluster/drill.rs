@@ -101,7 +101,7 @@ async fn a_subtask_without_a_worker_exits_with_1_until_one_is_started() -> Resul
     .await?;
 
     for format in ["json", "table"] {
-        let failed = ["60373", "ha/ha: without a worker", "Start the workers"];
+        let failed = ["60373", "ha/ha: without a worker", "If a worker is missing"];
         drill(cluster, &format!("--timeout 1s --output {format}"), 1, &failed).await?;
     }
 

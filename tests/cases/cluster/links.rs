@@ -120,7 +120,8 @@ async fn a_broken_link_between_the_followers_is_named() -> Result<()> {
         (cluster.master_addr(&other)?, Route::Silent, "no answer"),
     ] {
         faults.set_route(&one, port(&addr)?, route)?;
-        let reason = format!("{one} cannot connect to {other}: {error}");
+        let advertised = cluster.master_addr(&other)?;
+        let reason = format!("{one} cannot connect to this master ({advertised}): {error}");
         wait_listed(cluster, &[&reason, "No more masters may fail"]).await?;
 
         let drill = cluster.dmctl().json(&["transfer-leader"]).await?;
@@ -164,7 +165,8 @@ async fn a_leader_hands_over_to_the_master_that_the_workers_reach() -> Result<()
     bench.add_rows("shop", 100, 5).await?;
     bench.same_rows("shop").await?;
 
-    let reason = format!("worker2 cannot connect to {leader}: Connection refused");
+    let advertised = bench.cluster.master_addr(&leader)?;
+    let reason = format!("cannot connect to {leader} ({advertised}): Connection refused");
     wait_listed(&bench.cluster, &[&reason, "No more masters may fail"]).await?;
     ensure!(!bench.cluster.log_lines_with("cannot open a new connection").is_empty());
 

@@ -4,7 +4,14 @@
 use std::{fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerKind, ServerOptions, Version, config_text, proxy::Proxy, wait};
+use dm_tests::{
+    Server, ServerKind, ServerOptions, Version,
+    cluster::{Cluster, Options},
+    config_text,
+    proxy::Proxy,
+    server::snapshot::Snapshot,
+    wait,
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::proxy::fixture::{PASSWORD, SOON, Shop, connect, is_on};
@@ -244,13 +251,101 @@ async fn an_old_data_directory_moves_no_proxy_and_the_user_names_an_unknown_prim
     wait::until("the refusal", SOON, || async { Ok(proxy.process.log_tail(20).find("63021")) })
         .await?;
 
-    shop.target.restart().await?;
+    shop.target.start_again().await?;
     ensure!(is_on(&mut connect(&proxy).await?, &shop.target).await?);
     says(shop, "query-status shop", &primary(&shop.target)).await?;
+
+    // The leader does not forget the conflict when the only server with a record fails.
+    says(shop, "cutover status shop", &primary(&shop.target)).await?;
+    shop.target.kill();
+    says(shop, "cutover status shop", "the primary is unknown").await?;
+    shop.target.start_again().await?;
 
     shop.source.kill();
     run_fix(shop, &says(shop, "cutover status shop", "the primary is unknown").await?).await?;
     shop.wait_proxies(&["a forwarding target"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_with_a_former_target_move_no_proxy() -> Result<()> {
+    let shop = &mut Shop::start().await?;
+    let mut proxy = shop.proxy("a").await?;
+    back_up(shop, "before").await?;
+
+    let snapshot = Snapshot::take(&shop.target).await?;
+    let options = ServerOptions::default().with_server_id(3);
+    let new = Server::start_from(ServerKind::MariaDb, options, &snapshot.data()).await?;
+    let path = shop.folder.path().join("task.yaml");
+    let [from, to] = [&shop.target, &new].map(|server| config_text::database(server.port()));
+    fs::write(&path, fs::read_to_string(&path)?.replace(&from, &to))?;
+    let moved = shop.ok("config task update task.yaml").await?.to_string();
+    ensure!(moved.contains("dmctl backup"), "{moved}");
+
+    proxy.process.kill()?;
+    says(shop, "offline-member --proxy --name a", "\"result\": true").await?;
+    restarts_on(&mut proxy, &shop.source).await?;
+    shop.cutover("shop").await?;
+    shop.wait_proxies(&["a forwarding target"]).await?;
+
+    restore(shop, "before", &[]).await?;
+    restarts_on(&mut proxy, &new).await?;
+    wait::until("the refusal", SOON, || async { Ok(proxy.process.log_tail(20).find("63140")) })
+        .await?;
+
+    shop.ok("config task update task.yaml").await?;
+    let status = says(shop, "cutover status shop", &primary(&new)).await?;
+    let remove = "offline-member --proxy --name a";
+    says(shop, "cutover forget shop --primary target", remove).await?;
+    says(shop, remove, "\"result\": true").await?;
+    run_fix(shop, &status).await?;
+    shop.wait_proxies(&["a forwarding target"]).await?;
+    restarts_on(&mut proxy, &new).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_cutover_does_not_contradict_the_next_migration() -> Result<()> {
+    let shop = &mut Shop::start().await?;
+    shop.cutover("shop").await?;
+    shop.ok("stop-task shop-back").await?;
+    shop.ok("cutover forget shop").await?;
+
+    let refusal = says(shop, "start-task task.yaml", "another task name").await?;
+    ensure!(!refusal.contains("is lost"), "{refusal}");
+
+    shop.target.execute_as_root(&["DROP DATABASE shop", "DROP DATABASE dm_meta"]).await?;
+    shop.ok("start-task task.yaml").await?;
+    shop.target.kill();
+    says(shop, "cutover status shop", "has no cutover").await?;
+    shop.proxy("a").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discard_names_the_live_owner_of_the_reverse_task() -> Result<()> {
+    let shop = &mut Shop::start().await?;
+    shop.cutover("shop").await?;
+    says(shop, "query-status shop-back", "\"synced\": true").await?;
+    back_up(shop, "between").await?;
+    lose_master(shop)?;
+
+    // The worker does not know the address of the restored master.
+    let options = Options { n_masters: 1, n_workers: 0, ..Options::default() };
+    let other = Cluster::start(&shop.folder.path().join("other"), options).await?;
+    let _former = std::mem::replace(&mut shop.cluster, other);
+    restore(shop, "../between", &[]).await?;
+
+    let fix = "stop-task shop-back --take-over";
+    let operator = async {
+        let status = says(shop, "cutover status shop", fix).await?;
+        ensure!(status.contains("63000"), "{status}");
+        shop.ok(fix).await?;
+
+        let login = || async { Ok(Some(Conn::new(shop.source.opts_as("app", PASSWORD)).await?)) };
+        wait::until("the discard", SOON, login).await.map(drop)
+    };
+    tokio::select! {
+        opened = operator => opened,
+        Err(error) = shop.move_application("rollback shop --method discard --yes") => Err(error),
+    }
 }
 
 /// Returns a task whose second source is the returned server, with a backup `before` its cutover.
@@ -271,7 +366,12 @@ async fn cut_over_merge(target: Server) -> Result<(Shop, Server)> {
     fs::write(path.with_file_name("second.yaml"), file)?;
     shop.ok("operate-source create second.yaml").await?;
     shop.ok("start-task task.yaml").await?;
-    says(&shop, "cutover shop --dry-run --recompare --accept-items=settings", "\"ready\": true").await?;
+    says(
+        &shop,
+        "cutover shop --dry-run --recompare --accept-items=settings,accounts,writers,rollback",
+        "\"ready\": true",
+    )
+    .await?;
 
     back_up(&shop, "before").await?;
     shop.cutover("shop").await?;

@@ -4,7 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerKind, cluster::Options, http, wait};
+use dm_tests::{
+    Server, ServerKind,
+    cluster::{Options, faults::Route},
+    http, wait,
+};
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
@@ -20,7 +24,8 @@ const WARNING: &str = "its password was refused";
 async fn start() -> Result<Bench> {
     let bench = Bench::start_with(ServerKind::MySql, |folder| {
         let args = vec![format!("--allowed-password-paths={}", folder.display())];
-        let options = Options { n_masters: 3, n_workers: 2, ..Options::default() };
+        let options =
+            Options { n_masters: 3, n_workers: 2, has_faults: true, ..Options::default() };
         Ok(Options { master_args: args.clone(), worker_args: args, ..options })
     })
     .await?;
@@ -122,6 +127,13 @@ async fn update_and_resume(bench: &Bench, password: &str) -> Result<()> {
     works(bench, 101).await
 }
 
+async fn shows_new_binlog(bench: &Bench) -> Result<()> {
+    bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    let files = dm_mysql::schema::binary_logs(&mut bench.source.root().await?).await?;
+    let newest = &files.last().context("find a binlog")?.name;
+    prints(&bench.dmctl(), &["query-status", "east"], newest).await
+}
+
 async fn pause(bench: &Bench) -> Result<()> {
     for name in NAMES {
         bench.dmctl().ok(&["pause-task", name]).await?;
@@ -141,11 +153,26 @@ async fn paused_tasks_lock_no_account() -> Result<()> {
     change_password(&bench, "new").await?;
     sleep(ALL_PERIODS).await;
 
-    // Both workers watch the source's binlogs, and may do so at the same moment.
-    let counts = failed_logins(&bench).await?;
-    ensure!(matches!(counts, [1..=2, 0]), "{counts:?}");
+    assert_eq!(failed_logins(&bench).await?, [0, 0]);
+    prints(&bench.dmctl(), &["list-member"], "paused tasks are not probed").await?;
+    shows_new_binlog(&bench).await?;
+    bench.source.execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200"]).await?;
+    prints(&bench.dmctl(), &["query-status", "east"], "expiring").await?;
+    assert_eq!(failed_logins(&bench).await?, [0, 0]);
+
+    // Without their connections, the workers have to log in.
+    let mut root = bench.source.root().await?;
+    let sql = "SELECT id FROM information_schema.processlist WHERE user = 'app'";
+    for id in root.query::<u64, _>(sql).await? {
+        root.query_drop(format!("KILL {id}")).await?;
+    }
     wait_for_metric(&mut bench, 1).await?;
     prints(&bench.dmctl(), &["query-status", "east"], WARNING).await?;
+    prints(&bench.dmctl(), &["query-status", "east"], "expiring").await?;
+
+    let [source, _] = files(&bench, "east", "password: new")?;
+    bench.dmctl().ok(&["config", "source", "update", &source]).await?;
+    shows_new_binlog(&bench).await?;
 
     update_and_resume(&bench, "password: new").await
 }
@@ -201,4 +228,38 @@ async fn no_member_and_no_new_leader_repeats_a_refused_password() -> Result<()> 
     let [_, task] = files(&bench, "east", &password)?;
     bench.dmctl().run(&["check-task", &task]).await?;
     works(&bench, 102).await
+}
+
+/// The source refuses the new password before it becomes valid, so it stays withheld.
+async fn change_file_first() -> Result<Bench> {
+    let mut bench = start().await?;
+    let path = bench.folder().join("password");
+    std::fs::write(&path, "old")?;
+    start_tasks(&bench, &format!("password-file: {}", path.display())).await?;
+
+    std::fs::write(&path, "new")?;
+    wait_for_metric(&mut bench, 2).await?;
+    change_password(&bench, "new").await?;
+    prints(&bench.dmctl(), &["list-member"], "probes of a database have stopped").await?;
+
+    Ok(bench)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn validation_does_not_wait_for_a_withheld_password() -> Result<()> {
+    let bench = change_file_first().await?;
+    bench.dmctl().ok(&["validation", "start", "east"]).await?;
+    prints(&bench.dmctl(), &["validation", "status", "east"], "\"valid\"").await?;
+    works(&bench, 101).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_does_not_wait_for_a_withheld_password() -> Result<()> {
+    let bench = change_file_first().await?;
+    let owner = bench.worker_of("east").await?;
+    bench.cluster.faults()?.set_route(&owner, bench.source.port(), Route::Refused)?;
+
+    prints(&bench.dmctl(), &["query-status", "east"], &format!("moved from {owner}")).await?;
+    bench.add_rows("east", 101, 1).await?;
+    bench.same_rows("east").await
 }

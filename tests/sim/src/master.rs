@@ -11,7 +11,10 @@ mod start;
 
 use std::sync::Arc;
 
-use dm_raft::{node::LeaderToken, parts::{AppliedState, ReversionCheck}};
+use dm_raft::{
+    node::LeaderToken,
+    parts::{AppliedState, ReversionCheck},
+};
 use dm_state::{State, links::Table};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use parking_lot::Mutex;

@@ -35,6 +35,7 @@ pub(crate) async fn set_up(n_masters: u64) {
             source: source(number),
             config: ConfigText::new("source"),
             expect: Expect::Any,
+            keeps_rules: false,
         };
         insist(n_masters, Command::PutSource(put)).await;
     }

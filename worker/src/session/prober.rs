@@ -85,7 +85,9 @@ async fn log_in(probe: &Probe, db: &DbConfig) -> (Outcome, Option<NonZeroU64>) {
         background::allow_retry(db);
     }
 
-    let outcome = login_probe::probe(db).await;
+    // The leader's permission also overrides a refusal that all members share.
+    let is_retry = probe.password_valid && background::check(db).await.is_err();
+    let outcome = background::run_if(!is_retry, login_probe::probe(db)).await;
     if probe.witness && outcome == Outcome::Reached {
         return (outcome, witness::connection(db).await);
     }

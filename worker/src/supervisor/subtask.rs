@@ -13,7 +13,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_model::{
     ClusterId, Stage, SubtaskId, UnitKind, UnixMillis,
-    error::{Class, Report, Scope},
+    error::{Class, Report, Retry, Scope},
 };
 use dm_mysql::gtid_check::MISSING;
 use dm_runtime::clock;
@@ -45,6 +45,11 @@ use crate::{
 /// How long a pause or an end waits for the transactions in flight before it interrupts them. DM
 /// waits as long.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long after a request a subtask waits for a live owner of other masters (63000). The session
+/// of a dead one ends sooner. A restored copy that kept trying would take the task during a
+/// failover or an update in production.
+const LIVE_OWNER_LIMIT: Duration = Duration::from_secs(20);
 
 /// The supervisor's handle.
 #[derive(Debug)]
@@ -99,6 +104,8 @@ pub struct SubtaskRunner {
     /// Another owner has run this subtask before.
     is_moved: bool,
     backoff: Backoff,
+    /// When a takeover first met a live owner since the last request.
+    live_owner_since: Option<Instant>,
     /// Which operation started the units last.
     reason: Operation,
 }
@@ -142,6 +149,7 @@ impl SubtaskRunner {
             queues,
             is_moved,
             backoff: Backoff::new(rules),
+            live_owner_since: None,
             reason: Operation::Start,
         };
 
@@ -324,7 +332,14 @@ impl SubtaskRunner {
                 NextState::Rest(Some(Duration::ZERO))
             }
             UnitEnd::Failed(Failure { report, ddl_at }) => {
-                let report = workaround::complete(report);
+                let mut report = workaround::complete(report);
+                if report.code == dm_store::LIVE_OWNER.number {
+                    let since = self.live_owner_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() >= LIVE_OWNER_LIMIT {
+                        report.retry = Retry::Never;
+                    }
+                }
+
                 let verdict =
                     self.backoff.on_error(clock::monotonic_ms(), &report, rand::random::<f64>());
                 let resume_after_ms = match verdict {
@@ -404,12 +419,12 @@ impl SubtaskRunner {
             self.cell.clone(),
         ));
         let mut loaded_dump = Box::pin(unit::dump_watch::loaded(
-            assignment.clone(),
+            assignment,
             self.secret_key.clone(),
             self.cell.clone(),
         ));
         let mut following = Box::pin(unit::paused::follow_source(
-            assignment,
+            self.desired.clone(),
             self.secret_key.clone(),
             self.cell.clone(),
         ));
@@ -471,6 +486,7 @@ impl SubtaskRunner {
             // failed resume
             Stage::Running => {
                 self.reason = Operation::Resume;
+                self.live_owner_since = None;
                 NextState::Run
             }
             Stage::Paused | Stage::Stopped => {

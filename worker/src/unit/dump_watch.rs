@@ -40,8 +40,7 @@ pub(crate) async fn loaded(assignment: Assignment, key: PasswordKey, cell: Statu
     loop {
         sleep(PERIOD).await;
 
-        let ask =
-            background::run(Box::pin(loaded_dump::is_refused(&resolved.config, &cell)));
+        let ask = background::run(Box::pin(loaded_dump::is_refused(&resolved.config, &cell)));
         if matches!(timeout(PERIOD, ask).await, Ok(Ok(true))) {
             return;
         }

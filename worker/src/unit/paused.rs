@@ -4,13 +4,15 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_model::{Location, Stage};
-use dm_mysql::{Connector, Purpose, connector::background, facts, schema};
+use dm_mysql::schema;
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
+    source_connection::SourceConnection,
     status::StatusCell,
 };
 use tokio::{
+    sync::watch,
     task::spawn_blocking,
     time::{sleep, timeout},
 };
@@ -18,12 +20,25 @@ use tokio::{
 const PERIOD: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped. A source that fails is not asked again.
+/// Runs until it is dropped, and starts over when the source's configuration changes.
 pub async fn follow_source(
-    assignment: Assignment,
+    mut desired: watch::Receiver<Assignment>,
     key: PasswordKey,
     cell: StatusCell,
 ) -> Infallible {
+    loop {
+        let assignment = desired.borrow().clone();
+        let source_yaml = assignment.source_yaml.clone();
+        let changed = async { desired.wait_for(|it| it.source_yaml != source_yaml).await.is_ok() };
+
+        tokio::select! {
+            never = poll(assignment, key.clone(), &cell) => match never {},
+            true = changed => {}
+        }
+    }
+}
+
+async fn poll(assignment: Assignment, key: PasswordKey, cell: &StatusCell) -> Infallible {
     sleep(PERIOD).await;
     let view = cell.read();
     if view.stage == Stage::Paused
@@ -32,24 +47,21 @@ pub async fn follow_source(
         && let Ok(Ok(resolved)) =
             spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
     {
-        let source = Connector::new(&resolved.config.from, Purpose::Check);
-        while let Ok(Ok(end)) = timeout(LIMIT, background::run(ask(&source))).await {
-            show(&cell, end);
+        let source = SourceConnection::of(&resolved.config.from);
+        loop {
+            let answer = timeout(LIMIT, ask(&source)).await;
+            show(cell, answer.ok().and_then(Result::ok).unwrap_or_default());
             sleep(PERIOD).await;
         }
-        show(&cell, Location::default());
     }
 
     std::future::pending().await
 }
 
-/// A paused subtask keeps no connection open.
-async fn ask(source: &Connector) -> dm_mysql::Result<Location> {
-    let mut conn = source.connect().await?;
-    let facts = facts(&mut conn).await?;
-    let end = schema::binlog_status(&mut conn, &facts).await;
-    let _closed = conn.disconnect().await;
-    Ok(end?.unwrap_or_default())
+async fn ask(source: &SourceConnection) -> dm_mysql::Result<Location> {
+    let mut lease = source.lease(Stage::Paused).await?;
+    let end = schema::binlog_status(&mut lease.conn, &lease.facts).await;
+    Ok(lease.end(end)?.unwrap_or_default())
 }
 
 fn show(cell: &StatusCell, end: Location) {

@@ -1,22 +1,23 @@
 //! Keeps the binlog retention forecast in a subtask's status up to date, whether the subtask runs
 //! or is paused.
 //!
-//! It never affects replication, and keeps no connection open. While the source does not answer,
-//! the forecast counts down from the last answer.
+//! It never affects replication. While the source does not answer, the forecast counts down from
+//! the last answer.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_feed::direct;
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
-use dm_model::{BinlogPosition, GtidSet, Location, Stage, error::Retry};
+use dm_model::{BinlogPosition, GtidSet, Location, Stage};
 use dm_mysql::{
-    Connector, Error, Purpose, ServerFacts, connector::background, facts, schema, source::retention,
+    Connector, Error, Purpose, ServerFacts, connector::background, schema, source::retention,
 };
 use dm_runtime::shared::Answers;
 use dm_subtask::{
     assignment::{Assignment, PasswordKey},
     config::ResolvedSubtask,
+    source_connection::{self, Lease, SourceConnection},
     status::{DetachedState, StatusCell, StatusView},
 };
 use tokio::{
@@ -56,7 +57,10 @@ pub async fn follow(
                 .await;
         let watched = async {
             match resolved.ok().flatten().filter(|config| config.mode.has_sync()) {
-                Some(config) => Watcher { config, known: None, round: None }.run(&cell).await,
+                Some(config) => {
+                    let connection = SourceConnection::of(&config.from);
+                    Watcher { config, connection, known: None, round: None }.run(&cell).await
+                }
                 None => std::future::pending().await,
             }
         };
@@ -70,6 +74,7 @@ pub async fn follow(
 
 struct Watcher {
     config: SubtaskConfig,
+    connection: Arc<SourceConnection>,
     known: Option<Binlogs>,
     /// The position of the full copy's current round, and when it was first seen.
     round: Option<(BinlogPosition, Instant)>,
@@ -104,14 +109,11 @@ impl Watcher {
             if let Some(needed) =
                 needed_of_source(cell, &view).filter(|_| may_ask && relayed(cell, &view).is_none())
             {
-                let answer = timeout(ANSWER_LIMIT, background::run(self.poll(&needed))).await;
+                let answer =
+                    timeout(ANSWER_LIMIT, background::run(self.poll(&needed, view.stage))).await;
                 let answer =
                     answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
-                is_denied = matches!(
-                    &answer,
-                    Err(error @ Error::Connect { .. })
-                        if error.retry() == Retry::Never && !error.is_refused_password()
-                );
+                is_denied = answer.as_ref().is_err_and(source_connection::is_rejection);
 
                 let answer =
                     answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
@@ -129,12 +131,13 @@ impl Watcher {
     }
 
     /// Returns the time until the next poll.
-    async fn poll(&mut self, needed: &Location) -> dm_mysql::Result<Duration> {
+    async fn poll(&mut self, needed: &Location, stage: Stage) -> dm_mysql::Result<Duration> {
         let source = Connector::new(&self.config.from, Purpose::Check);
         let by_gtid = self.config.enable_gtid;
         let max_age = if self.known.is_some() { MAX_AGE } else { Duration::ZERO };
         let key = (self.config.from.clone(), by_gtid);
-        let listed = LISTINGS.get(key, max_age, Box::pin(list(&source, by_gtid))).await?;
+        let listed =
+            LISTINGS.get(key, max_age, Box::pin(list(&self.connection, stage, by_gtid))).await?;
         let facts = &listed.facts;
 
         let listing = listed.listing.clone();
@@ -153,6 +156,8 @@ impl Watcher {
             self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
 
         for file in known.tracker.undated(known.resume_position(needed)) {
+            // A binlog stream needs a connection of its own.
+            source_connection::spread_login(stage).await;
             if let Some(at) = direct::created_at(&source, facts, &file).await? {
                 known.tracker.set_created(file, at);
             }
@@ -238,18 +243,24 @@ impl Binlogs {
     }
 }
 
-async fn list(source: &Connector, by_gtid: bool) -> dm_mysql::Result<Listed> {
-    let mut conn = source.connect().await?;
-    let facts = facts(&mut conn).await?;
-    let settings = Settings::parse(facts.flavor, &retention::settings(&mut conn).await?);
-    let at = retention::now(&mut conn).await?;
-    let files = schema::binary_logs(&mut conn).await?;
+async fn list(source: &SourceConnection, stage: Stage, by_gtid: bool) -> dm_mysql::Result<Listed> {
+    let mut lease = source.lease(stage).await?;
+    let listed = read_listing(&mut lease, by_gtid).await;
+    lease.end(listed)
+}
+
+async fn read_listing(lease: &mut Lease<'_>, by_gtid: bool) -> dm_mysql::Result<Listed> {
+    let facts = lease.facts.clone();
+    let conn = &mut lease.conn;
+
+    let settings = Settings::parse(facts.flavor, &retention::settings(conn).await?);
+    let at = retention::now(conn).await?;
+    let files = schema::binary_logs(conn).await?;
     let purged = match files.first().filter(|_| by_gtid && facts.has_gtid()) {
-        Some(oldest) => retention::purged_gtids(&mut conn, facts.flavor, &oldest.name).await?,
+        Some(oldest) => retention::purged_gtids(conn, facts.flavor, &oldest.name).await?,
         None => None,
     };
 
-    let _closed = conn.disconnect().await;
     let files =
         files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
     let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };

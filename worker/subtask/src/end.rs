@@ -93,9 +93,9 @@ impl From<dm_mysql::Error> for EarlyEnd {
             })) => Self::End(UnitEnd::Fenced),
             Some(dm_store::StoreError::LiveOwner { task, .. }) => {
                 let workaround = format!(
-                    "If you are testing a backup, do nothing: production is unaffected. Otherwise \
-                     the task continues once that worker joins these masters or is stopped. To \
-                     fence it now, run `{}`.",
+                    "If you are testing a backup, remove the task from this copy with `stop-task \
+                     --force`; production keeps it. Otherwise the task continues when that worker \
+                     joins these masters. To fence it instead, run `{}`.",
                     take_over_command(task)
                 );
                 Report::of(&error, error.retry()).with_workaround(workaround).into()

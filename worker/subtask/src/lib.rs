@@ -18,6 +18,7 @@ pub mod owner_watch;
 pub mod ownership;
 pub mod schema_defaults;
 pub mod selection;
+pub mod source_connection;
 pub mod start_queue;
 pub mod status;
 

@@ -16,7 +16,10 @@ use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules};
 
 use dm_feed::Source;
 use dm_fence::{ProgressRow, Slicing, StreamId};
-use dm_model::{Location, Pauses, error::Retry};
+use dm_model::{
+    Location, Pauses,
+    error::{Report, Retry},
+};
 use dm_mysql::{Connector, Purpose, capabilities, facts};
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
 use dm_runtime::shared::Answers;
@@ -188,6 +191,17 @@ impl Ownership {
     }
 }
 
+/// What is read from the target before a takeover changes it.
+struct Inspection {
+    cutover_refusal: Option<Report>,
+    /// The appliers of the main stream that have a progress row.
+    present: Vec<u16>,
+    /// How many of them an earlier owner has recorded.
+    n_known: u16,
+    supported: Capabilities,
+    markers: Markers,
+}
+
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also
 /// asks what the target supports, unless another subtask has asked since this start has `begun`.
 async fn inspect_target(
@@ -203,7 +217,7 @@ async fn inspect_target(
 
     let mut n_tries = 0;
     let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
-    let (cut_over, present, n_known, supported, markers) = loop {
+    let Inspection { cutover_refusal, present, n_known, supported, markers } = loop {
         n_tries += 1;
 
         let asked = async {
@@ -218,13 +232,13 @@ async fn inspect_target(
                 let supported =
                     Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
 
-                Ok::<_, dm_mysql::Error>((
-                    Box::pin(cutover::refusal(&mut conn, config)).await?,
+                Ok::<_, dm_mysql::Error>(Inspection {
+                    cutover_refusal: Box::pin(cutover::refusal(&mut conn, config)).await?,
                     present,
-                    task_fact::load(&mut conn, target).await?.n_appliers,
+                    n_known: task_fact::load(&mut conn, target).await?.n_appliers,
                     supported,
-                    Box::pin(Markers::read(&mut conn, target, &context.cell)).await?,
-                ))
+                    markers: Box::pin(Markers::read(&mut conn, target, &context.cell)).await?,
+                })
             }
             .await;
 
@@ -243,7 +257,7 @@ async fn inspect_target(
         }
     };
 
-    if let Some(report) = cut_over.or_else(|| markers.refusal(target)) {
+    if let Some(report) = cutover_refusal.or_else(|| markers.refusal(target)) {
         return Err(report.into());
     }
 

@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::UnixMillis;
+use dm_model::{SourceId, UnixMillis};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::SubtaskConfig;
 use crate::{SourceConfig, TaskConfig};
+
+const SOURCES: &str = "mysql-instances";
 
 /// A longer value is truncated in a message, which is part of every heartbeat.
 const MAX_SHOWN_CHARS: usize = 600;
@@ -49,7 +51,7 @@ impl WriteRules {
             ("task-mode", json!(subtask.mode)),
             ("shard-mode", json!(subtask.shard_mode)),
             ("case-sensitive", json!(subtask.case)),
-            ("mysql-instances", json!(sources)),
+            (SOURCES, json!(sources)),
             ("block-allow-list", json!(subtask.block_allow_list)),
             ("routes", json!(subtask.routes)),
             ("reference-tables", json!(subtask.reference_tables)),
@@ -68,6 +70,18 @@ impl WriteRules {
     /// The rules that a source file adds to each of its tasks.
     pub fn of_source(source: &SourceConfig) -> Self {
         Self([("filters".to_owned(), json!(source.filters))].into())
+    }
+
+    /// The sources that a task file names; none for a source file.
+    pub fn sources(&self) -> BTreeSet<SourceId> {
+        let names = self.0.get(SOURCES).and_then(Value::as_array).into_iter().flatten();
+        names.filter_map(|name| SourceId::parse(name.as_str()?).ok()).collect()
+    }
+
+    /// The rules for a source that the task file no longer names.
+    #[must_use]
+    pub fn only_sources(&self) -> Self {
+        Self([(SOURCES.to_owned(), json!(self.sources()))].into())
     }
 }
 

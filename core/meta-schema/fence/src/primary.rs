@@ -99,6 +99,13 @@ impl Record {
         let generation = self.generation.saturating_add(u64::from(self.is_primary));
         Self { generation, ..Self::default() }
     }
+
+    /// The record after a new task has started from the server. The generation stays, because that
+    /// says nothing about an earlier target, which may still have the application.
+    #[must_use]
+    pub fn migrated_again(&self) -> Self {
+        Self { generation: self.generation, is_primary: true, ..Self::default() }
+    }
 }
 
 impl Known {
@@ -131,6 +138,11 @@ impl Survey {
         addresses.join(", ")
     }
 
+    /// Whether `address` is that of either side.
+    pub fn includes(&self, address: &str) -> bool {
+        self.sources.iter().chain([&self.target]).any(|it| it.0 == address)
+    }
+
     /// Whether the newest records say that the application has left `side`. A task's name may be
     /// used again with another server, so the other side must confirm that if it answers.
     pub fn contradicts(&self, side: Side) -> bool {
@@ -141,6 +153,12 @@ impl Survey {
 
     /// The primary, if the records of both sides decide it.
     pub fn primary(&self) -> Option<Side> {
+        // A cutover leaves a record in its target. If that is gone, it may have been the newest.
+        let first_target = if self.is_reverse() { Side::Source } else { Side::Target };
+        if self.servers(first_target).iter().any(|it| it.1 == Answer::Empty) {
+            return None;
+        }
+
         [Side::Source, Side::Target].into_iter().find(|side| {
             let has_answered = self.servers(*side).iter().any(|it| it.1 != Answer::Unknown);
             let is_left = self.is_complete(side.other()) && !self.points_to(side.other());
@@ -148,34 +166,31 @@ impl Survey {
         })
     }
 
-    /// Names the primary, and the reverse task that the masters lack. `running` is the side to
-    /// which a task of theirs may still replicate.
-    pub fn describe(&self, running: Option<Side>) -> String {
-        let mut text = match self.primary() {
-            Some(side) => format!("the primary is {}", self.address(side)),
-            None => "the primary is unknown".to_owned(),
-        };
+    /// Names the primary, or the servers whose records are missing.
+    pub fn describe(&self) -> String {
+        if let Some(side) = self.primary() {
+            return format!("the primary is {}", self.address(side));
+        }
 
-        let task = self.task.as_str();
-        for (side, name) in [(Side::Source, reverse_name(task)), (Side::Target, task.to_owned())] {
+        let mut text = "the primary is unknown".to_owned();
+        for side in [Side::Source, Side::Target] {
             let address = self.address(side);
-            if self.primary().is_none() && !self.is_complete(side) {
+            if !self.is_complete(side) {
                 text += &format!("; {address} does not answer, or DM may not keep a record there");
-            }
-            if running != Some(side) && self.newest_of(side).any(|it| it.reverse_source.is_some()) {
-                text += &format!("; the reverse task {name} is lost, so {address} falls behind");
+            } else if self.records_of(side).next().is_none() {
+                text += &format!("; {address} has no record");
             }
         }
 
         text
     }
 
-    /// The error for masters that lack a cutover. `running`: as in [`Self::describe`].
+    /// The error for masters that lack a cutover. `running` is the side to which a task of theirs
+    /// may still replicate.
     pub fn to_report(&self, running: Option<Side>) -> Report {
         // Operators name the original task, also for its reverse task.
         let opposite = reverse_name(self.task.as_str());
-        let is_reverse =
-            opposite.as_str() < self.task.as_str() && reverse_name(&opposite) == self.task.as_str();
+        let is_reverse = self.is_reverse();
         let task = if is_reverse { opposite.as_str() } else { self.task.as_str() };
         let command = |side: Side| {
             let side = if is_reverse { side.other() } else { side };
@@ -192,10 +207,31 @@ impl Survey {
 
         let message = format!(
             "the servers record a cutover or rollback of task {task} that the masters do not \
-             know: {}",
-            self.describe(running)
+             know: {}{}",
+            self.describe(),
+            self.lost_tasks(running)
         );
         Report::new(OUTDATED, Retry::Never, message).with_workaround(fix)
+    }
+
+    /// A clause for each reverse task that the masters lack.
+    fn lost_tasks(&self, running: Option<Side>) -> String {
+        let task = self.task.as_str();
+        let mut text = String::new();
+
+        for (side, name) in [(Side::Source, reverse_name(task)), (Side::Target, task.to_owned())] {
+            if running != Some(side) && self.newest_of(side).any(|it| it.reverse_source.is_some()) {
+                let address = self.address(side);
+                text += &format!("; the reverse task {name} is lost, so {address} falls behind");
+            }
+        }
+
+        text
+    }
+
+    fn is_reverse(&self) -> bool {
+        let opposite = reverse_name(self.task.as_str());
+        opposite.as_str() < self.task.as_str() && reverse_name(&opposite) == self.task.as_str()
     }
 
     fn points_to(&self, side: Side) -> bool {
@@ -274,6 +310,32 @@ mod tests {
         assert!(survey("t", vec![left(1)], Unknown).contradicts(Source));
         assert!(!survey("t", vec![left(1)], Empty).contradicts(Source));
         assert!(!survey("t", vec![opened(2)], opened(1)).contradicts(Source));
+    }
+
+    #[test]
+    fn a_target_without_its_record_leaves_the_primary_unknown() {
+        assert_eq!(survey("t", vec![opened(2)], Empty).primary(), None);
+        assert_eq!(survey("t", vec![left(1)], Empty).primary(), None);
+        assert_eq!(survey("t-back", vec![Empty], opened(2)).primary(), None);
+        assert_eq!(survey("t-back", vec![opened(1)], Empty).primary(), Some(Source));
+    }
+
+    #[test]
+    fn a_new_migration_supersedes_the_record_of_its_source_but_not_of_an_earlier_target() {
+        let source = Recorded(Record { generation: 1, ..Record::default() }.migrated_again());
+        assert!(!survey("t", vec![source.clone()], Unknown).contradicts(Source));
+
+        let earlier = survey("t", vec![source], opened(1));
+        assert!(earlier.contradicts(Source));
+        assert_eq!(earlier.primary(), None);
+    }
+
+    #[test]
+    fn only_outdated_masters_have_lost_a_reverse_task() {
+        let survey = survey("t", vec![left(1)], opened(1));
+
+        assert_eq!(survey.describe(), "the primary is b:2");
+        assert!(survey.to_report(None).message.contains("t-back is lost"));
     }
 
     #[test]

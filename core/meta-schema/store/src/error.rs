@@ -58,14 +58,14 @@ pub const SUPERSEDED: Code = Code::new(
 );
 
 /// A live worker of other masters has the subtask.
-const LIVE_OWNER: Code = Code::new(
+pub const LIVE_OWNER: Code = Code::new(
     63000,
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "If you are testing a backup, do nothing: production is unaffected, and `stop-task --force` \
-     removes the task only from this copy. If these masters replace the others, point the worker \
-     at them, or fence it by repeating the command with --take-over.",
+    "If you are testing a backup, `stop-task --force` removes the task only from this copy. If \
+     these masters replace the others, point the worker at them, or fence it by repeating the \
+     command with --take-over.",
 );
 
 /// A progress row is not as it was written.

@@ -11,6 +11,7 @@ pub mod applier;
 pub mod ddl;
 pub mod intent;
 mod lost_commit;
+pub mod marker;
 pub mod meta_version;
 pub mod outcome;
 pub mod records;

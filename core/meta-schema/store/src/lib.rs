@@ -12,7 +12,6 @@ pub mod ddl_jobs;
 mod error;
 pub mod fail_point;
 pub mod fence;
-pub mod marker;
 pub mod original_checkpoint;
 pub mod owner_watch;
 pub mod primary;
@@ -21,4 +20,4 @@ pub mod source_position;
 pub mod task_rules;
 pub mod validation;
 
-pub use error::{CORRUPT_META, SUPERSEDED, StoreError};
+pub use error::{CORRUPT_META, LIVE_OWNER, SUPERSEDED, StoreError};

@@ -63,7 +63,7 @@ pub async fn advance(
 
 /// Stores the rules of a file that a user has just submitted, even if a wrong clock makes the
 /// stored ones look later. It does nothing if the subtask has never run, or if another cluster or
-/// an epoch above that of `target` owns it.
+/// an epoch above that of `target` owns it. Returns the rules that it has replaced.
 ///
 /// # Errors
 /// The target does not answer, or a live worker of other masters owns the subtask (63000). Their
@@ -72,13 +72,15 @@ pub async fn replace(
     target: &FenceTarget,
     file: ConfigFile,
     submitted: &SubmittedRules,
-) -> Result<()> {
+) -> Result<Option<SubmittedRules>> {
     let mut conn = target.connector().connect().await?;
+    let mut former = None;
 
     if is_ours(&mut conn, target).await? {
         ensure_meta_tables(&mut conn, &target.meta_schema).await?;
         let facts = facts(&mut conn).await?;
         session::owner::refuse_live(&mut conn, &facts, target).await?;
+        former = load(&mut conn, target, file).await?;
 
         let sql = format!(
             "INSERT {} ON DUPLICATE KEY UPDATE \
@@ -90,7 +92,7 @@ pub async fn replace(
 
     let _closed = conn.disconnect().await;
 
-    Ok(())
+    Ok(former)
 }
 
 async fn is_ours(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {

@@ -11,9 +11,9 @@ pub const WITHHELD: Code = Code::new(
     Class::Database,
     Scope::NotSet,
     Level::High,
-    "Write the new password into its `password-file`, or pause the task and run \
-     `dmctl config source update FILE` or `dmctl config task update FILE`. If you have corrected \
-     the account instead, run `dmctl check-task FILE`.",
+    "If the database accepts this password by now, run `dmctl check-task FILE`. Otherwise, write \
+     the new one into its `password-file`, or pause the task and run \
+     `dmctl config source update FILE` or `dmctl config task update FILE`.",
 );
 
 /// Why a login has no usable password.

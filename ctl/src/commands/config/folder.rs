@@ -115,8 +115,11 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         );
     }
 
-    Ok(CommandOutput { ok, ..CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
-        .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())) })
+    Ok(CommandOutput {
+        ok,
+        ..CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
+            .or_view(globals, || format!("Sources and tasks imported from {}.", root.display()))
+    })
 }
 
 /// Path and text of each file, by name. A missing folder has none.

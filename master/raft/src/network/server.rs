@@ -261,7 +261,9 @@ impl RaftPeer for PeerService {
             Health::Healthy => Some(pb::ping_reply::Writes::Fast(true)),
             Health::Slow { write } => Some(pb::ping_reply::Writes::SlowMs(millis(write))),
             Health::Hanging { write } => Some(pb::ping_reply::Writes::HangingMs(millis(write))),
-            Health::NotChecked | Health::Full { .. } | Health::Stalled | Health::Unreachable => None,
+            Health::NotChecked | Health::Full { .. } | Health::Stalled | Health::Unreachable => {
+                None
+            }
         };
         let handed_over = *self.handed_over.lock();
 

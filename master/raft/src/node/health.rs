@@ -18,7 +18,10 @@ use std::{
 };
 
 use dm_proto::raft::{self as pb, ping_reply::Writes};
-use dm_state::{master_health::{Health, LogProgress}, state::DIGEST_FORMAT};
+use dm_state::{
+    master_health::{Health, LogProgress},
+    state::DIGEST_FORMAT,
+};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -23,6 +23,7 @@ use crate::{
     },
     context::Context,
     error::Error,
+    leader::fence::rules,
     leader_state::LeaderState,
     tables::LIMIT,
 };
@@ -78,6 +79,7 @@ pub(crate) async fn enable(
             source: stored.id.clone(),
             config,
             expect: Expect::ChangedAt(stored.config_revision),
+            keeps_rules: rules::are_dated(&state),
         };
 
         leading.propose(Command::PutSource(put)).await?;

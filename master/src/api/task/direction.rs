@@ -9,12 +9,19 @@ use dm_cutover_machine::Step;
 use dm_cutover_rules::rollback_plan::{HEADER, reverse_name};
 use dm_fence::primary::Side;
 use dm_model::TaskName;
+use dm_precheck::gather::meta_tables;
 use dm_state::{Rejection, State};
-use dm_store::primary::{Row, has_any_ended};
+use dm_store::{
+    primary::{Row, has_any_ended},
+    source_position,
+};
+use futures::future::join_all;
+use tokio::time::timeout;
+use tracing::warn;
 
 use crate::{api::ApiError, error::Error, tables::in_target};
 
-/// How long a refusal waits for the servers, in order to name the primary.
+/// How long a start waits for the servers' records.
 const SURVEY_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) fn check_start(state: &State, task: &TaskName, file: &str) -> Result<(), Error> {
@@ -57,7 +64,7 @@ pub(super) async fn check_checkpoints(subtasks: &[SubtaskConfig]) -> Result<(), 
 
     let mut report = Error::CutOver.report();
     let survey = Box::pin(primary::survey(subtasks, SURVEY_LIMIT)).await;
-    report.message = format!("{}; {}", report.message, survey.describe(None));
+    report.message = format!("{}; {}", report.message, survey.describe());
 
     Err(ApiError::PrecheckFailed { report: report.to_string() })
 }
@@ -85,4 +92,37 @@ pub(super) async fn admit(state: &State, subtasks: &[SubtaskConfig]) -> Result<(
     };
 
     in_target(first, Box::pin(write)).await
+}
+
+/// A source's record of an earlier cutover would contradict a task that starts from scratch,
+/// whenever its target does not answer. The task needs no write to its sources, so a failure is
+/// only logged.
+pub(super) async fn supersede_in_sources(subtasks: &[SubtaskConfig], is_meta_removed: bool) {
+    let writes = subtasks.iter().filter(|it| it.mode.has_target()).map(|subtask| async move {
+        let write = Box::pin(supersede(subtask, is_meta_removed));
+        let error = match timeout(SURVEY_LIMIT, write).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.text(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        warn!(subtask = %subtask.id, error, "the source may keep the record of an earlier cutover");
+    });
+
+    join_all(writes).await;
+}
+
+async fn supersede(subtask: &SubtaskConfig, is_meta_removed: bool) -> Result<(), Error> {
+    let row = Row::of(subtask, Side::Source);
+    let mut source = row.connect().await?;
+    let Some(record) = row.read(&mut source).await? else { return Ok(()) };
+
+    // A write could break a replica's replication.
+    if record.is_primary || source.is_replica().await? {
+        return Ok(());
+    }
+
+    if is_meta_removed || !source_position::has_run(&meta_tables(subtask).await?).await? {
+        row.write(&mut source, &record.migrated_again()).await?;
+    }
+    Ok(())
 }

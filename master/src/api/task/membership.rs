@@ -105,6 +105,7 @@ pub(super) async fn introduce(
         expect: None,
         sharding,
         added: BTreeMap::new(),
+        keeps_rules: false,
     };
     let done = leading.propose(Command::UpdateTask(update)).await?;
 

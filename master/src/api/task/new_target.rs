@@ -6,7 +6,10 @@
 use std::time::Duration;
 
 use dm_config::SubtaskConfig;
-use dm_model::{Flavor, SubtaskId, error::Scope};
+use dm_model::{
+    Flavor, SubtaskId,
+    error::{Chain, Coded, Scope},
+};
 use dm_mysql::{
     Connector, Purpose, facts,
     replica_status::{self, Replication},
@@ -14,13 +17,13 @@ use dm_mysql::{
 use dm_precheck::gather::meta_tables;
 use dm_state::{Rejection, State, record::DesiredStage};
 use dm_store::{
-    fence::{FenceTarget, row},
-    marker, source_position,
+    fence::{FenceTarget, marker, row},
+    source_position,
 };
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{set_stage, update_task::Pair};
+use super::{Pair, set_stage};
 use crate::{
     context::Context,
     error::{Error, unfit_target::UnfitTarget},
@@ -100,12 +103,12 @@ impl<'a> TargetMove<'a> {
         let address = old.target.address();
         let fenced = timeout(FENCE_LIMIT, Box::pin(fence(context, leading, old, &ids))).await;
         let outcome = match fenced {
-            Ok(Ok(outcome)) => outcome,
+            Ok(Ok(outcome)) => outcome.to_owned(),
             Ok(Err(error)) => {
                 warn!(task = %old.id.task, error = error.text(), "cannot fence the former target");
-                "is not fenced, because it is down or refuses writes"
+                format!("is not fenced (error {}): {}", error.code().number, Chain(&error))
             }
-            Err(_) => "is not fenced, because it has not answered in time",
+            Err(_) => "is not fenced, because it has not answered in time".to_owned(),
         };
 
         let updated = update.await;

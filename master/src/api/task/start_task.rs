@@ -231,6 +231,7 @@ pub(super) async fn start_latched(
 
         direction::admit(&state, &begun).await?;
     }
+    direction::supersede_in_sources(&begun, request.remove_meta).await;
 
     let locks = sharding(&parsed.task);
     Box::pin(membership::introduce(context, leading, &new, &parsed.subtasks, &parsed.text, locks))
@@ -471,6 +472,7 @@ mod tests {
                 source: source(name),
                 config: ConfigText::new(""),
                 expect: Expect::Absent,
+                keeps_rules: false,
             })
         };
 

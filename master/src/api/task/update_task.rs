@@ -10,8 +10,11 @@ use std::{
 };
 
 use dm_config::{
-    SubtaskConfig, redact,
-    subtask::{copy_rules::CopyRules, write_rules::ConfigFile},
+    SubtaskConfig, TaskConfig, redact,
+    subtask::{
+        copy_rules::CopyRules,
+        write_rules::{ConfigFile, WriteRules},
+    },
     task::TaskMode,
 };
 use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
@@ -25,7 +28,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    Unfenced, lifecycle, membership,
+    Pair, Unfenced, lifecycle, membership,
     new_target::TargetMove,
     references,
     shared_tables::{SharedTables, target_of},
@@ -52,6 +55,9 @@ const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; \
                               check with `query-status` that the tables of new `binary-columns` \
                               entries, and those that were created during the update, are copied, \
                               and otherwise use `table copy`.";
+
+const BACK_UP: &str = "run `dmctl backup --output FILE` now: masters from an older backup would \
+                       replicate to the former target.";
 
 /// Stops the sources of `remove_sources`, stores the text, and starts those of `add_sources`. After
 /// an interruption, the same request completes the remaining steps.
@@ -181,12 +187,14 @@ async fn replace_text(
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(""), changes });
     }
 
+    let keeps_rules = rules::are_dated(&state) && !changes_rules(&state, &new.task, &pairs)?;
     let command = UpdateTask {
         task: name.clone(),
         config: ConfigText::new(new.text.as_str()),
         expect: Some(task.config_revision),
         sharding: start_task::sharding(&new.task),
         added: added.clone(),
+        keeps_rules,
     };
 
     let keeps_origins = pairs.iter().all(|(old, new)| old.reference_tables == new.reference_tables);
@@ -207,9 +215,20 @@ async fn replace_text(
     };
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
-    let warning = Box::pin(rules::store_update(context, leading, &ids, ConfigFile::Task)).await;
+    let warning = if keeps_rules {
+        None
+    } else {
+        Box::pin(rules::store_update(context, leading, &ids, ConfigFile::Task)).await
+    };
 
     let mut msg = not_running(leading, &ids, done.revision).await;
+    if target_move.is_some() {
+        // The takeover first outwaits the sessions that were registered in the former server.
+        if !msg.is_empty() {
+            msg = not_running(leading, &ids, done.revision).await;
+        }
+        msg = format!("{BACK_UP} {msg}");
+    }
     if let Some(warning) = warning {
         msg = format!("{warning} {msg}");
     }
@@ -226,9 +245,21 @@ async fn replace_text(
     Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
 }
 
-/// A subtask's configuration before and after the update.
-pub(super) type Pair = (SubtaskConfig, SubtaskConfig);
 type Added = BTreeMap<SourceId, BTreeSet<TableName>>;
+
+/// Whether `new_task` makes a subtask write other rows, or write them elsewhere.
+fn changes_rules(state: &State, new_task: &TaskConfig, pairs: &[Pair]) -> Result<bool, Error> {
+    for (old, new) in pairs {
+        let Some(subtask) = state.subtask(&old.id) else { continue };
+        let (old_task, _) = TaskConfig::parse(subtask.config.as_str())?;
+
+        if WriteRules::of_task(&old_task, old) != WriteRules::of_task(new_task, new) {
+            return Ok(true);
+        }
+    }
+
+    Ok(false)
+}
 
 /// The existing tables that only the new allow list takes in, and the new origins of reference
 /// tables.
@@ -576,7 +607,7 @@ fn difference(old: &str, new: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use dm_config::{SourceConfig, TaskConfig};
+    use dm_config::SourceConfig;
 
     use super::*;
 

@@ -5,11 +5,15 @@
 //! changed rows and repeats passes. The *budget* is the share of time during which the validator
 //! may work.
 
+use std::collections::BTreeMap;
+
 use dm_config::task::ValidateOptions;
 use dm_model::{BinlogPosition, Location};
+use dm_mysql::connector::{background, login_probe};
 use dm_proto::{convert::location_of, pb};
 use dm_store::validation::Setting;
 use dm_validation::record::{Budget, Mode, Status};
+use futures::future::join_all;
 use tracing::info;
 
 use super::records::Records;
@@ -36,6 +40,8 @@ pub(crate) async fn start(
     }
 
     let mut all = replicating(context, leading, &request.task_name, &request.sources).await?;
+    retry_refused_passwords(&all).await;
+
     for records in &mut all {
         let mode = given.unwrap_or_else(|| default_mode(&records.status, &request));
         records.store.set(Setting::Mode(mode)).await?;
@@ -47,6 +53,24 @@ pub(crate) async fn start(
     }
 
     Ok(PerSource { note: "success".to_owned(), ..outcome(leading, &all, remark) })
+}
+
+/// The validators' logins are background logins, so a password that has become valid after its
+/// refusal needs another login first. If that fails, the validators report the refusal.
+async fn retry_refused_passwords(all: &[Records]) {
+    let mut refused = BTreeMap::new();
+    for Records { config, .. } in all {
+        let mut servers = config.from.servers();
+        servers.extend(config.read_replica.as_deref().cloned());
+
+        for server in servers {
+            if background::check(&server).await.is_err() {
+                refused.insert(background::account(&server), server);
+            }
+        }
+    }
+
+    join_all(refused.values().map(login_probe::probe)).await;
 }
 
 /// The mode if none is given. Scripts written for the original DM expect `full` where the task file

@@ -42,7 +42,7 @@ pub(super) async fn watch(run: &Run<'_>) -> Infallible {
         }
 
         run.leading.routes.note_stuck(&after.cutover);
-        if may_hand_over(run) {
+        if !detour.loses_workers && may_hand_over(run) {
             hand_over(run, detour).await;
         }
     }
@@ -82,7 +82,7 @@ fn may_hand_over(run: &Run<'_>) -> bool {
         && !cluster.local().cutovers().any(|record| has_precedence(&record.cutover))
 }
 
-async fn hand_over(run: &Run<'_>, Detour { address, master, node }: Detour) {
+async fn hand_over(run: &Run<'_>, Detour { address, master, node, .. }: Detour) {
     warn!(task = %run.migration.task, address, master, "the cutover lacks a route, handing over");
 
     let leader = run.context.name.to_string();

@@ -136,6 +136,14 @@ async fn check_side(
         return Err(postponed(report));
     }
 
+    // The route outlives its task, whose name may have been used again for other servers.
+    let state = leading.cluster.local();
+    let is_on_route = state.route(tasks[0]).is_some_and(|it| it.address(it.side) == hello.server);
+    if hello.is_on_target && !is_on_route && !survey.includes(&hello.server) {
+        let problem = DriverProblem::ProxyElsewhere { own: hello.server.clone() };
+        return Err(postponed(Failure::from(problem).to_report()));
+    }
+
     let other = assumed.other();
     let would_move =
         hello.server == survey.address(other) && hello.server != survey.address(assumed);
@@ -144,7 +152,6 @@ async fn check_side(
     }
 
     // Only a discard that is under way, or the proxy's removal, lets the side change without it.
-    let state = leading.cluster.local();
     let is_member = attached(&state, tasks[0]).iter().any(|proxy| proxy.name == hello.name);
     let is_explained = tasks.into_iter().filter_map(|task| state.cutover(task)).any(|record| {
         record.cutover.step == Some(Step::Recall)

@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
+use dm_cutover::Failure;
 use dm_cutover_rules::rollback_plan::reverse_source_id;
-use dm_fence::primary::{Record, Side};
+use dm_fence::primary::{Record, Side, Survey};
+use dm_model::shell_word;
 use dm_proto::pb;
 use dm_runtime::clock;
-use dm_state::{Command, command::NamePrimary};
+use dm_state::{Command, State, command::NamePrimary};
 use dm_store::primary::Row;
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -42,6 +44,8 @@ pub(super) async fn name_primary(
         return Err(failed(DriverProblem::NotOutdated { task: request.task }.into()));
     };
 
+    check_route(&leading.read().await?, survey)?;
+
     let primary = if survey.task == task { named } else { named.other() };
     match survey.primary() {
         Some(recorded) if recorded == primary => {}
@@ -67,6 +71,26 @@ pub(super) async fn name_primary(
     msg += " DM can no longer roll back, or lift the write block of an earlier cutover.";
 
     Ok(pb::CutoverResponse { result: true, msg, ..Default::default() })
+}
+
+/// An attached proxy keeps the addresses that it was given, so only a route without proxies can get
+/// those of the survey.
+fn check_route(state: &State, survey: &Survey) -> Result<(), ApiError> {
+    let Some(route) = state.route(&survey.task) else { return Ok(()) };
+    let Some(proxy) = route.proxies.first() else { return Ok(()) };
+
+    let source = route.source_of(&survey.task);
+    for (in_route, side) in [(source, Side::Source), (source.other(), Side::Target)] {
+        let address = route.address(in_route).to_owned();
+        if address != survey.address(side) {
+            let problem = DriverProblem::RouteOutdated { name: proxy.name.clone(), address };
+            let mut report = Failure::from(problem).to_report();
+            report.workaround = report.workaround.replace("NAME", &shell_word(&proxy.name));
+            return Err(ApiError::PrecheckFailed { report: report.to_string() });
+        }
+    }
+
+    Ok(())
 }
 
 /// Writes the operator's decision to every server that accepts it. Its generation is a timestamp,

@@ -11,7 +11,8 @@ use dm_config::{
 };
 use dm_model::{Epoch, SubtaskId, UnixMillis, error::Chain};
 use dm_mysql::connector::background;
-use dm_state::State;
+use dm_runtime::clock;
+use dm_state::{State, command::SUBMISSIONS_SINCE};
 use dm_store::task_rules;
 use tokio::time::timeout;
 use tracing::debug;
@@ -21,6 +22,11 @@ use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// The longest wait for a target.
 const LIMIT: Duration = Duration::from_secs(8);
+
+/// Whether all masters know when rules were submitted, so that a command may set `keeps_rules`.
+pub(crate) fn are_dated(state: &State) -> bool {
+    state.cluster().version >= SUBMISSIONS_SINCE
+}
 
 /// Stores the rules that `file` has given `subtasks` in an update. Returns a warning for the user
 /// if that has failed for one of them.
@@ -102,10 +108,30 @@ async fn store(
 
     let state = leading.cluster.local();
     let newest = Epoch::new(state.incarnation(), state.applied());
-    let target = target(leading, config, newest);
+    let mut target = target(leading, config, newest);
     let submitted = SubmittedRules { rules, submitted_at: submitted_at.unwrap_or(UnixMillis(0)) };
 
-    let write = Box::pin(task_rules::replace(&target, file, &submitted));
+    let write = Box::pin(async {
+        let Some(former) = task_rules::replace(&target, file, &submitted).await? else {
+            return Ok(());
+        };
+
+        // Restored masters would run a removed source again, so its record must change too.
+        let removal = SubmittedRules {
+            rules: submitted.rules.only_sources(),
+            submitted_at: submitted.submitted_at.max(clock::wall()),
+        };
+
+        for source in former.rules.sources().difference(&submitted.rules.sources()) {
+            target.subtask.source = source.clone();
+            if state.subtask(&target.subtask).is_none() {
+                task_rules::replace(&target, file, &removal).await?;
+            }
+        }
+
+        Ok::<_, dm_mysql::Error>(())
+    });
+
     let silent = |_| Error::TargetSilent { task: config.id.task.clone(), seconds: LIMIT.as_secs() };
 
     Ok(timeout(LIMIT, write).await.map_err(silent)??)

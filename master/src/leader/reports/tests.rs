@@ -57,6 +57,7 @@ fn state() -> State {
         source: id().source,
         config: ConfigText::new("source"),
         expect: Expect::Absent,
+        keeps_rules: false,
     };
 
     run(&mut state, Command::PutSource(put));

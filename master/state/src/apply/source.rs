@@ -21,6 +21,10 @@ pub struct PutSource {
     pub source: SourceId,
     pub config: ConfigText,
     pub expect: Expect,
+    /// The file writes the same rows as the former one, so it keeps that file's `submitted_at`.
+    /// A new password must not make the rules of restored masters look current.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rules: bool,
 }
 
 /// What must be there for the command to be accepted.
@@ -101,7 +105,8 @@ impl Transition for PutSource {
         let revision = change.index();
         let time = change.metadata.time;
         let previous = change.state.sources.get(&self.source).and_then(|it| it.submitted_at);
-        let submitted_at = change.submission_time(previous);
+        let submitted_at =
+            if self.keeps_rules { previous } else { change.submission_time(previous) };
 
         let source = Arc::make_mut(&mut change.state.sources)
             .entry(self.source.clone())

@@ -17,6 +17,9 @@ use crate::{
     reply::TaskCreated,
 };
 
+/// The cluster version from which the state has the times at which files were submitted.
+pub const SUBMISSIONS_SINCE: u32 = 9;
+
 /// Creates a task, or adds sources to one. Existing subtasks are not changed, and the reply names
 /// them; if all exist, the command is refused. A subtask whose source is placed gets its epoch at
 /// once, otherwise with the placement.
@@ -61,6 +64,10 @@ pub struct UpdateTask {
     /// commands to copy them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub added: BTreeMap<SourceId, BTreeSet<TableName>>,
+    /// The file writes the same rows as the former one, so it keeps that file's `submitted_at`.
+    /// A new password must not make the rules of restored masters look current.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rules: bool,
 }
 
 /// Replaces task files without granting new epochs. The proposer has checked that only their
@@ -216,7 +223,9 @@ impl Transition for UpdateTask {
         for id in ids {
             let previous = change.state.subtasks.get(&id).and_then(|it| it.submitted_at);
             let submitted_at = change.submission_time(previous);
-            if let Some(subtask) = change.state.subtasks.get_mut(&id) {
+            if !self.keeps_rules
+                && let Some(subtask) = change.state.subtasks.get_mut(&id)
+            {
                 subtask.submitted_at = submitted_at;
             }
 
@@ -345,9 +354,7 @@ impl StateUpdate<'_> {
     /// The time of a file that this entry stores in place of one from `previous`. It is `None`
     /// while a master may run an earlier release, whose state would differ.
     pub(super) fn submission_time(&self, previous: Option<UnixMillis>) -> Option<UnixMillis> {
-        const SINCE_VERSION: u32 = 9;
-
-        if self.state.cluster.version < SINCE_VERSION {
+        if self.state.cluster.version < SUBMISSIONS_SINCE {
             return None;
         }
 

@@ -16,6 +16,7 @@ fn masters(healths: &[Health]) -> Vec<Master> {
         member: Member::Master(node.to_string()),
         addr: node.to_string(),
         is_voter: true,
+        is_evicted: false,
         health: *health,
     });
 
@@ -82,13 +83,112 @@ fn a_successor_gains_a_worker_and_loses_none() {
         ("a1 b1 b2 b3", "b", &[]),
         ("a1", "bc", &[]),
     ] {
-        let better = topology(&[Healthy; 3], broken, online).better_than(1, &[].into());
+        let better = topology(&[Healthy; 3], broken, online).better_than(1);
         assert!(better.iter().eq(expected), "{broken}, {online}: {better:?}");
     }
+}
 
-    let slow = Slow { write: SECOND };
-    assert_eq!(topology(&[Healthy, slow, slow], "a1", "b").better_than(1, &[].into()), [].into());
-    assert_eq!(topology(&[slow; 3], "a1", "b").better_than(1, &[2].into()), [3].into());
+#[test]
+fn a_slow_master_that_has_the_workers_gets_and_keeps_the_leadership() {
+    for online in ["ab", ""] {
+        let mut topology = topology(&[Slow { write: SECOND }, Healthy, Healthy], "a2 b2", online);
+        topology.masters[2].is_evicted = true;
+
+        assert_eq!(topology.worse_than(1), [2].into());
+        assert_eq!(topology.better_than(1), [].into());
+        assert_eq!(topology.better_than(2), [1].into());
+    }
+}
+
+#[test]
+fn a_master_is_worse_only_if_it_loses_a_worker_that_the_leader_can_serve() {
+    for (health, broken, online, expected) in [
+        (Healthy, "a2 b3", "ab", &[2, 3][..]),
+        (NotChecked, "a2", "ab", &[2]),
+        (Hanging { write: SECOND }, "a2", "ab", &[]),
+        (Healthy, "a1 a2", "b", &[]),
+        (Healthy, "", "abc", &[]),
+    ] {
+        let worse = topology(&[health, Healthy, Healthy], broken, online).worse_than(1);
+        assert!(worse.iter().eq(expected), "{health}, {broken}, {online}: {worse:?}");
+    }
+}
+
+#[test]
+fn the_tolerance_depends_only_on_handovers_that_are_made() {
+    for (broken, online, evicted, tolerance) in [
+        ("", "ab", "3", Some(1)),
+        ("", "ab", "23", Some(1)),
+        ("a2 b2", "ab", "2", Some(1)),
+        ("a2 b2", "ab", "3", Some(0)),
+        ("a2 b2", "", "3", Some(0)),
+        ("a2 a3", "", "", Some(0)),
+        ("a1 a2 a3", "b", "", Some(1)),
+        // c does not report, which prevents a handover.
+        ("a2", "abc", "", None),
+    ] {
+        let mut topology = topology(&[Healthy; 3], broken, online);
+        for master in &mut topology.masters {
+            master.is_evicted = evicted.contains(master.member.name());
+        }
+
+        assert_eq!(topology.failure_tolerance(), tolerance, "{broken}, {online}, {evicted}");
+    }
+}
+
+fn empty_report(member: Member) -> Report {
+    Report { member, errors: BTreeMap::new(), age: Duration::ZERO }
+}
+
+#[test]
+fn an_offline_worker_with_an_empty_report_prevents_no_handover() {
+    let mut table = Table::default();
+    report_all(&mut table, "a1", Duration::ZERO);
+    report_all(&mut table, "a1", BROKEN_AFTER);
+    table.on_report(empty_report(member('x')), BROKEN_AFTER);
+
+    let topology = table.topology(masters(&[Healthy; 3]), BTreeSet::new());
+    assert_eq!(topology.better_than(1), [2, 3].into());
+}
+
+#[test]
+fn a_report_keeps_only_members_and_short_printable_errors() {
+    let masters = masters(&[Healthy; 3]);
+    let sanitized = |report: Report| report.sanitized(&masters, |name| name.as_str() != "x");
+    for name in ['4', 'x', '\n'] {
+        assert_eq!(sanitized(empty_report(member(name))), None, "{name:?}");
+    }
+
+    let mut report = empty_report(member('a'));
+    for (addr, error) in [("1", ""), ("2", "\x1b\n"), ("3", &"é".repeat(9000)), ("4", "")] {
+        report.errors.insert(addr.to_owned(), error.to_owned());
+    }
+
+    let errors: Vec<_> = sanitized(report).unwrap().errors.into_values().collect();
+    assert_eq!(errors, ["", "  ", &"é".repeat(MAX_ERROR_BYTES / 2)]);
+}
+
+#[test]
+fn a_full_table_accepts_only_masters_and_the_workers_that_it_has() {
+    let mut table = Table::default();
+    for now in [Duration::ZERO, SECOND] {
+        let workers = (0..MAX_ROWS * 2).map(|number| Member::Worker(number.to_string()));
+        for member in workers.chain([member('1')]) {
+            table.on_report(empty_report(member), now);
+        }
+    }
+
+    let reports = table.reports(SECOND);
+    assert_eq!(reports.len(), MAX_ROWS + 1);
+    assert!(reports.iter().all(|report| report.age.is_zero()));
+}
+
+#[test]
+fn an_attached_worker_of_a_single_master_needs_no_advertised_address() {
+    let topology = topology(&[Healthy], "a1 b1", "a");
+    let has_fault = ['1', 'a', 'b'].map(|name| topology.fault_of(&member(name)).is_some());
+
+    assert_eq!(has_fault, [false, false, true]);
 }
 
 #[test]
@@ -96,9 +196,10 @@ fn a_link_is_named_at_both_ends_unless_a_worker_reaches_nobody() {
     let topology = topology(&[Healthy; 3], "23 a1 a2 a3", "ab");
     let fault = |name| topology.fault_of(&member(name));
 
-    assert_eq!(fault('2').unwrap(), "2 cannot connect to 3: refused");
-    assert_eq!(fault('3'), fault('2'));
-    assert!(fault('a').unwrap().starts_with("a cannot connect to 1, 2"));
+    assert!(fault('2').unwrap().starts_with("cannot connect to 3 (3): refused; check"));
+    assert!(fault('3').unwrap().starts_with("2 cannot connect to this master (3): refused; check"));
+    assert!(fault('a').unwrap().starts_with("cannot connect to 1 (1), 2 (2)"));
+    assert!(fault('a').unwrap().ends_with("`advertise-addr`"));
     assert_eq!([fault('1'), fault('b')], [None, None]);
 }
 

@@ -9,6 +9,7 @@ use crate::master_health::Health;
 
 /// The tolerance is found by trying every set of failures, which takes too long with more voters.
 const MAX_VOTERS: usize = 11;
+const ADVICE: &str = "check the firewall, the certificates and `advertise-addr`";
 
 /// A process that connects to the masters, by its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +33,7 @@ pub struct Master {
     /// For clients and workers.
     pub addr: String,
     pub is_voter: bool,
+    pub is_evicted: bool,
     pub health: Health,
 }
 
@@ -44,7 +46,7 @@ pub(super) enum Link {
     Broken(String),
 }
 
-/// What to assume of a master, or of a link between masters, that is not checked.
+/// What to assume of a master, or of a link, that is not checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Assume {
     Works,
@@ -61,7 +63,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// How many voters may fail, whichever they are, so that commands still commit and the online
+    /// How many voters may fail, whichever they are, so that commands still commit and the
     /// workers still find a leader. `None` while that depends on something that is not checked.
     pub fn failure_tolerance(&self) -> Option<usize> {
         if self.working(Assume::Works).len() > MAX_VOTERS {
@@ -75,69 +77,91 @@ impl Topology {
     /// The broken links from and to `member`, with their errors. Either end may be the cause,
     /// except that no master is blamed for a worker that reaches none.
     pub fn fault_of(&self, member: &Member) -> Option<String> {
+        // Behind NAT only the address in `--join` may work, and one master needs no other.
+        if self.masters.len() == 1 && self.online.contains(member) {
+            return None;
+        }
+
         let mut clauses = Vec::new();
-
         for (from, links) in &self.links {
-            let is_isolated = matches!(from, Member::Worker(_))
-                && links.values().all(|link| *link != Link::Open);
+            let is_isolated = matches!(from, Member::Worker(_)) && !self.has_open_link(from);
 
-            let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let mut by_error: BTreeMap<&str, Vec<String>> = BTreeMap::new();
             for to in &self.masters {
                 if let Some(Link::Broken(error)) = links.get(&to.node)
                     && (from == member || (to.member == *member && !is_isolated))
                 {
-                    by_error.entry(error).or_default().push(to.member.name());
+                    let name = if from == member { to.member.name() } else { "this master" };
+                    by_error.entry(error).or_default().push(format!("{name} ({})", to.addr));
                 }
             }
 
+            let subject = if from == member { String::new() } else { format!("{} ", from.name()) };
             for (error, masters) in by_error {
                 let masters = short_list(masters);
-                clauses.push(format!("{} cannot connect to {masters}: {error}", from.name()));
+                clauses.push(format!("{subject}cannot connect to {masters}: {error}"));
             }
         }
 
-        (!clauses.is_empty()).then(|| short_list_of_clauses(clauses))
+        (!clauses.is_empty()).then(|| format!("{}; {ADVICE}", short_list_of_clauses(clauses)))
     }
 
-    /// The voters that reach a majority, and are reached by every worker that `leader` may have.
+    /// The masters that are known to lose a worker that `leader` may have. There are none if
+    /// `leader` cannot commit, because it is then of no use to any worker.
+    pub fn worse_than(&self, leader: u64) -> BTreeSet<u64> {
+        if self.working(Assume::Works).iter().all(|master| master.node != leader) {
+            return BTreeSet::new();
+        }
+
+        let others = self.masters.iter().map(|master| master.node).filter(|node| *node != leader);
+        others.filter(|node| !self.keeps_workers(leader, *node, Assume::Works)).collect()
+    }
+
+    /// The voters that may lead, reach a majority, and are reached by every worker that `leader`
+    /// may have.
     pub fn no_worse_than(&self, leader: u64) -> BTreeSet<u64> {
         let working = self.working(Assume::Fails);
-        let loses_no_worker = |master: &Master| {
-            self.reporting_workers().chain(&self.online).all(|worker| {
-                *self.link(worker, master.node) == Link::Open
-                    || (self.is_broken(worker, leader) && !self.online.contains(worker))
-            })
-        };
 
         working
             .iter()
-            .filter(|master| master.node != leader && loses_no_worker(master))
-            .filter(|master| self.is_electable(master, &working, Assume::Fails))
+            .filter(|master| self.may_succeed(leader, master, &working, Assume::Fails))
             .map(|master| master.node)
             .collect()
     }
 
     /// Of the voters that are [no worse](Self::no_worse_than), those that gain the most workers,
-    /// and at least one. So the leadership never moves back for the same links. For the same
-    /// reason, a master with a bad disk qualifies only if no disk is healthy.
-    pub fn better_than(&self, leader: u64, evicted: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let no_worse = &self.no_worse_than(leader) - evicted;
-        let is_any_healthy = self.masters.iter().any(|master| master.health.is_healthy());
+    /// and at least one. Even one with a slow disk does not hand back for the same links, because
+    /// `leader` is [worse](Self::worse_than).
+    pub fn better_than(&self, leader: u64) -> BTreeSet<u64> {
         let mut by_gain: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
 
-        for master in self.masters.iter().filter(|master| no_worse.contains(&master.node)) {
+        for node in self.no_worse_than(leader) {
             let n_gained = self
-                .reporting_workers()
+                .workers()
                 .filter(|worker| self.is_broken(worker, leader))
-                .filter(|worker| *self.link(worker, master.node) == Link::Open)
+                .filter(|worker| self.is_open(worker, node, Assume::Fails))
                 .count();
 
-            if n_gained > 0 && (master.health.is_healthy() || !is_any_healthy) {
-                by_gain.entry(n_gained).or_default().insert(master.node);
+            if n_gained > 0 {
+                by_gain.entry(n_gained).or_default().insert(node);
             }
         }
 
         by_gain.into_values().next_back().unwrap_or_default()
+    }
+
+    /// The test both for a handover, and for a tolerance that depends on one.
+    fn may_succeed(&self, leader: u64, to: &Master, voters: &[&Master], assume: Assume) -> bool {
+        to.node != leader
+            && !to.is_evicted
+            && self.is_electable(to, voters, assume)
+            && self.keeps_workers(leader, to.node, assume)
+    }
+
+    fn keeps_workers(&self, leader: u64, to: u64, assume: Assume) -> bool {
+        self.workers()
+            .filter(|worker| self.online.contains(worker) || !self.is_broken(worker, leader))
+            .all(|worker| self.is_open(worker, to, assume))
     }
 
     fn tolerance(&self, assume: Assume) -> usize {
@@ -156,15 +180,21 @@ impl Topology {
                 && group.iter().all(|master| self.is_electable(master, &group, assume))
         });
 
-        // Whoever wins must have the workers, or be able to hand over to a master that has them.
-        let electable = survivors.iter().filter(|it| self.is_electable(it, survivors, assume));
-        let has_workers =
-            |master: &Master| !self.online.iter().any(|worker| self.is_broken(worker, master.node));
-
-        has_majority
-            && electable.clone().all(|winner| {
-                electable.clone().any(|to| self.reaches(winner, to, assume) && has_workers(to))
+        // Whoever wins must have the workers, or hand over to a master that has them. An evicted
+        // winner stays only if all are evicted.
+        let are_all_evicted = survivors.iter().all(|master| master.is_evicted);
+        let has_workers = |to: &Master| !self.workers().any(|it| self.is_broken(it, to.node));
+        let can_stay = |it: &Master| has_workers(it) && (!it.is_evicted || are_all_evicted);
+        let can_hand_over = |winner: &Master| {
+            survivors.iter().any(|to| {
+                self.reaches(winner, to, assume)
+                    && self.may_succeed(winner.node, to, survivors, assume)
+                    && has_workers(to)
             })
+        };
+
+        let mut electable = survivors.iter().filter(|it| self.is_electable(it, survivors, assume));
+        has_majority && electable.all(|winner| can_stay(winner) || can_hand_over(winner))
     }
 
     /// The voters that store new entries. A slow or nearly full disk still does.
@@ -185,16 +215,27 @@ impl Topology {
     }
 
     fn reaches(&self, from: &Master, to: &Master, assume: Assume) -> bool {
-        from.node == to.node
-            || match self.link(&from.member, to.node) {
-                Link::Open => true,
-                Link::NotChecked => assume == Assume::Works,
-                Link::Broken(_) => false,
-            }
+        from.node == to.node || self.is_open(&from.member, to.node, assume)
     }
 
-    fn reporting_workers(&self) -> impl Iterator<Item = &Member> {
-        self.links.keys().filter(|member| matches!(member, Member::Worker(_)))
+    /// The workers that are online, or could be under another leader.
+    fn workers(&self) -> impl Iterator<Item = &Member> {
+        let reporting = self.links.keys().filter(|member| matches!(member, Member::Worker(_)));
+        let offline = reporting.filter(|worker| !self.online.contains(worker));
+
+        offline.filter(|worker| self.has_open_link(worker)).chain(&self.online)
+    }
+
+    fn has_open_link(&self, from: &Member) -> bool {
+        self.masters.iter().any(|to| self.is_open(from, to.node, Assume::Fails))
+    }
+
+    fn is_open(&self, from: &Member, to: u64, assume: Assume) -> bool {
+        match self.link(from, to) {
+            Link::Open => true,
+            Link::NotChecked => assume == Assume::Works,
+            Link::Broken(_) => false,
+        }
     }
 
     fn is_broken(&self, from: &Member, to: u64) -> bool {

@@ -37,6 +37,7 @@ const SHARED_STANDBYS: usize = 32;
 #[derive(Debug, Default)]
 pub struct Reach {
     needs: BTreeMap<SourceId, BTreeSet<Server>>,
+    stalled: BTreeSet<SourceId>,
     evidence: Evidence,
     history: History,
     findings: Arc<Findings>,
@@ -58,6 +59,12 @@ impl Reach {
     /// Replaces the servers that each source needs for all its subtasks.
     pub fn set_needs(&mut self, needs: BTreeMap<SourceId, BTreeSet<Server>>) {
         self.needs = needs;
+    }
+
+    /// Replaces the *stalled* sources: those whose replication keeps retrying, for another reason
+    /// than a password. A probe whose password is withheld cannot notice a lost route.
+    pub fn set_stalled(&mut self, sources: BTreeSet<SourceId>) {
+        self.stalled = sources;
     }
 
     /// The probes that a worker shall begin now. One that gets no outcome is repeated later.
@@ -91,7 +98,8 @@ impl Reach {
 
         let groups = groups(&self.needs, state, facts);
         let roles = self.roles(&groups);
-        self.evidence.schedule(&roles, |session| state.session(session).is_some(), now);
+        let stalled = self.standbys_of_stalled(&groups);
+        self.evidence.schedule(&roles, &stalled, |session| state.session(session).is_some(), now);
 
         let mut findings =
             Findings { on_probation: self.history.on_probation(now), ..Findings::default() };
@@ -116,6 +124,25 @@ impl Reach {
     /// Why a source came to its present worker, if the former one was cut off from a server.
     pub fn move_reason(&self, state: &State, source: &SourceId, now: Millis) -> Option<String> {
         self.history.reason(state, source, now)
+    }
+
+    fn standbys_of_stalled(&self, groups: &[Group<'_>]) -> BTreeMap<Server, BTreeSet<SessionId>> {
+        let mut standbys: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for group in groups {
+            if let Some(owner) = group.owner
+                && group.sources.iter().any(|source| self.stalled.contains(*source))
+            {
+                for server in group.servers.iter().filter(|it| self.evidence.is_denied(owner, **it))
+                {
+                    standbys
+                        .entry(*server)
+                        .or_default()
+                        .extend(group.candidates.iter().map(|it| it.id));
+                }
+            }
+        }
+
+        standbys
     }
 
     fn roles(&self, groups: &[Group<'_>]) -> Roles {

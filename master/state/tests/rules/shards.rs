@@ -19,6 +19,7 @@ fn update(sources: &[usize]) -> UpdateTask {
         expect: None,
         sharding: Some(sharding),
         added: [].into(),
+        keeps_rules: false,
     }
 }
 

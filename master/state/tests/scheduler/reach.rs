@@ -238,6 +238,23 @@ fn standbys_do_not_try_a_password_that_the_owner_had_refused() {
 }
 
 #[test]
+fn a_stalled_source_lets_its_standbys_send_a_refused_password_once() {
+    let mut world = World::new(4, 1);
+    world.reach.set_stalled([source(0)].into());
+
+    let mut standbys = Vec::new();
+    world.run(300, |n, server| {
+        if server == TARGET {
+            return Outcome::Reached;
+        }
+
+        standbys.extend((n > 0).then_some(n));
+        if n == 1 { Outcome::Unreachable("no route".into()) } else { Outcome::Denied("no".into()) }
+    });
+    assert_eq!(standbys, [1, 2]);
+}
+
+#[test]
 fn the_number_of_probes_does_not_depend_on_the_number_of_sources() {
     let n_probes = |n_sources| {
         let mut n_probes = 0;

@@ -33,7 +33,9 @@ async fn restore_after_paused_update(mut bench: Bench) -> Result<()> {
     bench.dmctl().ok(&["config", "task", "update", &current]).await?;
     restore(&mut bench).await?;
 
-    // None of these commands submits a task file.
+    // None of these commands submits other rules.
+    let tuned = bench.task("shop", "all", &["src"], "shop").replace("batch: 100", "batch: 50");
+    bench.dmctl().ok(&["config", "task", "update", &bench.file("tuned.yaml", &tuned)?]).await?;
     let source = bench.file("src.yaml", &bench.source_text("src"))?;
     bench.dmctl().ok(&["operate-source", "update", &source]).await?;
     bench.dmctl().ok(&["throttle", "shop", "--copy-bytes-per-second", "20MiB"]).await?;
@@ -56,9 +58,48 @@ async fn a_restore_keeps_the_filter_of_a_source() -> Result<()> {
     .await?;
 
     restore(&mut bench).await?;
+    let outdated = bench.file("src.yaml", &bench.source_text("src"))?;
+    bench.dmctl().ok(&["operate-source", "update", &outdated]).await?;
     bench.dmctl().json(&["resume-task", "shop"]).await?;
 
     archive_survives(&bench, 63002, &current).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_source_does_not_return_with_a_restore() -> Result<()> {
+    let mut bench = start().await?;
+    for (source, database) in [("a-retired", "retired"), ("src", "shop")] {
+        bench.create_source(source).await?;
+        bench.make_rows(database, N_ARCHIVED).await?;
+    }
+
+    let both = bench
+        .task("shop", "all", &["a-retired", "src"], "shop")
+        .replacen("block-allow-list: \"one\"", "block-allow-list: retired", 1)
+        .replace("  one:\n", "  retired: {do-dbs: [retired]}\n  one:\n");
+    bench.dmctl().ok(&["start-task", &bench.file("both.yaml", &both)?]).await?;
+    bench.same_rows("retired").await?;
+    bench.same_rows("shop").await?;
+    bench.dmctl().ok(&["backup", "--output", &backup_file(&bench)]).await?;
+
+    let current = bench.file("one.yaml", &bench.task("shop", "all", &["src"], "shop"))?;
+    bench.dmctl().ok(&["stop-task", "shop", "-s", "a-retired"]).await?;
+    bench.dmctl().ok(&["config", "task", "update", &current]).await?;
+    bench.at_source(&["DELETE FROM retired.t"]).await?;
+
+    restore(&mut bench).await?;
+    bench.dmctl().json(&["resume-task", "shop"]).await?;
+
+    // The status lists the retired source first.
+    let error = bench.wait_error("shop").await?;
+    says(&error, &["63001", "mysql-instances was changed"])?;
+    run_fix(&bench.dmctl(), &error, &current).await?;
+
+    bench.add_rows("shop", 100, 1).await?;
+    bench.same_rows("shop").await?;
+    ensure!(bench.count_at_target("retired").await? == u64::from(N_ARCHIVED));
+
+    Ok(())
 }
 
 /// The incarnation stays, and the worker has a newer epoch than the masters have issued.

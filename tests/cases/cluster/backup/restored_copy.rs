@@ -86,6 +86,28 @@ async fn a_fenced_task_shows_an_error_and_is_taken_back() -> Result<()> {
     bench.prove("shop", "src", "shop").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_masters_stop_trying_until_a_worker_joins() -> Result<()> {
+    let mut bench = start(Version::MARIADB_10_11).await?;
+    let mut restored = restore_copy(&bench).await?;
+    let dmctl = restored.dmctl();
+
+    dmctl.json(&["resume-task", "shop"]).await?;
+    wait::until("the end of the retries", SOON * 2, || async {
+        let status = dmctl.json(&["query-status", "shop"]).await?;
+        let phase = &status["sources"][0]["subTaskStatus"][0]["state"]["phase"];
+        Ok((phase == "error").then_some(()))
+    })
+    .await?;
+
+    // In a real recovery, the old worker is restarted with the new addresses.
+    bench.cluster.process("worker1")?.kill()?;
+    restored.add_worker().await?;
+
+    bench.add_rows("shop", 100, 5).await?;
+    bench.same_rows("shop").await
+}
+
 fn one_of_each() -> Options {
     Options { n_masters: 1, n_workers: 1, ..Options::default() }
 }

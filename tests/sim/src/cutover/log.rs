@@ -111,6 +111,7 @@ pub(super) fn bootstrap() {
             source: source_id(idx),
             config: config.clone(),
             expect: Expect::Absent,
+            keeps_rules: false,
         };
 
         let mut commands = vec![

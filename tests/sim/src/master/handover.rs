@@ -1,9 +1,12 @@
 //! Keeps an unhealthy master from leading. It has the structure of production's pings and of its
 //! loop for evictions; `dm_state::master_health` classifies the disk and decides.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_state::{links::{Master, Member, Topology}, master_health::{Candidacy, Health, LogProgress, Role, Situation}};
+use dm_state::{
+    links::{Master, Member, Topology},
+    master_health::{Candidacy, Health, LogProgress, Role, Situation},
+};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::{ELECTION_MAX, Service, links};
@@ -63,7 +66,8 @@ impl Service {
         }
 
         let all = self.masters();
-        let answering = all.iter().filter(|it| it.health.can_commit() || it.health == Health::Stalled);
+        let answering =
+            all.iter().filter(|it| it.health.can_commit() || it.health == Health::Stalled);
         answering.count().checked_sub(all.len() / 2 + 1)
     }
 
@@ -73,6 +77,7 @@ impl Service {
             member: links::member(Addr::Master(node)),
             addr: node.to_string(),
             is_voter: true,
+            is_evicted: false,
             health: self.health_of(node),
         });
 
@@ -116,9 +121,9 @@ pub(super) async fn run(service: Arc<Service>, n_masters: u64) {
 
     while !mutants::is(Mutant::NoHandover) {
         let successor = successor(&service, n_masters);
-        let better = service.token().and_then(|leader| {
-            service.topology().better_than(leader.node, &BTreeSet::new()).pop_first()
-        });
+        let better = service
+            .token()
+            .and_then(|leader| service.topology().better_than(leader.node).pop_first());
         let situation = Situation {
             health: service.log.health(),
             is_evicted: false,
@@ -164,12 +169,18 @@ fn role(service: &Service, led_at: &mut SimInstant) -> Role {
     }
 }
 
-/// The healthy peer with the longest log, if a majority could elect it.
+/// The healthy peer with the longest log, if a majority could elect it. A leader leaves out those
+/// that would lose a worker.
 fn successor(service: &Service, n_masters: u64) -> Option<u64> {
-    let peers = service.handover.lock().peers.clone();
+    let mut peers = service.handover.lock().peers.clone();
     let all = peers.values().copied().chain([service.log.health()]);
     if all.filter(|health| health.can_commit()).count() as u64 <= n_masters / 2 {
         return None;
+    }
+
+    if service.token().is_some() {
+        let worse = service.topology().worse_than(service.node);
+        peers.retain(|node, _| !worse.contains(node));
     }
 
     let matched = service.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();

@@ -11,7 +11,7 @@ use dm_model::{
     shell_word,
 };
 use dm_mysql::{Connector, Purpose, facts};
-use dm_store::{fence::FenceTarget, marker};
+use dm_store::fence::{FenceTarget, marker};
 use mysql_async::Conn;
 use tracing::warn;
 
@@ -24,7 +24,8 @@ pub const LOADED_DUMP: Code = Code::new(
     Scope::Downstream,
     Level::High,
     "Run `dmctl stop-task TASK`, load the dump again, and run `dmctl start-task FILE`. To copy the \
-     tables again instead, stop the task, drop them in the target, and start it with --remove-meta.",
+     tables again instead, stop the task, drop them in the target, and start it with \
+     --remove-meta.",
 );
 
 /// The markers of a subtask before its takeover.

@@ -95,7 +95,7 @@ impl Refusals {
         is_news
     }
 
-    /// `version` is from the beginning of the login: one that began before a refusal proves nothing.
+    /// `version` is from the start of the login: one that began before a refusal proves nothing.
     pub(super) fn on_success(&mut self, key: &Key, version: u64) -> bool {
         self.own.remove(key);
         let Some(entry) = self.shared.get_mut(key) else { return false };

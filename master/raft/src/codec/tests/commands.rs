@@ -111,7 +111,12 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     }
 
     for expect in [Expect::Absent, Expect::Present, Expect::Any, Expect::ChangedAt(Revision(7))] {
-        all.push(Command::PutSource(PutSource { source: source(1), config: config(), expect }));
+        all.push(Command::PutSource(PutSource {
+            source: source(1),
+            config: config(),
+            expect,
+            keeps_rules: false,
+        }));
     }
 
     all.push(Command::SetRelay(SetRelay {
@@ -125,6 +130,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         source: source(2),
         config: config(),
         expect: Expect::Any,
+        keeps_rules: false,
     }));
 
     for expect in [None, Some(session)] {
@@ -176,6 +182,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             expect,
             sharding: None,
             added: [].into(),
+            keeps_rules: false,
         }));
     }
 

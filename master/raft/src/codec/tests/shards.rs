@@ -84,6 +84,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             expect: None,
             sharding: Some(Sharding { mode: Mode::Pessimistic, sources: [source(1)].into() }),
             added: [(source(1), [table(1)].into())].into(),
+            keeps_rules: false,
         }),
         Command::ReportShards(ReportShards {
             subtask: subtask(1),

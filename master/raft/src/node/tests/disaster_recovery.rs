@@ -21,8 +21,12 @@ fn renewal(tasks: RestoredTasks) -> Renewal {
 async fn with_a_task(cluster: &Cluster) -> Committed {
     let leader = cluster.leader().await;
     let source = SourceId::parse("s").unwrap();
-    let put =
-        PutSource { source: source.clone(), config: ConfigText::new("x"), expect: Expect::Absent };
+    let put = PutSource {
+        source: source.clone(),
+        config: ConfigText::new("x"),
+        expect: Expect::Absent,
+        keeps_rules: false,
+    };
     leader.propose(entry(Command::PutSource(put))).await.unwrap();
 
     let create = CreateTask {

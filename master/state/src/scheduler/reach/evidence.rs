@@ -43,8 +43,8 @@ pub struct Server(pub u64);
 pub struct Probe {
     pub server: Server,
     pub number: u64,
-    /// Another worker has logged in since this one's last probe, so this one may send a password
-    /// that the server has refused.
+    /// Another worker has logged in since this one's last probe, or a move depends on this probe.
+    /// So it may send a password that the server has refused.
     pub is_password_valid: bool,
     /// Another worker fails, so this one shall keep a connection open, and report its ID.
     pub is_witness: bool,
@@ -88,6 +88,17 @@ struct Link {
     created_at: Millis,
     pending: Option<Pending>,
     last: Option<Observation>,
+    retry: Retry,
+}
+
+/// A login with a refused password on behalf of a stalled source. The password may have become
+/// valid, and the source cannot move until some worker has logged in.
+#[derive(Debug, Default)]
+struct Retry {
+    is_allowed: bool,
+    ordered_at: Option<Millis>,
+    /// The server may have counted it, so no worker gets another until a login succeeds.
+    is_spent: bool,
 }
 
 #[derive(Debug)]
@@ -148,10 +159,12 @@ impl Observation {
 }
 
 impl Evidence {
-    /// Forgets what is outdated, and determines the probes that are due.
+    /// Forgets what is outdated, and determines the probes that are due. `stalled` has the standbys
+    /// of stalled sources, for each server whose password their owner withholds.
     pub(super) fn schedule(
         &mut self,
         roles: &Roles,
+        stalled: &BTreeMap<Server, BTreeSet<SessionId>>,
         is_live: impl Fn(SessionId) -> bool,
         now: Millis,
     ) {
@@ -166,12 +179,17 @@ impl Evidence {
         for (server, roles) in roles {
             let links = self.servers.entry(*server).or_default();
             let may_standbys_probe = may_standbys_probe(links, roles, now);
+            let retrying = stalled.get(server).and_then(|it| next_to_retry(links, roles, it));
 
             for (session, role) in roles {
                 let confirms = is_next_to_confirm(links, *session, now);
-                let new = Link { created_at: now, pending: None, last: None };
+                let new =
+                    Link { created_at: now, pending: None, last: None, retry: Retry::default() };
                 let link = links.entry(*session).or_insert(new);
-                if link.pending.is_some() || (*role != Role::Owner && !may_standbys_probe) {
+                link.retry.is_allowed = retrying == Some(*session);
+
+                let may_probe = *role == Role::Owner || may_standbys_probe || link.retry.is_allowed;
+                if link.pending.is_some() || !may_probe {
                     continue;
                 }
 
@@ -221,9 +239,15 @@ impl Evidence {
             let Some(link) = links.get_mut(&session) else { continue };
 
             let last = link.last.as_ref();
-            let is_password_valid = last.is_some_and(|last| {
-                matches!(last.outcome, Outcome::Denied(_)) && last_success >= Some(last.heard_at)
-            });
+            let is_password_valid = link.retry.is_allowed
+                || last.is_some_and(|last| {
+                    matches!(last.outcome, Outcome::Denied(_))
+                        && last_success >= Some(last.heard_at)
+                });
+
+            if link.retry.is_allowed {
+                link.retry = Retry { is_allowed: false, ordered_at: Some(now), is_spent: true };
+            }
 
             self.n_probes += 1;
             link.pending = Some(Pending { number: self.n_probes, asked_at: now, would_confirm });
@@ -271,7 +295,11 @@ impl Evidence {
             next.is_confirmed = last.is_confirmed;
         }
 
-        link.last = Some(next);
+        link.retry.is_spent &= !matches!(next.outcome, Outcome::Unreachable(_));
+        if link.last.insert(next).is_success() {
+            links.values_mut().for_each(|link| link.retry.is_spent = false);
+        }
+
         if kept.is_some() {
             confirm(links, &pending.would_confirm);
         }
@@ -287,6 +315,10 @@ impl Evidence {
 
     pub(super) fn fails(&self, session: SessionId, server: Server) -> bool {
         self.last(session, server).and_then(Observation::failure).is_some()
+    }
+
+    pub(super) fn is_denied(&self, session: SessionId, server: Server) -> bool {
+        self.last(session, server).is_some_and(|last| matches!(last.outcome, Outcome::Denied(_)))
     }
 
     /// The reason of a confirmed fault.
@@ -398,6 +430,20 @@ fn confirm(links: &mut Links, suspects: &[Suspect]) {
 fn last_success(links: &Links) -> Option<Millis> {
     let observations = links.values().filter_map(|link| link.last.as_ref());
     observations.filter(|last| last.is_success()).map(|last| last.asked_at).max()
+}
+
+/// The standbys take turns until one of them gets an answer. See [`Retry`].
+fn next_to_retry(
+    links: &Links,
+    roles: &BTreeMap<SessionId, Role>,
+    standbys: &BTreeSet<SessionId>,
+) -> Option<SessionId> {
+    if links.values().any(|link| link.retry.is_spent) {
+        return None;
+    }
+
+    let probing = standbys.iter().copied().filter(|session| roles.contains_key(session));
+    probing.min_by_key(|session| links.get(session).and_then(|link| link.retry.ordered_at))
 }
 
 /// Refused passwords can lock an account. So standbys send a password only after an owner has

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Applier;
-use crate::marker;
+use crate::fence::marker;
 
 /// Below [`Applier::PING_INTERVAL`], so that each ping of an idle subtask polls.
 const PERIOD: Duration = Duration::from_secs(2);
