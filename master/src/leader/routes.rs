@@ -34,8 +34,6 @@ pub(crate) struct Detour {
     pub(crate) address: String,
     pub(crate) master: String,
     pub(crate) node: u64,
-    /// Such a master proves that the server is alive, but gets no automatic handover.
-    pub(crate) loses_workers: bool,
 }
 
 impl Detour {
@@ -92,16 +90,16 @@ impl<'a> Prober<'a> {
             .map(|member| member.node)
             .collect();
 
+        // Losing a worker is the last resort, but better than leaving the application blocked.
         let preferred = node.best_successor(&(&left_out | &evict::worse_nodes(self.context)));
         let successor = preferred.or_else(|| node.best_successor(&left_out))?;
-        let loses_workers = preferred.is_none();
 
         let master = node.name_of(successor);
         let (server, _) = servers.iter().zip(&logins).find(|(_, logins)| {
             logins.is_cut_off(leader) && logins.of(&master) == Login::Succeeded
         })?;
 
-        Some(Detour { address: server.address(), master, node: successor, loses_workers })
+        Some(Detour { address: server.address(), master, node: successor })
     }
 
     /// The other voters that work, and for whose node ID `is_wanted` holds.

@@ -42,7 +42,7 @@ pub(super) async fn watch(run: &Run<'_>) -> Infallible {
         }
 
         run.leading.routes.note_stuck(&after.cutover);
-        if !detour.loses_workers && may_hand_over(run) {
+        if may_hand_over(run) {
             hand_over(run, detour).await;
         }
     }
