@@ -8,7 +8,8 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 24] = [
+const OURS: [&str; 25] = [
+    "dm_applier_marker",
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
