@@ -23,6 +23,16 @@ use serde_json::Value;
 const CONFIG: &str = include_str!("../../deploy/prometheus/prometheus.yml");
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
 
+/// Metrics of alerts for which the demo may have no series.
+const ABSENT_METRICS: [&str; 3] = [
+    // Only during the copy, which may fall between two scrapes.
+    "throttle_active",
+    // Only with TLS; the case `cluster::tls::expiry` reads it.
+    "dm_certificate_warning_time_seconds",
+    // Only beside another cluster; the case `cluster::backup::restored_copy` reads it.
+    "dm_master_subtask_fenced",
+];
+
 const DASHBOARDS: [&str; 2] = [
     include_str!("../../deploy/grafana/tasks.json"),
     include_str!("../../deploy/grafana/cluster.json"),
@@ -114,10 +124,13 @@ impl Prometheus {
         for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
             let _has_fired = self.has_data(alert).await?;
 
-            // The back-off has series only during the copy, which may fall between two scrapes.
             let comparisons =
                 alert.split(" or ").flat_map(|it| it.split(" unless on (task, source_id) "));
-            for comparison in comparisons.filter(|it| !it.contains("throttle_active")) {
+            for comparison in comparisons {
+                if ABSENT_METRICS.iter().any(|metric| comparison.contains(metric)) {
+                    continue;
+                }
+
                 queries.push(
                     comparison.rsplitn(3, ' ').nth(2).context("remove a threshold")?.to_owned(),
                 );
