@@ -30,8 +30,8 @@ use crate::{
     db::DbConfig,
     storage::credentials,
     task::{
-        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdlPatterns,
-        ShardMode, SyncOptions, TaskMode, ValidateOptions,
+        Collation, DepartedShards, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused,
+        OnlineDdlPatterns, ShardMode, SyncOptions, TaskMode, ValidateOptions,
     },
     timezone::TimeZone,
 };
@@ -47,6 +47,8 @@ pub struct SubtaskConfig {
     /// Set if rows may move between shards: how long a wait for a key needs no operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_move_time: Option<Duration>,
+    #[serde(default, skip_serializing_if = "DepartedShards::is_unset")]
+    pub departed_shards: DepartedShards,
     /// `auto-table-copy: false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_auto_copy: bool,
@@ -154,6 +156,7 @@ impl SubtaskConfig {
             on_refused_row: task.on_refused_row,
             on_refused_ddl: task.on_refused_ddl,
             max_move_time: task.max_move_time,
+            departed_shards: task.departed_shards,
             forbids_auto_copy: task.forbids_auto_copy,
             ignore_checking_items: task.ignore_checking_items.clone(),
             meta_schema: task.meta_schema.clone(),
@@ -194,6 +197,18 @@ impl SubtaskConfig {
 
         subtask.rules()?;
         Ok(subtask)
+    }
+
+    /// Whether new shards join, and rollouts converge, without an operator. Both may need a copy.
+    pub fn reconciles_shards(&self) -> bool {
+        self.shard_mode == Some(ShardMode::Optimistic)
+            && !self.strict_optimistic_shard_mode
+            && self.allows_auto_copy()
+    }
+
+    /// Whether DM may copy a table again without a command.
+    pub fn allows_auto_copy(&self) -> bool {
+        !self.forbids_auto_copy && !self.validate.ignores_extra_rows
     }
 
     /// The server from which the copy reads rows: the source's `read-replica`, else `from`.

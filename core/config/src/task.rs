@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     choices::{
-        Collation, DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical,
-        OnRefused, ShardMode, TaskMode, ValidationMode,
+        Collation, DeferIndexes, DepartedShards, ImportMode, Necessity, OnDuplicate,
+        OnDuplicatePhysical, OnRefused, ShardMode, TaskMode, ValidationMode,
     },
     expression::ExpressionFilter,
     unit::{DumpOptions, FileOptions, LoadOptions, SyncOptions, ValidateOptions},
@@ -45,6 +45,8 @@ pub struct TaskConfig {
     /// Set if rows may move between shards: how long a wait for a key needs no operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_move_time: Option<Duration>,
+    #[serde(default, skip_serializing_if = "DepartedShards::is_unset")]
+    pub departed_shards: DepartedShards,
     /// `auto-table-copy: false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forbids_auto_copy: bool,
@@ -230,6 +232,7 @@ impl TaskConfig {
             on_refused_row: check::on_refused("on-refused-row", raw.on_refused_row)?,
             on_refused_ddl: check::on_refused("on-refused-ddl", raw.on_refused_ddl)?,
             max_move_time: check::max_move_time(raw.max_move_time, shard_mode, &instances)?,
+            departed_shards: check::departed_shards(raw.departed_shards, shard_mode)?,
             forbids_auto_copy: raw.auto_table_copy == Some(false),
             ignore_checking_items,
             meta_schema: unit::non_empty(raw.meta_schema)

@@ -29,6 +29,10 @@ pub struct Merges {
     pub others: OtherSources,
     /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
     pub is_sharded: bool,
+    /// New shards join, and rollouts converge, without an operator.
+    pub is_reconciled: bool,
+    /// The task has `departed-shards: delete`.
+    pub deletes_departed: bool,
 }
 
 impl Merges {

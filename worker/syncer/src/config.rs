@@ -86,7 +86,7 @@ pub(super) fn engine(
             zone: filter_zone,
         },
         has_condition: false,
-        allows_auto_copy: !config.forbids_auto_copy && !config.validate.ignores_extra_rows,
+        allows_auto_copy: config.allows_auto_copy(),
         dialect: dialect(ownership),
         translator: ownership.translator.clone(),
         parent_keys,

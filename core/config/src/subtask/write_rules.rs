@@ -55,6 +55,7 @@ impl WriteRules {
             ("block-allow-list", json!(subtask.block_allow_list)),
             ("routes", json!(subtask.routes)),
             ("reference-tables", json!(subtask.reference_tables)),
+            ("departed-shards", json!(subtask.departed_shards)),
             ("filters", json!(filters)),
             ("expression-filter", json!(subtask.expression_filters)),
             ("ignore-columns", json!(subtask.ignore_columns)),

@@ -18,8 +18,8 @@ use dm_rules::{
 };
 
 use super::{
-    CHECKING_ITEMS, ImportMode, Instance, OnDuplicate, OnRefused, OnlineDdlPatterns, ShardMode,
-    TaskConfig, TaskMode, raw, unit,
+    CHECKING_ITEMS, DepartedShards, ImportMode, Instance, OnDuplicate, OnRefused,
+    OnlineDdlPatterns, ShardMode, TaskConfig, TaskMode, raw, unit,
 };
 use crate::{Error, Warning, db::DbConfig};
 
@@ -81,6 +81,21 @@ pub(super) fn max_move_time(
     };
 
     Err(Error::Value { key: "max-move-time", text, expected })
+}
+
+pub(super) fn departed_shards(
+    text: Option<String>,
+    shard_mode: Option<ShardMode>,
+) -> Result<DepartedShards, Error> {
+    let Some(text) = text else { return Ok(DepartedShards::Unset) };
+
+    let expected = match DepartedShards::parse(&text) {
+        None => "`delete` or `keep`",
+        Some(DepartedShards::Delete) if shard_mode.is_none() => "allowed without `shard-mode`",
+        Some(choice) => return Ok(choice),
+    };
+
+    Err(Error::Value { key: "departed-shards", text, expected })
 }
 
 pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, Error> {

@@ -66,6 +66,26 @@ choice!(
 );
 
 choice!(
+    /// What happens to the rows of a shard that was dropped, truncated or renamed out of its route.
+    #[derive(Default)]
+    DepartedShards {
+        /// They stay, as in the original DM, and block the cutover until the user accepts them.
+        #[default]
+        Unset => "",
+        /// DM deletes them from the merged table.
+        Delete => "delete",
+        /// The user keeps them as an archive.
+        Keep => "keep",
+    }
+);
+
+impl DepartedShards {
+    pub fn is_unset(&self) -> bool {
+        *self == Self::Unset
+    }
+}
+
+choice!(
     /// Whether the upstream's default collation is written into CREATE statements.
     Collation {
         Loose => "loose",

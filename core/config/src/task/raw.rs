@@ -39,6 +39,10 @@ pub struct Task {
     /// Lets rows move between shards: a table waits for a key that another shard holds, and is
     /// reported as suspended after this time. Needs `shard-mode`. Default: none.
     pub max_move_time: Option<String>,
+    /// The rows of a dropped or truncated shard: `delete` removes them from the merged table, and
+    /// needs `shard-mode`; `keep` leaves them as an archive. Without this key they stay, and block
+    /// the cutover until you accept them. Default: none.
+    pub departed_shards: Option<String>,
     /// When the target has no equivalent of an ALTER TABLE, DM drops the target table and copies it
     /// again. With `false`, `on-refused-ddl` applies. Default: `true`.
     pub auto_table_copy: Option<bool>,

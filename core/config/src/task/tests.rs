@@ -208,6 +208,8 @@ fn every_bad_top_level_value_has_its_code() {
         ("shard-mode: both", 20033),
         ("on-refused-row: skip", 60013),
         ("max-move-time: soon", 60013),
+        ("departed-shards: archive", 60013),
+        ("departed-shards: delete", 60013),
         ("shadow-table-rules: ['_(.+)_(x)']", 20048),
         ("trash-table-rules: ['(']", 20048),
         ("collation_compatible: tight", 20052),

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use dm_config::db::DbConfig;
+use dm_config::{db::DbConfig, task::DepartedShards};
 use dm_fence::Resume;
 use dm_model::{
     BinlogPosition, TableName,
@@ -167,6 +167,8 @@ impl SourceTables {
             targets: repeated_targets(&targets),
             others: ownership.others.clone(),
             is_sharded: config.is_sharded(),
+            is_reconciled: config.reconciles_shards(),
+            deletes_departed: config.departed_shards == DepartedShards::Delete,
             ..Merges::default()
         };
 
