@@ -161,6 +161,13 @@ soak-validation: setup build
 	DM_SOAK=$(TIME) DM_SEED=$(SEED) $(CASES) validation::random:: -- \
 		--nocapture --test-threads 3 $(if $(TIDB_SERVER),--include-ignored)
 
+# Generated lives of merged tenants, from SEED on. INTO is mariadb, mysql or tidb. docs/development/proofs.md.
+.PHONY: lives
+## Test: Merge tenants that sign up, are upgraded, move and leave; LIVES=200
+lives: setup build
+	DM_SEED=$(SEED) DM_LIVES=$(or $(LIVES),20) $(CASES) lives_end_merged_in_$(or $(INTO),mariadb) -- \
+		--nocapture --include-ignored
+
 # One throttled copy under writes and DDL, for TIME seconds (two hours by default) and with little CPU time. It must end with equal
 # rows, and the worker's memory must stay flat. PROGRAMS names a folder with optimised programs. docs/development/proofs.md.
 .PHONY: soak-copy

@@ -44,6 +44,9 @@ struct Flags {
     /// many
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     validation_rows: Option<u64>,
+    /// rows of the merged table of the part `tenants` (five million)
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10_000..))]
+    merged_rows: Option<u64>,
     /// transactions per second of the parts `cutover` and `proxy-cutover` (1,000)
     #[arg(long, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     cutover_rate: Option<u32>,
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
                     replica: flags.replica,
                     prepare: flags.prepare,
                     n_validation_rows: flags.validation_rows,
+                    n_merged_rows: flags.merged_rows,
                     cutover_rate: flags.cutover_rate,
                     proxy_servers: flags.proxy_servers,
                     shapes: flags.shapes,

@@ -102,6 +102,8 @@ pub enum Part {
     Tables,
     /// 300 tables of one row, to a near target and to one that is 30 ms away.
     TablesFar,
+    /// Replication while one of 100 tenants leaves or joins a large merged table.
+    Tenants,
 }
 
 /// What can be chosen.
@@ -117,6 +119,7 @@ pub struct Options {
     pub replica: Option<String>,
     pub prepare: bool,
     pub n_validation_rows: Option<u64>,
+    pub n_merged_rows: Option<u64>,
     pub cutover_rate: Option<u32>,
     pub proxy_servers: Vec<proxy::Pair>,
     pub shapes: shapes::Options,
@@ -228,6 +231,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::ProxyCost => Box::pin(proxy::cost::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
             Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
+            Part::Tenants => Box::pin(tables::tenants::run(options, out, &mut verdicts)).await?,
             Part::Limits => Box::pin(throttle::limits::run(out, &mut verdicts)).await?,
             Part::BackOff => {
                 Box::pin(throttle::application::run(options, out, &mut verdicts)).await?

@@ -18,6 +18,7 @@ mod program;
 mod proxies;
 mod schema;
 mod settings;
+mod shard_column;
 mod statistics;
 mod view_writes;
 
@@ -141,7 +142,9 @@ pub async fn review(
         Box::pin(statistics::review(migration, inventory))
     )?;
     let (fingerprint, objects, accounts) = of_objects;
-    let Schema { item: schema, repairs, collations } = of_tables;
+    let Schema { item: mut schema, repairs, collations } = of_tables;
+    schema.findings.splice(..0, shard_column::review(migration, inventory, &recorded.digests));
+
     let settings =
         Box::pin(settings::review(migration, inventory, &objects.in_sources, collations, recorded))
             .await?;

@@ -14,6 +14,7 @@ mod drain;
 mod goal;
 mod inheritance;
 mod lag;
+mod membership;
 mod problem;
 mod results;
 mod rollout;
@@ -31,7 +32,7 @@ pub use self::{
     inheritance::inheritance,
     lag::wait_until_applied,
     problem::{loses_rows, outlasts_validation},
-    urgency::{keep_urgent, request_pass},
+    urgency::{keep_urgent, recompare_unlogged, request_pass},
 };
 use crate::{Failure, Result, Source};
 

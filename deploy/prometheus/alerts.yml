@@ -137,6 +137,12 @@ groups:
         labels: {level: critical}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: a table is not replicated until a person acts. See `query-status`."
+      - alert: DM_reference_ids_differ
+        expr: dm_syncer_reference_conflicts > 0
+        for: 20m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: a shard's ids in a reference table mean something else in the target. See `query-status`."
       # During the full copy, the lag rises in every round.
       - alert: DM_replication_lag
         expr: max by (task, source_id) (dm_syncer_replication_lag_gauge) > 300 unless on (task, source_id) dm_loader_progress < 1

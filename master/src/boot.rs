@@ -44,6 +44,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{info, warn};
 
 use crate::{
+    api::task::origins,
     authorization::guard::{self, Port},
     cluster::Cluster,
     context::{
@@ -252,6 +253,12 @@ impl RunningMaster {
             "leader",
             leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
         );
+        {
+            // It parses task files, which must not delay a lease.
+            let _entered = lanes.runtime(Lane::Commands).enter();
+            duties.spawn("origins", origins::supervise(context.clone(), stop_duties.clone()));
+        }
+
         duties.spawn("links", grpc::links::maintain(context.clone(), stop_duties.clone()));
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         {

@@ -167,6 +167,8 @@ pub enum Error {
     NoTarget { task: String },
     #[error("the task was cut over, so this would destroy the application's writes to the target")]
     CutOver,
+    #[error("cannot delete leftover rows in {table}, because {reason}")]
+    LeftoversStay { table: String, reason: String },
     #[error("task {task} has had no cutover")]
     NoCutover { task: String },
     #[error("task {task} has no dm-proxy, and a mirror gets the application's statements from one")]
@@ -410,6 +412,12 @@ impl Coded for Error {
                 61903,
                 Level::Medium,
                 "Run `dmctl list-member --proxy`, which shows the names.",
+            ),
+            Self::LeftoversStay { .. } => master(
+                63285,
+                Level::Low,
+                "`dmctl validation repair TASK --dry-run` prints the command for the tables in \
+                 which DM can delete them.",
             ),
             Self::CutOver => master(
                 60969,

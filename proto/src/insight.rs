@@ -95,14 +95,17 @@ impl pb::SubTaskStatus {
 }
 
 impl From<ReplicatedDdl> for RecentDdl {
-    fn from(ReplicatedDdl { number, time, text, is_translation }: ReplicatedDdl) -> Self {
-        Self { number, time_ms: time.0, text, is_translation }
+    fn from(ReplicatedDdl { number, time, text, kind }: ReplicatedDdl) -> Self {
+        let is_translation = kind == EventKind::Translation;
+        Self { number, time_ms: time.0, text, is_translation, kind: kind.as_str().to_owned() }
     }
 }
 
 impl From<RecentDdl> for ReplicatedDdl {
-    fn from(RecentDdl { number, time_ms, text, is_translation }: RecentDdl) -> Self {
-        Self { number, time: UnixMillis(time_ms), text, is_translation }
+    fn from(RecentDdl { number, time_ms, text, is_translation, kind }: RecentDdl) -> Self {
+        let of_older_worker = if is_translation { EventKind::Translation } else { EventKind::Ddl };
+        let kind = EventKind::parse(&kind).unwrap_or(of_older_worker);
+        Self { number, time: UnixMillis(time_ms), text, kind }
     }
 }
 

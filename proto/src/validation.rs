@@ -1,7 +1,9 @@
 //! A validator's status in DM's form, for `query-status` and `validation status`, and typed access
 //! to its results.
 
-use dm_model::{Location, Stage, SubtaskId};
+use std::collections::BTreeMap;
+
+use dm_model::{Location, Stage, SubtaskId, human};
 use dm_validation::record::{ChangeCounts, DifferenceCounts, Status, Verdict};
 pub use dm_validation::record::{DifferenceKind, DifferenceState, Mode};
 
@@ -102,6 +104,46 @@ impl pb::ReportedTable {
     }
 }
 
+impl pb::SyncStatus {
+    /// The sweeps that have yet to delete rows.
+    pub fn pending_sweeps(&self) -> impl Iterator<Item = &pb::Sweep> {
+        self.sweeps.iter().filter(|sweep| sweep.refusal.is_empty())
+    }
+
+    /// What the sweeps do, as one clause for all tables that have the same state.
+    pub fn sweep_notes(&self) -> Vec<String> {
+        let mut groups: BTreeMap<_, Vec<&pb::Sweep>> = BTreeMap::new();
+        for sweep in &self.sweeps {
+            let state = (sweep.refusal.as_str(), sweep.delay.as_str());
+            groups.entry(state).or_default().push(sweep);
+        }
+
+        let notes = groups.into_iter().map(|(state, sweeps)| {
+            let tables = human::short_list(sweeps.iter().map(|it| &it.table));
+            match state {
+                ("", "") => format!("DM is deleting leftover rows in {tables}"),
+                ("", why) => {
+                    format!("the deletion of leftover rows in {tables} is delayed, because {why}")
+                }
+                (why, _) => format!("DM does not delete leftover rows in {tables}, because {why}"),
+            }
+        });
+        notes.collect()
+    }
+}
+
+impl pb::LeftoverRows {
+    /// The table with its count, and why DM cannot delete the rows.
+    pub fn describe(&self) -> String {
+        let Self { table, rows, refusal } = self;
+        if refusal.is_empty() {
+            return format!("{table}: {rows}");
+        }
+
+        format!("{table}: {rows}; DM cannot delete them, because {refusal}")
+    }
+}
+
 impl pb::ValidationError {
     /// What has become of the difference. [`status`](Self::status) has only DM's three states.
     pub fn state(&self) -> Option<DifferenceState> {
@@ -172,6 +214,8 @@ fn comparison(status: &Status) -> pb::ValidationComparison {
         ignored_differences: status.differences.n_ignored,
         budget_percent: status.budget.percent(),
         stale_reason: String::new(),
+        leftover_rows: status.leftovers.n_rows,
+        kept_rows: status.leftovers.n_kept_rows,
         waiting: status.waiting.clone().unwrap_or_default(),
     }
 }

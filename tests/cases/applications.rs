@@ -2,7 +2,7 @@
 //! predictions of `dmctl check-statements` are compared with what fails on the target.
 //! `dmctl mirror` tries them in TiDB. docs/development/proofs.md describes the cases.
 
-mod application;
+pub(crate) mod application;
 mod migration;
 
 use anyhow::{Result, ensure};

@@ -50,6 +50,7 @@ mod statements;
 mod status;
 mod sync;
 mod table_defs;
+mod tenants;
 mod terminal;
 mod throttle;
 mod tidb;

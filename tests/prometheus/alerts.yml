@@ -305,6 +305,19 @@ tests:
             exp_annotations:
               summary: "Task shop, source db1: the oldest needed binlog lasts another 30m 0s. `query-status` has the fix."
 
+  # Copies also differ for a while during a rollout.
+  - interval: 1m
+    input_series:
+      - {series: 'dm_syncer_reference_conflicts{task="shop", source_id="db1"}', values: '1+0x20'}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: DM_reference_ids_differ, exp_alerts: []}
+      - eval_time: 20m
+        alertname: DM_reference_ids_differ
+        exp_alerts:
+          - exp_labels: {level: critical, task: shop, source_id: db1}
+            exp_annotations:
+              summary: "Task shop, source db1: a shard's ids in a reference table mean something else in the target. See `query-status`."
+
   # A table that catches up by itself is no alert.
   - interval: 1m
     input_series:

@@ -183,6 +183,7 @@ async fn run_units(
         || ownership.copy.as_ref().is_some_and(|copy| copy.is_running)
     {
         let ownership = Arc::clone(&ownership);
+        let _sweeper = validation::spawn_sweeper(Arc::clone(&ownership));
         let mut validator = None;
         let validate =
             |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));

@@ -2,6 +2,7 @@
 //! distance adds.
 
 mod customers;
+pub mod tenants;
 
 use std::{
     io::Write,

@@ -211,6 +211,11 @@ impl SubtaskConfig {
         !self.forbids_auto_copy && !self.validate.ignores_extra_rows
     }
 
+    /// Whether the user wants the rows that an omitted DROP or TRUNCATE leaves in the target.
+    pub fn keeps_leftover_rows(&self) -> bool {
+        self.departed_shards == DepartedShards::Keep || self.validate.ignores_extra_rows
+    }
+
     /// The server from which the copy reads rows: the source's `read-replica`, else `from`.
     pub fn copy_from(&self) -> &DbConfig {
         self.read_replica.as_deref().unwrap_or(&self.from)

@@ -114,7 +114,7 @@ pub struct OnlineDdlPatterns {
 }
 
 /// The precheck's items that `ignore-checking-items` can name; `all` skips everything.
-pub const CHECKING_ITEMS: [&str; 25] = [
+pub const CHECKING_ITEMS: [&str; 27] = [
     "all",
     "version",
     "server_id",
@@ -123,6 +123,8 @@ pub const CHECKING_ITEMS: [&str; 25] = [
     "binlog_row_image",
     "binlog_db",
     "log_replica_updates",
+    "gtid_purged",
+    "distinct_sources",
     "invisible_primary_key",
     "dump_privilege",
     "replication_privilege",

@@ -41,6 +41,15 @@ impl Template {
         is_known.then(|| Self(text.to_owned())).ok_or(TemplateError::Placeholder)
     }
 
+    /// The events to send unless the user lists them. A template with `action` is a pager's, and a
+    /// new tenant must neither open nor close an incident.
+    pub fn default_events(&self) -> Vec<EventKind> {
+        let mut used = self.0.split("{{").skip(1).filter_map(split_placeholder);
+        let is_pager = used.any(|(idx, _)| PLACEHOLDERS[idx] == "action");
+
+        EventKind::OF_TASK.into_iter().filter(|it| !(is_pager && it.is_shard_change())).collect()
+    }
+
     /// The body for an event. `time` is the event's time in RFC 3339.
     pub fn render(&self, timeline: &Timeline, event: &Event, time: &str) -> String {
         let task = timeline.task().as_str();
@@ -110,6 +119,14 @@ mod tests {
         let template = Template::parse(r#"{"a": {"b": "{{ action }}: {{text}}"}}"#).unwrap();
         let body: Value = serde_json::from_str(&template.render(&timeline, &event, "")).unwrap();
         assert_eq!(body["a"]["b"], "resolve: \"}\\\n{{id}} ‹!channel>");
+    }
+
+    #[test]
+    fn a_chat_hears_of_new_shards_and_a_pager_does_not() {
+        let hears = [DEFAULT_TEMPLATE, r#"{"a": "{{ action }}"}"#].map(|text| {
+            Template::parse(text).unwrap().default_events().contains(&EventKind::ShardJoined)
+        });
+        assert_eq!(hears, [true, false]);
     }
 
     #[test]

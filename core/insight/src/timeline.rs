@@ -101,7 +101,12 @@ impl Timeline {
         for seen in subtasks {
             let mut mark = marks.remove(&seen.source).unwrap_or_default();
             for (time, kind, text) in mark.observe(seen, debounce, now) {
-                self.push(time, kind, Some(seen.source.clone()), &text);
+                if kind.is_shard_change() {
+                    let text = format!("Task {}, source {}: {text}.", self.task, seen.source);
+                    self.push(time, kind, None, &text);
+                } else {
+                    self.push(time, kind, Some(seen.source.clone()), &text);
+                }
             }
             self.sources.insert(seen.source.clone(), mark);
         }
@@ -208,8 +213,13 @@ impl Timeline {
             )
         });
 
+        let conflict = subtasks.iter().find_map(|it| it.reference_conflict.as_ref());
+        let text =
+            text.or(conflict.map(|error| format!("Task {task} has found other ids: {error}")));
+
         let is_over = all(Signal::NoDifferences, |it| {
             it.makes_progress()
+                && it.reference_conflict.is_none()
                 && !matches!(it.validation, ValidationState::Pending | ValidationState::Different)
         });
         self.latch(EventKind::Differences, text, is_over, now);

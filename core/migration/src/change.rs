@@ -19,6 +19,7 @@ pub use self::{
 use crate::{
     code::{OTHER_ARGUMENTS, refusal},
     migration::{Migration, Source},
+    references::covers,
 };
 
 /// What a run changes. The default is nothing.
@@ -71,7 +72,16 @@ impl Change {
 
         let is_new = |rule: &&reference::Rule| !references.contains(rule);
         for rule in migration.reference_tables.iter().filter(is_new) {
-            change.lines.push(format!("~ reference table {rule}: replaced in the target"));
+            change.lines.push(format!("~ reference table {rule}: the target gets its rows"));
+        }
+
+        for target in migration.by_target(&selected)?.into_keys() {
+            let was_reference = references.iter().any(|rule| covers(rule, &target));
+            if was_reference && !migration.is_reference(&target) {
+                change.lines.push(format!(
+                    "- reference table {target}: dropped in the target, and merged from all shards"
+                ));
+            }
         }
 
         Ok(change)

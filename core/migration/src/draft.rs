@@ -53,6 +53,8 @@ pub struct Draft {
     pub shard_column: Option<String>,
     /// Patterns of the reference tables, separated by commas.
     pub reference_tables: String,
+    /// The rows of dropped shards stay in the target.
+    pub keep_departed_shards: bool,
     /// Empty if the databases keep their names.
     pub target_database: String,
     /// Empty for the default.
@@ -124,6 +126,7 @@ impl Draft {
                 .filter(|text| !text.is_empty())
                 .map(str::to_owned)
                 .collect(),
+            keep_departed_shards: self.keep_departed_shards,
             copy_only: self.copy_only,
         }
     }

@@ -79,12 +79,14 @@ pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> 
     (old != *new && !new.is_empty()).then(|| with_section(stored, "table-ids", &json!(new)))
 }
 
-/// A `stored` task file with the `reference-tables` of `migration`. `None` if they are the same, or
-/// if `migration` has none.
-pub fn with_reference_tables_of(stored: &str, migration: &Migration) -> Option<String> {
-    let new = &migration.reference_tables;
-    (reference_tables_of(stored) != *new && !new.is_empty())
-        .then(|| with_section(stored, "reference-tables", &json!(new)))
+/// A `stored` task file with these `reference-tables`. It is unchanged if it has them.
+pub fn with_reference_tables(stored: &str, entries: &[reference::Rule]) -> String {
+    if reference_tables_of(stored) == entries {
+        return stored.to_owned();
+    }
+
+    let value = if entries.is_empty() { Value::Null } else { json!(entries) };
+    with_section(stored, "reference-tables", &value)
 }
 
 /// The `reference-tables` of a task file; none if it is not valid.
@@ -157,6 +159,13 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
                      is reported.\n\
                      max-move-time: 5m\n\n";
         }
+    }
+
+    if !migration.departed_shards.is_unset() {
+        text += "# `delete` removes the rows of a dropped or truncated shard from the merged \
+                 tables,\n\
+                 # to which nobody else may write. `keep` leaves them as an archive.\n";
+        text += &format!("departed-shards: {}\n\n", migration.departed_shards.as_str());
     }
 
     if !migration.reference_tables.is_empty() {

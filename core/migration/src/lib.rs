@@ -19,6 +19,7 @@
 
 pub mod change;
 pub mod code;
+pub mod departed_shards;
 pub mod draft;
 pub mod files;
 pub mod start;

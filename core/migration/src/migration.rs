@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{
     source::ReadReplica,
-    task::throttle::{Replica, Throttle},
+    task::{
+        DepartedShards,
+        throttle::{Replica, Throttle},
+    },
 };
 use dm_model::{SourceId, TableName, error::Report};
 use dm_rules::{
@@ -18,6 +21,7 @@ use dm_rules::{
 
 use crate::{
     code::{BAD_OPTION, BAD_URL, NO_TABLES, NOT_MERGED, refusal},
+    departed_shards,
     selection::{Merge, Selection, TableGlob, is_name, wildcard},
     url::DatabaseUrl,
 };
@@ -42,6 +46,8 @@ pub struct Request {
     pub shard_column: Option<String>,
     /// Patterns like `tables`, for the tables that are migrated from one shard only.
     pub reference_tables: Vec<String>,
+    /// The rows of dropped shards stay in the target.
+    pub keep_departed_shards: bool,
     pub copy_only: bool,
 }
 
@@ -62,6 +68,8 @@ pub struct Migration {
     pub reference_tables: Vec<reference::Rule>,
     /// It is not part of `arguments`, so that a later run can change it.
     pub(crate) table_ids: TableIds,
+    /// Not part of `arguments` either.
+    pub(crate) departed_shards: DepartedShards,
     /// One line that identifies what is migrated to where. Logins and TLS are not part of it.
     pub(crate) arguments: String,
     pub(crate) selection: Selection,
@@ -103,11 +111,22 @@ impl Migration {
         let merges =
             request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
         let shard_column = shard_column(request)?;
+
+        let mut references = Vec::new();
+        let mut not_references = Vec::new();
+        for text in &request.reference_tables {
+            match text.trim().strip_prefix('!') {
+                Some(pattern) => not_references.push(TableGlob::parse(pattern)?),
+                None => references.push(TableGlob::parse(text)?),
+            }
+        }
+
         let selection = Selection {
             tables: globs(&request.tables)?,
             exclude: globs(&request.exclude)?,
             merges,
-            references: globs(&request.reference_tables)?,
+            references,
+            not_references,
             shard_column,
         };
 
@@ -140,6 +159,7 @@ impl Migration {
             row_by_row: None,
             reference_tables: Vec::new(),
             table_ids: TableIds::default(),
+            departed_shards: departed_shards::of_new_task(request)?,
             arguments,
             selection,
         })
@@ -195,6 +215,22 @@ impl Migration {
     /// Whether several sources or tables may share a target table.
     pub fn is_merge(&self) -> bool {
         self.sources.len() > 1 || !self.selection.merges.is_empty()
+    }
+
+    /// The arguments that select the same tables, for the same task, in a command without `--merge`
+    /// and `--name`.
+    pub fn arguments_without_merge(&self) -> Vec<String> {
+        let mut words = vec!["--name".to_owned(), self.name.clone()];
+
+        let databases = || self.sources.iter().map(|source| source.url.database.as_deref());
+        if databases().any(|database| self.selection.selects_only_shards(database)) {
+            let shards = self.selection.merges.iter().map(|merge| merge.shards.text.clone());
+            let whole = databases().flatten().map(|database| format!("{database}.*"));
+            let patterns: Vec<String> = shards.chain(whole).collect();
+            words.extend(["--tables".to_owned(), patterns.join(",")]);
+        }
+
+        words
     }
 
     /// The target tables, given the selected tables of each source in the order of `sources`.

@@ -1,7 +1,10 @@
 //! Turns `--reference-tables` into entries of the task file, each with the shard that is the origin
 //! of its tables. An origin that the task has stored stays for as long as that shard does.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use dm_model::{TableName, error::Report};
 use dm_rules::reference::Rule;
@@ -59,8 +62,34 @@ impl Migration {
             }
         }
 
-        self.reference_tables = rules;
+        self.reference_tables = self.without_exceptions(rules, &all);
         Ok(())
+    }
+
+    /// Replaces each rule that covers a table of a `!` pattern with rules for its other tables.
+    fn without_exceptions(&self, rules: Vec<Rule>, all: &[Routed]) -> Vec<Rule> {
+        let is_exception = |one: &&Routed| {
+            let mut globs = self.selection.not_references.iter();
+            globs.any(|glob| glob.matches(one.table) || glob.matches(&one.target))
+        };
+        let exceptions: BTreeSet<&TableName> =
+            all.iter().filter(is_exception).map(|one| &one.target).collect();
+
+        let mut kept: Vec<Rule> = Vec::new();
+        for rule in rules {
+            if !exceptions.iter().any(|target| covers(&rule, target)) {
+                kept.push(rule);
+                continue;
+            }
+
+            for Routed { target, .. } in all.iter().filter(|one| covers(&rule, &one.target)) {
+                if !exceptions.contains(target) && !kept.iter().any(|it| covers(it, target)) {
+                    kept.push(Rule { table_pattern: pattern_of(&target.table), ..rule.clone() });
+                }
+            }
+        }
+
+        kept
     }
 
     /// As [`choose_origins`](Self::choose_origins), without the servers: the origin is the first
@@ -106,7 +135,7 @@ impl Migration {
     /// [`NO_TABLES`].
     pub fn check_references(&self, selected: &[Vec<TableName>]) -> Result<(), Report> {
         let all = self.routed(selected)?;
-        for glob in &self.selection.references {
+        for glob in self.selection.references.iter().chain(&self.selection.not_references) {
             let is_entry = |rule: &Rule| rule.table_pattern == glob.pattern.tbl_name;
             let is_named = |one: &Routed| glob.matches(one.table) || glob.matches(&one.target);
 
@@ -131,7 +160,7 @@ impl Migration {
     }
 }
 
-fn covers(rule: &Rule, target: &TableName) -> bool {
+pub(crate) fn covers(rule: &Rule, target: &TableName) -> bool {
     rule.target_schema.eq_ignore_ascii_case(&target.schema)
         && wildcard(&rule.table_pattern).is_ok_and(|pattern| pattern.matches(&target.table))
 }
@@ -172,7 +201,7 @@ mod tests {
     use dm_config::TaskConfig;
 
     use super::*;
-    use crate::{Passwords, Request, files::with_reference_tables_of};
+    use crate::{Passwords, Request, files::with_reference_tables};
 
     fn migration(patterns: &[&str]) -> Migration {
         let request = Request {
@@ -206,11 +235,31 @@ mod tests {
         let mut later = migration(&[]);
         let selected = [tables("app_1", "ref_a ref_b"), tables("app_2", "ref_a ref_b")];
         later.choose_origins(&selected, &first.reference_tables).unwrap();
-        assert_eq!(with_reference_tables_of(&file, &later), None);
+        assert_eq!(with_reference_tables(&file, &later.reference_tables), file);
 
         later.choose_origins(&selected[..1], &first.reference_tables).unwrap();
-        let file = with_reference_tables_of(&file, &later).unwrap();
+        let file = with_reference_tables(&file, &later.reference_tables);
         assert_eq!(origins(&file), ["app.ref_* from database app_1 of source app-1"]);
+    }
+
+    #[test]
+    fn an_exception_leaves_the_other_tables_of_its_entry() {
+        let selected = [tables("app_1", "ref_a ref_b"), tables("app_2", "ref_a ref_b")];
+        let mut stored = Vec::new();
+
+        for (patterns, expected) in [
+            (&["ref_*"][..], "ref_*"),
+            (&["ref_*", "!ref_a"], "ref_b"),
+            (&["ref_*", "!ref_a"], "ref_b"),
+            (&["!app.ref_b"], ""),
+        ] {
+            let mut run = migration(patterns);
+            run.choose_origins(&selected, &stored).unwrap();
+            stored = run.reference_tables;
+
+            let names: String = stored.iter().map(|rule| rule.table_pattern.as_str()).collect();
+            assert_eq!(names, expected);
+        }
     }
 
     #[test]

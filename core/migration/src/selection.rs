@@ -37,6 +37,8 @@ pub(crate) struct Selection {
     pub(crate) exclude: Vec<TableGlob>,
     pub(crate) merges: Vec<Merge>,
     pub(crate) references: Vec<TableGlob>,
+    /// The patterns of `--reference-tables` that begin with `!`.
+    pub(crate) not_references: Vec<TableGlob>,
     pub(crate) shard_column: Option<String>,
 }
 
@@ -137,7 +139,7 @@ impl Selection {
 
     /// If neither the URL nor `--tables` selects anything, the `--merge` patterns, if any, are the
     /// selection.
-    fn selects_only_shards(&self, database: Option<&str>) -> bool {
+    pub(crate) fn selects_only_shards(&self, database: Option<&str>) -> bool {
         database.is_none() && self.tables.is_empty()
     }
 

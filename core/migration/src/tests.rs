@@ -16,6 +16,7 @@ pub(crate) fn parse(line: &str) -> Result<Migration, Report> {
             Some(("--tables", value)) => request.tables.push(value.into()),
             Some(("--exclude", value)) => request.exclude.push(value.into()),
             Some(("--shard-column", value)) => request.shard_column = Some(value.into()),
+            Some(("--keep-departed-shards", _)) => request.keep_departed_shards = true,
             Some(("--merge", value)) => request.merge.push(value.into()),
             Some(("--name", value)) => request.name = Some(value.into()),
             _ => request.urls.push(format!("mysql://{word}")),

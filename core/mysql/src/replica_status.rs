@@ -30,6 +30,8 @@ pub enum ReplicaLag {
 pub struct Channel {
     /// A host and port.
     pub primary: String,
+    /// Empty in MariaDB.
+    pub primary_uuid: String,
     pub is_running: bool,
     pub seconds_behind: u64,
     /// `SOURCE_DELAY`.
@@ -161,6 +163,7 @@ impl Channel {
 
         (!text("Channel_Name").starts_with("group_replication_")).then(|| Self {
             primary: format!("{}:{}", text("Master_Host"), text("Master_Port")),
+            primary_uuid: text("Master_UUID"),
             is_running: text("Slave_IO_Running") == "Yes" && text("Slave_SQL_Running") == "Yes",
             is_stopped: text("Slave_IO_Running") == "No" && text("Slave_SQL_Running") == "No",
             seconds_behind: number("Seconds_Behind_Master"),

@@ -8,6 +8,7 @@ mod addresses;
 mod database_defaults;
 mod foreign_keys;
 mod read_replica;
+mod replicas;
 mod target_rows;
 
 use std::collections::BTreeSet;
@@ -98,6 +99,13 @@ pub async fn of_task(
         }
     }
 
+    if subtasks.len() > 1 && subtasks.iter().all(|it| it.mode.has_source() && it.mode.has_target())
+    {
+        let desc = "check whether one source replicates the tables of another";
+        let check = replicas::find(subtasks, seen).boxed();
+        probes.push(((replicas::ITEM, replicas::NAME, desc, check), String::new()));
+    }
+
     if subtasks.iter().any(|subtask| subtask.mode.has_target() && !subtask.mode.reads_dump()) {
         let desc = "check whether shards have the same keys";
         let check = collisions::find(subtasks, seen, checkpoints).boxed();
@@ -128,6 +136,11 @@ pub async fn of_task(
         ]
         .contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
+    }
+
+    // A replica has the keys of its primary, and no advice for colliding shards applies to it.
+    if checks.iter().any(|it| it.name == replicas::NAME && it.state() == CheckState::Fail) {
+        checks.retain(|check| check.name != collisions::NAME);
     }
 
     checks

@@ -58,6 +58,9 @@ pub struct Choice {
     pub effect: String,
     /// The words to add to `dmctl migrate`.
     pub arguments: Vec<String>,
+    /// The command must also lose the options that merge tables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_databases: bool,
 }
 
 impl Finding {

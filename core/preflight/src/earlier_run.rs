@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_config::task::DepartedShards;
 use dm_migration::{
     change::{Checkpoint, Observed},
     files::META_SCHEMA,
@@ -9,7 +10,7 @@ use dm_migration::{
 use dm_model::{Flavor, error::Report, quoting::literal};
 use dm_store::fence::{
     selection::Selection,
-    tables::{CHUNK, FACT, PROGRESS},
+    tables::{CHUNK, FACT, PROGRESS, RULES},
 };
 
 use crate::server::Server;
@@ -60,6 +61,31 @@ impl Server {
         }
 
         Ok(checkpoints)
+    }
+
+    /// The `departed-shards` with which `task` has last run in this target; unset if unknown.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`](dm_migration::code::UNREACHABLE).
+    pub async fn departed_shards(&mut self, task: &str) -> Result<DepartedShards, Report> {
+        let sql = format!(
+            "SELECT table_name FROM information_schema.tables \
+             WHERE table_schema = '{META_SCHEMA}' AND table_name = '{RULES}'"
+        );
+        if self.column(&sql).await?.is_empty() {
+            return Ok(DepartedShards::Unset);
+        }
+
+        let sql = format!(
+            "SELECT rules FROM {META_SCHEMA}.{RULES} WHERE task = {} ORDER BY submitted_at DESC",
+            literal(task)
+        );
+        let newest = self.column(&sql).await?.iter().find_map(|json| {
+            let rules: serde_json::Value = serde_json::from_str(json).ok()?;
+            serde_json::from_value(rules.get("departed-shards")?.clone()).ok()
+        });
+
+        Ok(newest.unwrap_or(DepartedShards::Unset))
     }
 
     /// The identity and the tables of this source.

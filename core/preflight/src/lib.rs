@@ -11,10 +11,8 @@
 
 mod checks;
 mod earlier_run;
-mod lost_keys;
 mod privileges;
 mod server;
 
 pub use checks::{Passed, check, check_new_targets};
-pub use lost_keys::count_lost_keys;
 pub use server::{Server, Servers};

@@ -72,6 +72,12 @@ impl ShardMarks {
     }
 }
 
+/// Whether a condition on the extracted columns `mark` may find rows that were written with
+/// `other`.
+pub fn may_select(mark: &[(String, String)], other: &[(String, String)]) -> bool {
+    selects(&mark_of(mark), &mark_of(other))
+}
+
 fn mark_of(extracted: &[(String, String)]) -> ShardMark {
     extracted.iter().map(|(column, value)| (column.to_lowercase(), comparable(value))).collect()
 }

@@ -41,6 +41,8 @@ pub(crate) struct AnalyzedDdl {
     /// The switch converts, replaces or fills a column, changes the primary key, or adds or drops a
     /// cascading key.
     converts: bool,
+    /// It may change the values of a column, although the definitions do not show that.
+    replaces_values: bool,
     /// The target has run the switch in these statements before, so they must not run as they are
     /// written.
     pub(crate) has_run_in_part: bool,
@@ -78,6 +80,7 @@ impl AnalyzedDdl {
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
         ddl.converts = text.may_change_values || !cascading_keys(before).eq(cascading_keys(after));
+        ddl.replaces_values = text.may_change_values;
         ddl.read_table(text, before, after, merged);
 
         for (old, new) in &ddl.renames {
@@ -150,6 +153,22 @@ impl AnalyzedDdl {
     /// definition before it.
     pub(crate) fn keeps_values(&self) -> bool {
         self.renames.is_empty() && !self.converts && !self.removes_rows && self.danger.is_none()
+    }
+
+    /// Whether it converts, cuts or drops an existing column in a way that cannot be postponed.
+    pub(crate) fn may_lose_values(&self) -> bool {
+        let is_lost = |change: &ElementChange| {
+            let rename = self.renames.iter().find(|it| ElementKey::column(&it.0) == change.element);
+            let name = rename.map_or(change.element.clone(), |(_, new)| ElementKey::column(new));
+            let mut results = self.changes.iter().filter(|result| result.element == name);
+
+            change.before.as_column().is_some()
+                && !results.any(|result| name.covers(&result.after, &change.before))
+        };
+
+        !self.cut.is_empty()
+            || self.replaces_values
+            || (self.is_switch() && self.changes.iter().any(is_lost))
     }
 
     /// What remains of the DDL if the target has already run its switch: the changes of single
@@ -274,6 +293,7 @@ impl AnalyzedDdl {
         {
             self.add_opaque(text.plain(written));
             self.converts = true;
+            self.replaces_values = true;
         }
 
         // Making a TIMESTAMP NOT NULL may replace NULLs with the current time, even in strict mode.
@@ -292,6 +312,7 @@ impl AnalyzedDdl {
     fn read_added(&mut self, element: &ElementKey, new: &Column, old: &Definition) {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
+        self.replaces_values |= !old.is_absent();
         self.converts |= !old.is_absent() || filler.is_none();
 
         if !old.is_absent() {

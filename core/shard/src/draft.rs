@@ -36,6 +36,28 @@ pub(crate) struct Draft<'a> {
     pub(crate) undefined: Vec<&'a Shard>,
     pub(crate) record: Record,
     pub(crate) run: Option<TargetStatements<'a>>,
+    pub(crate) narrowing: Narrowing,
+}
+
+/// Which contractions may run now. The others stay in their rollouts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Narrowing {
+    Allowed,
+    /// The table has outdated rows, which may violate a narrower column or a unique key.
+    OnlyDrops,
+    /// It may also have rows that no shard can give back.
+    Never,
+}
+
+impl Narrowing {
+    fn allows(self, element: &ElementKey, current: &Definition, needed: &Definition) -> bool {
+        let keeps_rows = needed.is_plain_index() || element.covers(needed, current);
+        match self {
+            Self::Allowed => true,
+            Self::OnlyDrops => keeps_rows || needed.is_absent(),
+            Self::Never => keeps_rows,
+        }
+    }
 }
 
 /// Statements for the target.
@@ -89,7 +111,14 @@ pub(crate) enum WaitCause {
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(target: &'a TableName, record: Record, writers: Writers<'a>) -> Self {
-        Self { target, writers, undefined: Vec::new(), record, run: None }
+        Self {
+            target,
+            writers,
+            undefined: Vec::new(),
+            record,
+            run: None,
+            narrowing: Narrowing::Allowed,
+        }
     }
 
     /// Drops or narrows in the target what no shard needs any more. Normally each shard must have
@@ -119,6 +148,7 @@ impl<'a> Draft<'a> {
                 && let Some(needed) = rollout.needed(&current, &rollout.parties(&self.writers))
                 && !needed.is_same(&current)
                 && element.covers(&current, &needed)
+                && self.narrowing.allows(element, &current, &needed)
             {
                 element.set(&mut self.record.table_def, needed, &from);
             }

@@ -5,9 +5,11 @@
 //! shard passes a DDL only once the record is stored in the target, so a leader that has lost its
 //! state recovers it from the workers' reports.
 
+pub(crate) mod converge;
 mod decide;
 mod forecast;
 mod grid;
+mod last_shard;
 mod members;
 mod refusal;
 mod replace;
@@ -21,12 +23,15 @@ use dm_ddl::table::Table;
 use dm_model::{SourceId, TableName};
 use serde::{Deserialize, Serialize};
 
+use self::converge::Convergence;
 pub(crate) use self::members::Members;
 use self::members::{MemberActivity, MemberEntry};
 use crate::element::ElementKey;
 use crate::history::Ticket;
 use crate::operator::{LockView, Mode, Shard};
-use crate::protocol::{Execution, LockAnswer, MergedTable, Record, TableDefId, Verdict};
+use crate::protocol::{
+    Execution, LockAnswer, MergedTable, Reconciliation, Record, TableDefId, Verdict,
+};
 
 /// What all groups of a task share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +64,8 @@ pub(crate) struct Group {
     /// For the shards that wait and have not passed.
     verdicts: Vec<(Vec<Shard>, Verdict)>,
     view: Option<LockView>,
+    #[serde(default, skip_serializing_if = "Convergence::is_idle")]
+    pub(crate) convergence: Convergence,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,8 +88,17 @@ struct Orders {
 
 impl Group {
     pub(crate) fn new(target: TableName) -> Self {
-        let (members, orders, verdicts) = Default::default();
-        Self { target, members, record: None, running: None, orders, verdicts, view: None }
+        let (members, orders, verdicts, convergence) = Default::default();
+        Self {
+            target,
+            members,
+            record: None,
+            running: None,
+            orders,
+            verdicts,
+            view: None,
+            convergence,
+        }
     }
 
     /// Applies this group's part of a source's report: its shards, and the lock state that its
@@ -92,12 +108,14 @@ impl Group {
         source: &SourceId,
         mut members: Members,
         stored: Option<MergedTable>,
+        reconciliation: Option<Reconciliation>,
     ) -> bool {
         let old = self.members.remove(source).unwrap_or_default();
 
         // Carry over which shards have written rows, which a report does not say.
         members.remember(&old);
-        let is_changed = members != old;
+        let is_changed =
+            self.convergence.on_report(source, &members, reconciliation) || members != old;
 
         // The assumed record was derived from the shard definitions known then. Discard it if more
         // are known now.
@@ -143,7 +161,9 @@ impl Group {
             answer.versions.push((self.target.clone(), self.version()));
         }
 
-        for entry in &members.entries {
+        converge::answer(self, task, source, answer);
+
+        for entry in members.entries.iter().filter(|it| !self.convergence.stops(&it.shard)) {
             let verdict = match (self.dismissal(entry), entry.ticket()) {
                 (Some(reason), _) => Verdict::NeedsCopy { reason: reason.to_owned() },
                 (None, Some(ticket)) if self.has_passed(task, ticket) => {
@@ -164,12 +184,15 @@ impl Group {
         &self.target
     }
 
-    pub(crate) fn view(&self) -> Option<&LockView> {
-        self.view.as_ref()
+    pub(crate) fn view(&self) -> Option<LockView> {
+        self.view.clone().map(|view| self.convergence.explain(view))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty() && self.version() == 0 && self.running.is_none()
+        self.members.is_empty()
+            && self.version() == 0
+            && self.running.is_none()
+            && self.convergence.is_idle()
     }
 
     /// Adopts the record and the execution that a worker has stored, unless they are outdated.

@@ -42,6 +42,17 @@ pub struct History {
     /// not. Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) repartitionings: Vec<Repartitioning>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_drop: Option<LastDrop>,
+}
+
+/// The execution that has dropped the merged table after its last shard had left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastDrop {
+    /// The version of its record.
+    pub(crate) version: u64,
+    /// The number from [`ShardReport::unused`](crate::ShardReport::unused).
+    pub(crate) departures: u64,
 }
 
 /// A statement such as ADD PARTITION that the target has run for the first shard.

@@ -2,8 +2,11 @@
 //! them unchanged. The join of `(id INT, a INT)` and `(id BIGINT, b INT)` has `id BIGINT` and both
 //! other columns.
 
+mod fit;
+
 use dm_ddl::table::{IndexOn, Table};
 
+pub use self::fit::Misfit;
 use crate::element::{Definition, ElementKey, is_same_key};
 
 /// Two definitions whose rows no single table can store.

@@ -25,11 +25,12 @@ mod tests;
 
 pub use self::error::Error;
 pub use self::history::History;
-pub use self::join::{Conflict, join};
+pub use self::join::{Conflict, Misfit, join};
 pub use self::lineage::{Lineage, Provenance, ReportId, ReportIds, Reporter};
 pub use self::locks::Locks;
 pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport,
-    TableDefId, Verdict,
+    Announcement, Execution, Inspection, LockAnswer, Member, MemberState, MergedTable, PendingCopy,
+    PresentDefinition, Reconciliation, Record, ShardReport, Standing, Survey, SurveyRequest,
+    SurveyedShard, TableDefId, Verdict,
 };

@@ -11,7 +11,7 @@ use dm_model::{BinlogPosition, Epoch, SourceId, TableName};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::group::{Group, Members, TaskSettings};
+use crate::group::{Group, Members, TaskSettings, converge};
 use crate::lineage::{Provenance, ReportIds};
 use crate::operator::{DataLoss, Grid, LockView, Mode, Unlock, shortened};
 use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
@@ -130,13 +130,22 @@ impl Locks {
             self.groups.entry(target.to_string()).or_insert_with(|| Group::new(target.clone()));
         }
 
+        let mut reconciliations: BTreeMap<_, _> = report.reconciliations.into_iter().collect();
         for group in self.groups.values_mut() {
             let (members, stored) = parts.remove(group.target()).unwrap_or_default();
-            if group.on_report(source, Members::new(source, members), stored) || was_detached {
+            let members = Members::new(source, members);
+            let reconciliation = reconciliations.remove(group.target());
+            if group.on_report(source, members, stored, reconciliation) || was_detached {
                 group.decide(&self.task);
             }
         }
 
+        for (target, departures) in report.unused {
+            let group = self.groups.entry(target.to_string()).or_insert_with(|| Group::new(target));
+            group.drop_unused(&self.task, source, departures);
+        }
+
+        converge::advance(&mut self.groups, &self.task);
         self.forget_unused();
     }
 
@@ -159,7 +168,7 @@ impl Locks {
 
     /// Sorted by target.
     pub fn list(&self) -> Vec<LockView> {
-        self.groups.values().filter_map(Group::view).cloned().collect()
+        self.groups.values().filter_map(Group::view).collect()
     }
 
     /// The grid of each lock in [`list`](Self::list).
@@ -269,6 +278,10 @@ impl Locks {
         loss: DataLoss,
     ) -> Result<Vec<String>, Error> {
         let name = target.to_string();
+        if matches!(unlock, Unlock::Execute { .. } | Unlock::Skip { .. } | Unlock::ForceRemove) {
+            self.groups.entry(name.clone()).and_modify(|group| group.convergence.end());
+        }
+
         let group = self.groups.get_mut(&name).ok_or_else(|| Error::NoLock(target.clone()));
         let sentences = match unlock {
             Unlock::Execute { member } => group?.execute(&self.task, member.as_ref(), loss),
@@ -331,6 +344,7 @@ impl Locks {
 
     fn decide_all(&mut self) {
         self.groups.values_mut().for_each(|group| group.decide(&self.task));
+        converge::advance(&mut self.groups, &self.task);
         self.forget_unused();
     }
 

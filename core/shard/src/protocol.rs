@@ -4,12 +4,18 @@
 //! only what is committed in the target. It commits everything that an answer demands before it
 //! builds its next report.
 
+mod survey;
+
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
 use dm_model::{BinlogPosition, TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
+pub use self::survey::{
+    Inspection, PendingCopy, PresentDefinition, Reconciliation, Standing, Survey, SurveyRequest,
+    SurveyedShard,
+};
 use crate::history::History;
 use crate::lineage::{Provenance, ReportIds};
 
@@ -28,6 +34,13 @@ pub struct ShardReport {
     /// `None` from an older worker, and below cluster version 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Provenance>,
+    /// By merged table. Empty unless the task is reconciled, and below cluster version 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reconciliations: Vec<(TableName, Reconciliation)>,
+    /// The merged tables to drop because their last shard has left, each with a number that
+    /// identifies its departures. Empty below cluster version 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused: Vec<(TableName, u64)>,
 }
 
 /// A source table. All members with the same target are a shard group.
@@ -133,6 +146,17 @@ pub struct Execution {
     pub record: Record,
 }
 
+impl Execution {
+    /// Whether it drops the merged table and creates it again, so that all shards lose their rows.
+    pub fn recreates_table(&self) -> bool {
+        matches!(&self.statements[..], [first, _] if *first == Self::drop_sql(&self.target))
+    }
+
+    pub(crate) fn drop_sql(target: &TableName) -> String {
+        format!("DROP TABLE IF EXISTS {target}")
+    }
+}
+
 /// What the leader says about one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
@@ -157,4 +181,12 @@ pub struct LockAnswer {
     /// The newest reports that the lock knows. The answer is valid only for a target that has them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub basis: ReportIds,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub surveys: Vec<SurveyRequest>,
+    /// Shards that have to stop, and are then copied without an operator.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub to_copy: Vec<TableName>,
+    /// Merged tables that may have outdated rows until such copies end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<TableName>,
 }

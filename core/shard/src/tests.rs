@@ -2,10 +2,12 @@
 
 mod advice;
 mod binlog;
+mod converge;
 mod explore;
 mod interleavings;
 mod join;
 mod large;
+mod last_shard;
 mod random;
 mod scripts;
 mod upgrade;

@@ -1,14 +1,19 @@
-//! Compares a copy of a reference table with its origin, by the hashes of their keys and rows.
+//! Compares a copy of a reference table with a base: its origin, another copy, or the target table.
 //!
-//! Neither the order of the rows nor the collation of a key counts. Equal tables, the usual case,
-//! are recognized by their [`Tally`] in constant memory.
+//! Neither the order of the rows nor the collation of a key counts. Memory is bounded: a [`Census`]
+//! keeps one range of the keys' hashes, and large tables are read once for each range.
 
 use std::collections::BTreeMap;
 
-use crate::row::{Row, hash};
+use dm_ddl::table::{DataType, IndexOn};
 
-/// Limits a [`Census`] to about 100 MB.
-const MAX_KEYS: usize = 1_000_000;
+use crate::{
+    row::{Row, hash, unpack},
+    table_plan::TablePlan,
+};
+
+/// Limits a [`Census`] to about 60 MB.
+const MAX_KEYS: usize = 400_000;
 
 /// The number and the checksum of some rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,67 +22,174 @@ pub struct Tally {
     pub checksum: u64,
 }
 
-/// The rows of the origin and of one copy, by key.
-#[derive(Debug, Default)]
-pub struct Census {
-    keys: BTreeMap<u64, (Tally, Tally)>,
-    is_incomplete: bool,
-}
-
-/// How a copy differs from the origin. A change that both have made leaves it as it is.
+/// How a copy differs from its base. Each key counts in at most one field, and a change that both
+/// tables have made changes none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Deviation {
     /// The rows that only the copy has.
     pub surplus: Tally,
-    /// The origin's rows that the copy lacks, or has with other values.
-    pub different: Tally,
+    /// The keys that only the base has.
+    pub missing: Tally,
+    /// The keys with another value in a further unique key. They stand for something else.
+    pub reassigned: Tally,
+    /// The keys with other values elsewhere, or that the base has more often.
+    pub changed: Tally,
+    /// The keys whose rows differ only in [times](is_time).
+    pub retimed: Tally,
+}
+
+/// Computes a [`Deviation`] from one or more passes over both tables.
+#[derive(Debug)]
+pub struct Census {
+    /// In the order of a row's values.
+    roles: Vec<Role>,
+    max_keys: usize,
+    /// The pass covers the hashes from `start` up to, but not including, `end`.
+    start: u64,
+    end: Option<u64>,
+    /// The base's and the copy's rows.
+    keys: BTreeMap<u64, [Sums; 2]>,
+    found: Deviation,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Key,
+    Unique,
+    Plain,
+    Time,
+}
+
+/// The rows of one table under one key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Sums {
+    n_rows: u64,
+    unique: u64,
+    plain: u64,
+    time: u64,
+}
+
+/// Whether copies are expected to differ in a column of this type, because each shard records when
+/// it has written a row.
+pub fn is_time(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::DateTime { .. } | DataType::Timestamp { .. })
 }
 
 impl Tally {
     pub fn add(&mut self, row: &Row) {
-        self.extend(1, &row.bytes);
+        *self = self.with(Self { n_rows: 1, checksum: hash(&row.bytes) });
     }
 
-    fn extend(&mut self, n_rows: u64, bytes: &[u8]) {
-        self.n_rows += n_rows;
-        self.checksum = self.checksum.wrapping_add(hash(bytes));
+    /// The rows of both.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        Self {
+            n_rows: self.n_rows + other.n_rows,
+            checksum: self.checksum.wrapping_add(other.checksum),
+        }
     }
 }
 
 impl Census {
-    pub fn add_of_origin(&mut self, row: &Row) {
-        if let Some((origin, _)) = self.entry(row) {
-            origin.add(row);
+    /// The plan's target is the base, and its source is the copy.
+    pub fn new(plan: &TablePlan) -> Self {
+        let sides = plan.sources.iter().chain([&plan.target]);
+        let unique_keys = sides.flat_map(|reader| reader.side.table_def.unique_keys());
+        let parts: Vec<&IndexOn> =
+            unique_keys.flat_map(|key| &key.parts).map(|part| &part.on).collect();
+
+        let mut roles = vec![Role::Key; plan.target.n_key_fields];
+        for field in &plan.target.fields[roles.len()..] {
+            let is_time = is_time(&field.target_type);
+            let is_unique = parts.iter().any(|part| match part {
+                IndexOn::Column(name) => name.eq_ignore_ascii_case(&field.name),
+                IndexOn::Expression(_) => !is_time,
+            });
+
+            roles.push(match (is_unique, is_time) {
+                (true, _) => Role::Unique,
+                (false, true) => Role::Time,
+                (false, false) => Role::Plain,
+            });
         }
+
+        Self {
+            roles,
+            max_keys: MAX_KEYS,
+            start: 0,
+            end: None,
+            keys: BTreeMap::new(),
+            found: Deviation::default(),
+        }
+    }
+
+    pub fn add_of_base(&mut self, row: &Row) {
+        self.add(0, row);
     }
 
     pub fn add_of_copy(&mut self, row: &Row) {
-        if let Some((_, copy)) = self.entry(row) {
-            copy.add(row);
+        self.add(1, row);
+    }
+
+    /// Returns the result, or `None` if all rows of both tables must be added again.
+    pub fn end_pass(&mut self) -> Option<Deviation> {
+        for (key, [base, copy]) in std::mem::take(&mut self.keys) {
+            self.judge(key, base, copy);
+        }
+
+        let Some(end) = self.end.take() else { return Some(self.found) };
+        self.start = end;
+        None
+    }
+
+    fn add(&mut self, side_idx: usize, row: &Row) {
+        let key = hash(row.key());
+        if key < self.start || self.end.is_some_and(|end| key >= end) {
+            return;
+        }
+
+        let sums = &mut self.keys.entry(key).or_default()[side_idx];
+        sums.n_rows += 1;
+        for (position, (role, value)) in (0..).zip(self.roles.iter().zip(unpack(&row.bytes))) {
+            let sum = match role {
+                Role::Key => continue,
+                Role::Unique => &mut sums.unique,
+                Role::Plain => &mut sums.plain,
+                Role::Time => &mut sums.time,
+            };
+            *sum = sum.wrapping_add(hash_of([position, value.map_or(0, hash)]));
+        }
+
+        if self.keys.len() > self.max_keys {
+            self.end = self.keys.pop_last().map(|(key, _)| key);
         }
     }
 
-    /// `None` if the tables have more than a million keys.
-    pub fn deviation(&self) -> Option<Deviation> {
-        let mut found = Deviation::default();
-        for (origin, copy) in self.keys.values().filter(|(origin, copy)| origin != copy) {
-            let both = [origin.checksum, copy.checksum].map(u64::to_le_bytes).concat();
+    /// A key repeats if the whole row is the key, or if the base has a shard column.
+    fn judge(&mut self, key: u64, base: Sums, copy: Sums) {
+        let found = &mut self.found;
+        let (tally, n_rows) = if copy.n_rows > base.n_rows {
+            (&mut found.surplus, copy.n_rows - base.n_rows)
+        } else if copy.n_rows == 0 {
+            (&mut found.missing, 1)
+        } else if base.unique != copy.unique.wrapping_mul(base.n_rows) {
+            (&mut found.reassigned, 1)
+        } else if base.plain != copy.plain || base.n_rows != copy.n_rows {
+            (&mut found.changed, 1)
+        } else if base.time != copy.time {
+            (&mut found.retimed, 1)
+        } else {
+            return;
+        };
 
-            // Without a unique key, a whole row is the key, and may be repeated.
-            if copy.n_rows > origin.n_rows {
-                found.surplus.extend(copy.n_rows - origin.n_rows, &both);
-            } else {
-                found.different.extend((origin.n_rows - copy.n_rows).max(1), &both);
-            }
-        }
-
-        (!self.is_incomplete).then_some(found)
+        let of_side = |sums: Sums| hash_of([sums.n_rows, sums.unique, sums.plain, sums.time]);
+        let checksum = hash_of([key, of_side(base), of_side(copy)]);
+        *tally = tally.with(Tally { n_rows, checksum });
     }
+}
 
-    fn entry(&mut self, row: &Row) -> Option<&mut (Tally, Tally)> {
-        self.is_incomplete |= self.keys.len() > MAX_KEYS;
-        (!self.is_incomplete).then(|| self.keys.entry(hash(row.key())).or_default())
-    }
+fn hash_of<const N: usize>(numbers: [u64; N]) -> u64 {
+    hash(numbers.map(u64::to_le_bytes).as_flattened())
 }
 
 #[cfg(test)]
@@ -86,26 +198,45 @@ mod tests {
     use crate::table_plan::tests::{plan, row};
 
     const KEYED: &str = "id INT PRIMARY KEY, name TEXT";
+    const UNIQUE: &str = "id INT PRIMARY KEY, name CHAR(9) UNIQUE";
 
-    fn deviation(columns: &str, origin: &str, copy: &str) -> Deviation {
+    /// The result must not depend on the number of passes.
+    fn deviation(columns: &str, base: &str, copy: &str) -> Deviation {
         let plan = plan(columns, columns);
-        let mut census = Census::default();
-        origin.split(' ').for_each(|text| census.add_of_origin(&row(&plan, text)));
-        copy.split(' ').for_each(|text| census.add_of_copy(&row(&plan, text)));
-        census.deviation().unwrap()
+        let results = [1, 2, MAX_KEYS].map(|max_keys| {
+            let mut census = Census { max_keys, ..Census::new(&plan) };
+            loop {
+                base.split(' ').for_each(|text| census.add_of_base(&row(&plan, text)));
+                copy.split(' ').for_each(|text| census.add_of_copy(&row(&plan, text)));
+                assert!(census.keys.len() <= max_keys);
+
+                if let Some(found) = census.end_pass() {
+                    return found;
+                }
+            }
+        });
+
+        assert_eq!(results, [results[0]; 3]);
+        results[0]
     }
 
     #[test]
-    fn only_a_key_that_the_origin_lacks_is_surplus() {
-        for (columns, copy, expected) in [
-            (KEYED, "2,b 1,a", (0, 0)),
-            (KEYED, "1,b 2,a", (0, 2)),
-            (KEYED, "1,a 3,b", (1, 1)),
-            ("id INT, name TEXT", "1,a 2,b 2,b 2,b", (2, 0)),
-            ("id INT, name TEXT", "1,a 2,B", (1, 1)),
+    fn each_key_counts_once_by_its_gravest_difference() {
+        let timed = "id INT PRIMARY KEY, a TEXT, b TEXT, at DATETIME";
+        for (columns, base, copy, expected) in [
+            (KEYED, "1,a 2,b", "2,b 1,a", [0, 0, 0, 0, 0]),
+            (KEYED, "1,a 2,b", "1,b 2,a", [0, 0, 0, 2, 0]),
+            (KEYED, "1,a 2,b", "1,a 3,b", [1, 1, 0, 0, 0]),
+            (UNIQUE, "1,a 2,b 3,c", "1,b 2,a 3,c", [0, 0, 2, 0, 0]),
+            (UNIQUE, "1,a 1,a 2,b 2,c", "1,a 2,b", [0, 0, 1, 1, 0]),
+            (timed, "1,a,b,2020 2,a,b,2020", "1,a,b,2021 2,b,a,2021", [0, 0, 0, 1, 1]),
+            ("id INT, name TEXT", "1,a 2,b", "1,a 2,b 2,b 2,b", [2, 0, 0, 0, 0]),
+            ("id INT, name TEXT", "1,a 1,a 2,b", "1,a 2,B", [1, 1, 0, 1, 0]),
         ] {
-            let Deviation { surplus, different } = deviation(columns, "1,a 2,b", copy);
-            assert_eq!((surplus.n_rows, different.n_rows), expected, "{copy}");
+            let Deviation { surplus, missing, reassigned, changed, retimed } =
+                deviation(columns, base, copy);
+            let counts = [surplus, missing, reassigned, changed, retimed].map(|it| it.n_rows);
+            assert_eq!(counts, expected, "{copy}");
         }
     }
 
@@ -113,7 +244,7 @@ mod tests {
     fn a_deviation_changes_only_with_the_rows_that_differ() {
         let accepted = deviation(KEYED, "1,a", "1,b 2,b");
         assert_eq!(deviation(KEYED, "1,a 3,c", "1,b 2,b 3,c"), accepted);
-        assert_ne!(deviation(KEYED, "1,a", "1,c 2,b").different, accepted.different);
+        assert_ne!(deviation(KEYED, "1,a", "1,c 2,b").changed, accepted.changed);
         assert_ne!(deviation(KEYED, "1,a", "1,b 4,b").surplus, accepted.surplus);
     }
 }

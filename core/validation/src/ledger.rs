@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{TableName, UnixMillis};
 
-use crate::record::{OtherWriter, RowKey, Status, TableCounts, TableState, TableStatus};
+use crate::record::{Leftovers, OtherWriter, RowKey, Status, TableCounts, TableState, TableStatus};
 
 /// With more differences than this, a table differs as a whole, and no further ones are stored.
 pub const MAX_DIFFERENCES: usize = 10_000;
@@ -88,6 +88,32 @@ impl Ledger {
         former.into_keys().collect()
     }
 
+    /// Sets the table's [`basis`](TableStatus::basis) with its uncounted leftovers. If that is
+    /// another one than before, it discards the result and returns true.
+    pub fn rebase(
+        &mut self,
+        name: &TableName,
+        basis: Option<u64>,
+        leftovers: Option<Leftovers>,
+    ) -> bool {
+        if self.tables.get(name).is_none_or(|table| table.basis == basis) {
+            return false;
+        }
+
+        self.reset(name);
+        self.change(name, |table| (table.basis, table.leftovers) = (basis, leftovers));
+        true
+    }
+
+    /// The chunk that the scan has just finished had `n_rows` leftover rows.
+    pub fn count_leftovers(&mut self, name: &TableName, n_rows: u64) {
+        self.change(name, |table| {
+            if let Some(leftovers) = &mut table.leftovers {
+                leftovers.n_rows_scanned += n_rows;
+            }
+        });
+    }
+
     /// Discards the table's result and its unfinished scan.
     pub fn reset(&mut self, name: &TableName) {
         self.change(name, |table| {
@@ -139,6 +165,9 @@ impl Ledger {
             (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) =
                 (0, Some(now), None);
             table.scan_replica = None;
+            if let Some(leftovers) = &mut table.leftovers {
+                leftovers.n_rows_scanned = 0;
+            }
         }
 
         table.cursor.clone()
@@ -168,10 +197,24 @@ impl Ledger {
             (table.pass, table.notes, table.cursor) = (pass, notes, None);
             table.inherited = None;
 
+            if let Some(leftovers) = &mut table.leftovers
+                && table.state == TableState::Compared
+                && !leftovers.omissions.is_pending
+            {
+                leftovers.n_rows = Some(leftovers.n_rows_scanned);
+            }
+
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) =
                     (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
-                table.other_writer = table.scan_other_writer.take();
+
+                // During a sweep the scan ignores extra rows, and the sweep must learn of a writer.
+                let is_sweeping =
+                    table.leftovers.as_ref().is_some_and(|it| it.omissions.is_pending);
+                let writer = table.scan_other_writer.take();
+                if !is_sweeping || table.other_writer != Some(OtherWriter::Seen) {
+                    table.other_writer = writer;
+                }
                 table.replica = table.scan_replica.take();
             }
         });
@@ -208,7 +251,7 @@ impl Ledger {
     pub fn summarize(&self, status: &mut Status) {
         let mut counts = TableCounts::default();
         for table in self.tables() {
-            match table.state {
+            match table.proven_state() {
                 TableState::Pending => counts.n_pending += 1,
                 TableState::Compared => counts.n_compared += 1,
                 TableState::Different(_) => counts.n_different += 1,
@@ -226,6 +269,14 @@ impl Ledger {
             .filter(|it| it.state == TableState::Compared)
             .filter_map(|it| it.compared_at)
             .min();
+
+        let summary = &mut status.leftovers;
+        let of_tables = self.tables().filter_map(|table| table.leftovers.as_ref());
+        (summary.n_rows, summary.n_kept_rows) = (0, 0);
+        for Leftovers { n_rows, is_intended, .. } in of_tables.chain(&summary.abandoned) {
+            let sum = if *is_intended { &mut summary.n_kept_rows } else { &mut summary.n_rows };
+            *sum += n_rows.unwrap_or(0);
+        }
     }
 
     fn change(&mut self, name: &TableName, change: impl FnOnce(&mut TableStatus)) {
@@ -241,6 +292,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::{Gap, Omissions, Verdict};
 
     fn half_scanned() -> (Ledger, TableName) {
         let mut ledger = Ledger::default();
@@ -249,6 +301,43 @@ mod tests {
         ledger.begin_scan(&name, UnixMillis(1));
         ledger.advance(&name, (1, None), 5);
         (ledger, name)
+    }
+
+    #[test]
+    fn a_table_with_omissions_is_valid_only_if_its_counted_rows_are_intended() {
+        let pending = Verdict::Incomplete(Gap::TablesPending);
+        let verdict = |ledger: &Ledger| {
+            let mut status = Status::default();
+            ledger.summarize(&mut status);
+            status.verdict(None)
+        };
+
+        for (is_pending, is_intended, n_rows, expected) in [
+            (false, false, 3, Verdict::Different),
+            (false, true, 3, Verdict::Valid),
+            (false, false, 0, pending),
+            (true, true, 0, pending),
+        ] {
+            let (mut former, name) = half_scanned();
+            let omissions =
+                Omissions { target: name.clone(), version: 1, is_pending, is_kept: true };
+            let leftovers = Leftovers { is_intended, ..Leftovers::uncounted(omissions) };
+            former.rebase(&name, Some(1), Some(leftovers.clone()));
+            assert_eq!(former.begin_scan(&name, UnixMillis(2)), None);
+            former.advance(&name, (1, None), 5);
+            former.count_leftovers(&name, n_rows);
+
+            // A new owner continues the count.
+            let mut ledger = Ledger::new(former.take_unsaved());
+            assert!(!ledger.rebase(&name, Some(1), Some(leftovers)));
+            ledger.begin_scan(&name, UnixMillis(3));
+            ledger.finish(&name, 1, TableState::Compared, Vec::new());
+            assert_eq!(verdict(&ledger), expected);
+
+            // A sweep is not believed without another scan.
+            assert!(ledger.rebase(&name, Some(2), None));
+            assert_eq!(verdict(&ledger), pending);
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub mod repair;
 pub mod row;
 pub mod rule;
 mod side;
+pub mod sweep;
 pub mod table_plan;
 
 pub use normal_form::parse_vector;

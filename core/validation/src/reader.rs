@@ -90,9 +90,13 @@ impl Reader {
     }
 
     pub fn chunk_query(&self, chunk: &Chunk) -> String {
+        self.select(&self.chunk_condition(chunk))
+    }
+
+    pub(crate) fn chunk_condition(&self, chunk: &Chunk) -> String {
         let lower = self.beyond(chunk.lower.as_ref(), ">", ">");
         let upper = self.beyond(chunk.upper.as_ref(), "<", "<=");
-        self.select(&format!("{lower} AND {upper}"))
+        format!("{lower} AND {upper}")
     }
 
     /// A query for at least the rows with these keys. `None` if the extracted values rule all of
@@ -154,7 +158,7 @@ impl Reader {
     }
 
     /// As [`exact_condition`](Self::exact_condition), for several keys and the hashes of them all.
-    /// Not for TiDB.
+    /// On TiDB, only for keys of integers.
     pub fn exact_condition_of_all(
         &self,
         keys: &[Key],

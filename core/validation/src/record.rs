@@ -3,6 +3,7 @@
 
 mod cascade;
 mod difference;
+mod leftovers;
 mod repair_request;
 mod settings;
 mod status;
@@ -11,6 +12,7 @@ mod target_watch;
 pub use self::{
     cascade::Cascade,
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
+    leftovers::{LEFTOVER_WARNING, LeftoverSummary, Leftovers, Omissions},
     repair_request::{Deletable, RepairRequest, RepairState, Requester},
     settings::{Budget, Mode, Settings},
     status::{

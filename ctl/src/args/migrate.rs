@@ -54,12 +54,16 @@ pub(crate) struct MigrateArgs {
     #[arg(long, value_name = "RULE")]
     pub(crate) merge: Vec<String>,
     /// For shards that use the same IDs: add a column with the shard's name to the merged tables
-    /// and their unique keys
+    /// and their unique keys; the application must then use it in its statements
     #[arg(long, value_name = "NAME")]
     pub(crate) shard_column: Option<String>,
-    /// Tables with the same rows on every shard, as `[database.]table`: migrate them from one shard
+    /// Tables with the same rows on every shard, as `[database.]table`: migrate them from one
+    /// shard. With a shard column, `!PATTERN` merges a table again
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     pub(crate) reference_tables: Vec<String>,
+    /// Keep the rows of dropped shards in the target, as an archive; the task keeps this setting
+    #[arg(long)]
+    pub(crate) keep_departed_shards: bool,
     /// How TiDB creates tables: `PATTERN=mysql` (the default), `=cached` or `=scattered`; the first
     /// match applies
     #[arg(long, value_name = "RULES", value_delimiter = ',')]

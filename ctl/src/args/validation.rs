@@ -131,11 +131,15 @@ pub(crate) struct RepairArgs {
     /// Task name, or the path of its task file
     pub(crate) task: String,
     /// IDs of the differences, as in show-error
-    #[arg(required_unless_present_any = ["all", "dry_run"], conflicts_with = "all")]
+    #[arg(required_unless_present_any = ["all", "dry_run", "delete_leftovers"], conflicts_with = "all")]
     pub(crate) ids: Vec<u64>,
     /// Repair all open differences
     #[arg(long)]
     pub(crate) all: bool,
+    /// Delete every row that no source table has from these target tables, in which a DROP or
+    /// TRUNCATE has left rows; as schema.table, with wildcards
+    #[arg(long, value_name = "TABLES", value_delimiter = ',', conflicts_with_all = ["all", "ids"])]
+    pub(crate) delete_leftovers: Vec<String>,
     /// Show the key, action and columns of each repair, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

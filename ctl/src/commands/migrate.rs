@@ -24,7 +24,7 @@ mod watch;
 use anyhow::{Result, anyhow, ensure};
 use dm_cutover_rules::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
-    Migration, Request,
+    Migration, Request, departed_shards,
     start::{self, History, Intent, Start},
 };
 use dm_model::{
@@ -71,6 +71,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         merge,
         shard_column,
         reference_tables: args.reference_tables,
+        keep_departed_shards: args.keep_departed_shards,
         copy_only,
     })?;
     migration.set_read_replicas(&args.read_replica)?;
@@ -287,12 +288,30 @@ impl MigrationRun {
             Difference::default()
         };
 
+        let departed_in_target = match intent {
+            Intent::TakeOver => Some(servers.target.departed_shards(&self.migration.name).await?),
+            Intent::Resume | Intent::StartOver => None,
+        };
+
         let (has_checkpoint, selected) =
             preflight::run(&mut self.migration, servers, intent, &self.screen).await?;
         self.selected = selected;
 
         let history = History { task, has_checkpoint, is_own_cluster };
         let start = start::decide(&self.migration, intent, history)?;
+
+        let former = match start {
+            Start::TakeOver => departed_in_target,
+            Start::CopyAgain if intent == Intent::StartOver => None,
+            Start::Resume | Start::Copy | Start::CopyAgain => task.map(departed_shards::of_file),
+        };
+        if let Some(former) = former {
+            departed_shards::inherit(&mut self.migration, former);
+        }
+        if let Some(text) = departed_shards::plan(&self.migration, "add --keep-departed-shards") {
+            self.screen.print("Shards", &text);
+        }
+
         difference.agree(start, flags, &self.screen)?;
 
         // An existing task checks this when its leaving sources have caught up.

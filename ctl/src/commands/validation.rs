@@ -177,6 +177,7 @@ async fn repair(globals: &Globals, args: RepairArgs) -> Result<CommandOutput> {
         sources: globals.sources.clone(),
         all: args.all || (args.dry_run && args.ids.is_empty()),
         ids: args.ids,
+        delete_leftovers: args.delete_leftovers,
         dry_run: args.dry_run,
     };
 

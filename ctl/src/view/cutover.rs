@@ -326,6 +326,7 @@ fn row(table: &ComparedTable) -> [String; 4] {
     let result = match table.result() {
         TableResult::Equal => good("equal"),
         TableResult::Different => bad("different"),
+        TableResult::HasLeftovers => notable("leftover rows"),
         TableResult::NotCompared => notable("not compared"),
     };
     let notes =

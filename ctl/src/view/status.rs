@@ -89,6 +89,8 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         Some(Status::Sync(sync)) => {
             let left = if sync.synced {
                 "synced".to_owned()
+            } else if sync.remaining_bytes == 0 && sync.pending_sweeps().next().is_some() {
+                "deleting leftover rows".to_owned()
             } else {
                 format!("{} left", bytes(sync.remaining_bytes))
             };
@@ -195,7 +197,12 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     }
 
     notes.extend(
-        subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())),
+        subtask
+            .copy_restarts
+            .iter()
+            .chain(&subtask.reference_conflicts)
+            .flat_map(|it| it.lines())
+            .map(|line| notable(line.to_owned())),
     );
     notes.extend(
         subtask
@@ -223,6 +230,12 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
             (!sync.blocked_on.is_empty())
                 .then(|| format!("{subject}waits for {}", sync.blocked_on)),
         );
+
+        notes.extend(sync.sweep_notes());
+        let hint = super::validation::leftover_hint(&subtask.name);
+        if sync.pending_sweeps().count() < sync.sweeps.len() && !notes.contains(&hint) {
+            notes.push(hint);
+        }
 
         let n_pending = sync.pending_table_commands;
         notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));

@@ -26,6 +26,12 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
         (sum(|it| it.open_differences), "row differs", "rows differ"),
         (sum(|it| it.different_tables), "table differs as a whole", "tables differ as a whole"),
         (sum(|it| it.not_compared_tables), "table cannot be compared", "tables cannot be compared"),
+        (
+            sum(|it| it.leftover_rows),
+            "row left by a DROP or TRUNCATE",
+            "rows left by a DROP or TRUNCATE",
+        ),
+        (sum(|it| it.kept_rows), "row kept on purpose", "rows kept on purpose"),
         (sum(|it| it.ignored_differences), "difference ignored", "differences ignored"),
     ] {
         parts.extend((count > 0).then(|| human::inflected(count, one, many)));
@@ -53,6 +59,10 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     }
 
     let mut notes = vec![text];
+    if validator.comparison.as_ref().is_some_and(|it| it.leftover_rows > 0) {
+        notes.push(leftover_hint(&validator.task));
+    }
+
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
     notes.extend(waiting.map(|it| format!("validation waits for {}", one_line(&it.waiting))));
 
@@ -66,6 +76,13 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     notes.extend(validator.result.iter().flat_map(|it| &it.errors).map(error::of_parts));
 
     notes
+}
+
+pub(super) fn leftover_hint(task: &str) -> String {
+    format!(
+        "to review the leftover rows, run: dmctl validation repair {} --dry-run",
+        shell_word(task)
+    )
 }
 
 pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
@@ -171,7 +188,19 @@ pub(crate) fn repairs(
         )
     });
 
-    let outcome = if response.repairs.is_empty() {
+    let leftovers = response.leftovers.iter().map(|it| one_line(it.describe()));
+    let deletion = match response.leftover_command.as_str() {
+        "" => String::new(),
+        command => format!("To delete them, run:\n{}", one_line(command)),
+    };
+
+    let deletes = !request.delete_leftovers.is_empty();
+    let outcome = if deletes && !request.dry_run {
+        format!(
+            "Deletion requested. It runs while the task replicates. Check with: \
+             dmctl query-status {task}"
+        )
+    } else if !deletes && response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()
     } else if request.dry_run {
         DRY_RUN.to_owned()
@@ -185,6 +214,9 @@ pub(crate) fn repairs(
     page([
         table(["ID", "TARGET TABLE", "KEY", "ACTION", "COLUMNS"], rows),
         response.msg.clone(),
+        list("Rows left by a DROP or TRUNCATE", leftovers),
+        response.leftover_warning.clone(),
+        deletion,
         outcome,
         list("Tables that need a new copy", copies),
     ])

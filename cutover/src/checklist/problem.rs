@@ -21,8 +21,12 @@ pub(crate) enum ChecklistProblem {
          strings: {columns}"
     )]
     JsonAsText { columns: String },
-    #[error("in the target, the keys of {tables} are unique only together with `{column}`")]
-    ShardColumn { column: String, tables: String },
+    #[error(
+        "`{column}` must be in the application's statements, or they read and overwrite the rows \
+         of all shards: in the target, the keys of {tables} are unique only together with it. \
+         {statements}"
+    )]
+    ShardColumn { column: String, tables: String, statements: String },
     #[error(
         "each tidb-server caches a range of IDs for {tables}, so they jump and are not in the \
          order of the inserts"
@@ -173,8 +177,10 @@ impl Coded for ChecklistProblem {
             ),
             Self::ShardColumn { .. } => (
                 61568,
-                "The application must set this column, and use it in joins and conditions: \
-                 `WHERE id = 1` alone finds a row of each shard.",
+                "Accept this finding only if the application that will use the target sets this \
+                 column, and has it in all conditions and joins: `UPDATE … WHERE id = 1` alone \
+                 changes a row of each shard. For an unchanged application, migrate each \
+                 database without `--merge`.",
             ),
             Self::CachedIds { .. } => (
                 62380,

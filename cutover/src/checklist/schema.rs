@@ -179,11 +179,6 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         findings.push(ChecklistProblem::JsonAsText { columns }.finding(Severity::Warning));
     }
 
-    findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
-        ChecklistProblem::ShardColumn { column, tables: short_list(tables) }
-            .finding(Severity::Warning)
-    }));
-
     if comparison.target.product == Product::TiDb {
         findings.extend(cached_ids(migration, inventory));
         findings.extend(few_ids(migration, inventory));
@@ -249,24 +244,6 @@ fn few_ids(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
     let names = Vec::from_iter(narrow.map(|table| &table.name));
     (!names.is_empty())
         .then(|| ChecklistProblem::FewIds { tables: short_list(&names) }.finding(Severity::Warning))
-}
-
-/// The target tables that have a route's `shard-column`, by its name.
-fn shard_columns<'a>(
-    migration: &Migration,
-    inventory: &'a Inventory,
-) -> BTreeMap<String, Vec<&'a TableName>> {
-    let column = |it: &InventoryTable| {
-        migration.sources.get(it.source_idx)?.rules.router.shard_column(&it.name)
-    };
-    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for table in inventory.tables.values() {
-        if let Some(column) = table.shards.iter().find_map(column) {
-            found.entry(column.name.clone()).or_default().push(&table.name);
-        }
-    }
-
-    found
 }
 
 impl<'a> Comparison<'a> {

@@ -35,6 +35,8 @@ const MAX_NAMED: usize = 30;
 pub struct Recorded<'a> {
     /// Samples of its statements. They contain values, which must not reach a finding.
     pub statements: Vec<&'a str>,
+    /// The same without their values.
+    pub digests: Vec<String>,
     /// There are statements, and the recording has no gaps.
     pub is_complete: bool,
     /// The variables that all its sessions set by themselves.

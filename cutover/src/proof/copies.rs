@@ -3,19 +3,20 @@
 //! Validation proves that the target has the origin's rows, so this needs neither the target nor a
 //! wait for replication. Nobody follows the copies' changes, so the outage reads them again.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::{
     TableName,
-    human::{plural, short_list},
+    human::{list, plural, short_list},
     quoting::quote_identifier,
 };
 use dm_mysql::inspector::Inspector;
 use dm_validation::{
     ComparisonSide,
-    copies::{Census, Deviation, Tally},
+    copies::{Deviation, Tally},
     reader::Reader,
-    row::Row,
     table_plan::{Scope, TablePlan},
 };
 use futures::future::try_join_all;
@@ -47,10 +48,9 @@ struct Pair {
     /// `None`: the origin's database has no such table.
     origin_idx: Option<usize>,
     copy_idx: usize,
-    /// The columns that only the copy has.
-    own_columns: Vec<String>,
-    /// The quoted columns of the key, as the list of an ORDER BY.
-    order: String,
+    plan: TablePlan,
+    /// The target tables that get rows with a foreign key to the copy.
+    children: BTreeSet<TableName>,
 }
 
 impl Copies {
@@ -77,6 +77,8 @@ impl Copies {
         if !copies.pairs.is_empty() {
             copies.servers = try_join_all(migration.sources.iter().map(Source::connect)).await?;
         }
+        copies.find_children(inventory).await;
+
         Ok(copies)
     }
 
@@ -96,13 +98,14 @@ impl Copies {
         for pair in &*pairs {
             let tally = tallies[pair.copy_idx];
             let has_same_rows = pair.origin_idx.is_some_and(|idx| tallies[idx] == tally);
-            if has_same_rows && pair.own_columns.is_empty() {
+            if has_same_rows && pair.plan.unmatched_columns.is_empty() {
                 continue;
             }
 
             let is_alike = |other: &Pair| {
-                (&other.target, other.origin_idx, &other.own_columns, tallies[other.copy_idx])
-                    == (&pair.target, pair.origin_idx, &pair.own_columns, tally)
+                (&other.target, other.origin_idx, tallies[other.copy_idx])
+                    == (&pair.target, pair.origin_idx, tally)
+                    && other.plan.unmatched_columns == pair.plan.unmatched_columns
             };
             match groups.iter_mut().find(|group| is_alike(group[0])) {
                 Some(group) => group.push(pair),
@@ -125,25 +128,50 @@ impl Copies {
         origin: Option<&InventoryTable>,
         copy: &InventoryTable,
     ) -> Option<()> {
-        let mut plan =
-            TablePlan::new(Scope::Table, &[side(copy)?], &side(origin.unwrap_or(copy))?)?;
-        let order =
-            Vec::from_iter(plan.key_columns().map(|name| quote_identifier(name))).join(", ");
+        let plan = TablePlan::new(Scope::Table, &[side(copy)?], &side(origin.unwrap_or(copy))?)?;
 
         let copy_idx = self.scans.len();
-        self.scans.push(Scan { source_idx: copy.source_idx, reader: plan.sources.pop()? });
+        self.scans.push(Scan { source_idx: copy.source_idx, reader: plan.sources[0].clone() });
 
         let origin_idx = origin.map(|origin| {
-            let scan = Scan { source_idx: origin.source_idx, reader: plan.target };
+            let scan = Scan { source_idx: origin.source_idx, reader: plan.target.clone() };
             self.scans.iter().position(|known| *known == scan).unwrap_or_else(|| {
                 self.scans.push(scan);
                 self.scans.len() - 1
             })
         });
 
-        let own_columns = plan.unmatched_columns;
-        self.pairs.push(Pair { target: target.clone(), origin_idx, copy_idx, own_columns, order });
+        let children = BTreeSet::new();
+        self.pairs.push(Pair { target: target.clone(), origin_idx, copy_idx, plan, children });
         Some(())
+    }
+
+    async fn find_children(&mut self, inventory: &Inventory) {
+        if self.pairs.is_empty() {
+            return;
+        }
+
+        let tables = inventory.tables.values();
+        let shards = tables.flat_map(|table| table.shards.iter().map(move |shard| (table, shard)));
+        let shards: Vec<_> = shards.collect();
+
+        let mut children: BTreeMap<_, BTreeSet<TableName>> = BTreeMap::new();
+        for (table, shard) in shards {
+            for key in side(shard).into_iter().flat_map(|side| side.table_def.foreign_keys) {
+                let parent = key.parent(&shard.name).to_string().to_lowercase();
+                children.entry((shard.source_idx, parent)).or_default().insert(table.name.clone());
+            }
+            tokio::task::yield_now().await;
+        }
+
+        // A child that is itself a reference table is only listed in the origin's database.
+        for pair in &mut self.pairs {
+            for scan_idx in pair.origin_idx.into_iter().chain([pair.copy_idx]) {
+                let Scan { source_idx, reader } = &self.scans[scan_idx];
+                let parent = (*source_idx, reader.side.name.to_string().to_lowercase());
+                pair.children.extend(children.get(&parent).into_iter().flatten().cloned());
+            }
+        }
     }
 
     /// One for each scan. The servers are read side by side.
@@ -158,7 +186,7 @@ impl Copies {
         for (server, queue) in self.servers.iter_mut().zip(queues) {
             reads.push(async move {
                 for (scan, tally) in queue {
-                    scan.read(server, |row| tally.add(row)).await?;
+                    dm_copies::scan(server, &scan.reader, |row| tally.add(row)).await?;
                 }
                 Result::Ok(())
             });
@@ -192,30 +220,39 @@ impl Group<'_> {
         let origin = &self.scans[origin_idx];
         let name = origin.label(self.migration);
         let mut findings = Vec::new();
-        if !pair.own_columns.is_empty() {
-            let what = format!("the origin {name} lacks columns ({})", pair.own_columns.join(", "));
+        let own_columns = &pair.plan.unmatched_columns;
+        if !own_columns.is_empty() {
+            let what = format!("the origin {name} lacks columns ({})", own_columns.join(", "));
             findings.push(self.loss(what, Tally::default()));
         }
         if self.tallies[origin_idx] == all {
             return Ok(findings);
         }
 
-        let mut census = Census::default();
-        origin.read(&mut servers[origin.source_idx], |row| census.add_of_origin(row)).await?;
-        copy.read(&mut servers[copy.source_idx], |row| census.add_of_copy(row)).await?;
+        let sources = [origin.source_idx, copy.source_idx];
+        let Deviation { surplus, missing, reassigned, changed, retimed } =
+            dm_copies::deviation(servers, &pair.plan, sources).await?;
 
-        let Some(Deviation { surplus, different }) = census.deviation() else {
-            let what = format!("the origin {name} differs, and has too many rows to find out how");
-            let checksum = all.checksum.wrapping_sub(self.tallies[origin_idx].checksum);
-            findings.push(self.loss(what, Tally { n_rows: 0, checksum }));
-            return Ok(findings);
-        };
-
-        let queries =
-            [origin, copy].map(|scan| scan.script(self.migration, &pair.order)).join("\n");
+        let order = list(pair.plan.key_columns().map(|name| quote_identifier(name)));
+        let queries = [origin, copy].map(|scan| scan.script(self.migration, &order)).join("\n");
         if surplus.n_rows > 0 {
             let what = format!("the origin {name} lacks {}", plural(surplus.n_rows, "row"));
             findings.push(self.loss(what, surplus).with_command(&queries));
+        }
+
+        let mut different = missing.with(changed).with(retimed);
+        let children: BTreeSet<&TableName> =
+            self.pairs.iter().flat_map(|pair| &pair.children).collect();
+        if children.is_empty() {
+            different = different.with(reassigned);
+        } else if reassigned.n_rows > 0 {
+            let problem = ProofProblem::Reassigned {
+                table: pair.target.clone(),
+                copies: short_list(self.labels()),
+                ids: plural(reassigned.n_rows, "id"),
+                children: list(children),
+            };
+            findings.push(self.finding(&problem, reassigned).with_command(&queries));
         }
 
         if different.n_rows > 0 {
@@ -248,17 +285,6 @@ impl Group<'_> {
 }
 
 impl Scan {
-    async fn read(&self, server: &mut Inspector, mut take: impl FnMut(&Row)) -> Result<()> {
-        let mut row = Row::default();
-        let convert = |values: &[Option<&[u8]>]| {
-            self.reader.read(values, &mut row);
-            take(&row);
-        };
-
-        server.read_rows(&self.reader.select("TRUE"), convert).await?;
-        Ok(())
-    }
-
     fn label(&self, migration: &Migration) -> String {
         label(migration, self.source_idx, &self.reader.side.name)
     }

@@ -13,7 +13,7 @@ use dm_model::{SourceId, TableName, UnixMillis, human, shell_word};
 use dm_proto::pb::{ComparedTable, TableResult};
 use dm_rules::pattern;
 use dm_runtime::clock;
-use dm_store::fence::{chunk, kept_rows, selection};
+use dm_store::fence::{chunk, selection};
 use dm_validation::record::{Status, TargetWatch};
 use jiff::SignedDuration;
 use tokio::time::Instant;
@@ -25,6 +25,7 @@ use crate::{
         copies::Copies,
         goal::{Goal, Proof, not_validated},
         lag,
+        membership::{self, Departed},
         problem::{ProofProblem, list},
         results, rollout, spot_check,
     },
@@ -106,6 +107,11 @@ pub async fn check(
     let mut findings = Box::pin(unfinished(&mut proof, migration, cluster, effort)).await?;
     migration.say("the stored results of validation");
 
+    let lags = [ProofProblem::BEHIND, ProofProblem::PAUSED];
+    if findings.iter().all(|finding| !lags.contains(&finding.code)) && cluster.locks().is_empty() {
+        findings.extend(membership::unnoticed(migration, inventory, &mut proof.validators).await?);
+    }
+
     let mut compared = results::read(migration, inventory, &mut proof.validators).await?;
     for lock in cluster.locks() {
         let finding = rollout::finding(migration, &lock);
@@ -165,6 +171,11 @@ pub async fn check(
         }),
     );
     findings.extend(Box::pin(warnings(migration, inventory)).await?);
+
+    let departed = Box::pin(Departed::read(migration, &mut proof.validators[0])).await?;
+    let found =
+        departed.findings(migration, inventory, &mut proof.target, &mut proof.validators[0]);
+    findings.extend(Box::pin(found).await?);
 
     // A lock's finding explains why shards differ.
     let accepted = &migration.options.accepted;
@@ -349,7 +360,6 @@ fn age_seconds(time: UnixMillis) -> i64 {
 /// The data that only one side has, although the tables count as equal.
 async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
     let mut duplicates = Vec::new();
-    let mut kept = BTreeMap::new();
     let mut removed = BTreeMap::new();
     let present: Vec<_> = migration.sources.iter().map(|source| source.id().clone()).collect();
     let fold = |name: &TableName| name.to_string().to_lowercase();
@@ -362,10 +372,6 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
         let mut conn = Box::pin(target.connector().connect()).await?;
         let chunks = chunk::load(&mut conn, &target).await?;
-
-        for table in kept_rows::load(&mut conn, &source.config).await? {
-            kept.insert(table.clone(), kept_rows::delete_sql(&source.config, &table));
-        }
 
         for gone in selection::removed_sources(&mut conn, &target, &present).await? {
             let sql = selection::forget_sql(&target, &gone.id);
@@ -406,19 +412,10 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         list(&inventory.tool_tables).map(|tables| ProofProblem::ToolTables { tables }),
     ];
 
-    // An entry outlives its table. As in validation, it applies to every spelling of the name.
-    kept.retain(|name, _| migrated.contains(&fold(name)));
-
-    let kept_rows = list(kept.keys())
-        .map(|tables| ProofProblem::KeptRows { tables }.to_finding(Severity::Warning));
-    let kept_rows =
-        kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
-
     Ok(problems
         .iter()
         .flatten()
         .map(|it| it.to_finding(Severity::Warning))
-        .chain(kept_rows)
         .chain(removed.into_values())
         .collect())
 }

@@ -20,6 +20,7 @@ use crate::{
         counters::Counters,
         goal::{Goal, Proof, not_validated},
         lag,
+        membership::{self, Departed},
         problem::ProofProblem,
         results,
         validator::{End, has_validated},
@@ -64,6 +65,8 @@ impl Drain {
         let mut counters = Box::pin(Counters::connect(migration, inventory)).await?;
         counters.read_sources().await?;
         let first = catch_up(&mut proof, migration, cluster).await?;
+        let unnoticed = membership::unnoticed(migration, inventory, &mut proof.validators).await?;
+        Failure::unless_empty(unnoticed.into_iter().collect())?;
         counters.raise_in_advance(migration, target).await?;
 
         let copies = Box::pin(Copies::connect(migration, inventory)).await?;
@@ -177,13 +180,21 @@ async fn complete_idle(
     Ok(())
 }
 
-/// Fails if a table differs, or cannot be compared and that is not accepted. It reads the records
-/// of the tables only if the statuses show such a one.
+/// Fails if a table differs, or if it has leftover rows or cannot be compared and that is not
+/// accepted. It reads the records of the tables only if the statuses show such a one.
 async fn require_equal(
     proof: &mut Proof,
     migration: &Migration,
     inventory: &Inventory,
 ) -> Result<()> {
+    if proof.has_leftovers {
+        let departed = Box::pin(Departed::read(migration, &mut proof.validators[0])).await?;
+        let unwanted = departed.unwanted_rows(migration).into_iter();
+        Failure::unless_empty(
+            unwanted.filter(|it| !it.is_among(&migration.options.accepted)).collect(),
+        )?;
+    }
+
     let is_clean = |status: &Status| {
         let tables = status.tables.unwrap_or_default();
         status.differences.n_open == 0 && tables.n_different == 0 && tables.n_not_compared == 0

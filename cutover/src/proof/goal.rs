@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Blockers, Failure, Migration, Result, Source,
     proof::{
-        TaskStatus, lag,
+        TaskStatus, lag, membership,
         problem::{ProofProblem, list},
         rollout,
         urgency::URGENT_FOR,
@@ -36,6 +36,8 @@ pub(crate) struct Proof {
     pub(crate) target: Inspector,
     /// How much of the last wait was for replication.
     pub(crate) behind_for: Duration,
+    /// Whether an omitted DROP or TRUNCATE may have left rows, as of the end of the last wait.
+    pub(crate) has_leftovers: bool,
 }
 
 /// What a wait demands.
@@ -55,7 +57,7 @@ impl Proof {
         let validators = try_join_all(migration.sources.iter().map(Validator::connect)).await?;
         let sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let target = migration.connect_target().await?;
-        Ok(Self { validators, sources, target, behind_for: Duration::ZERO })
+        Ok(Self { validators, sources, target, behind_for: Duration::ZERO, has_leftovers: false })
     }
 
     /// Where the sources' binlogs end now. A source without a binlog has the empty location.
@@ -115,6 +117,17 @@ impl Proof {
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }
 
+            // Read after the statuses, so that it has the records of every DDL before the ends.
+            let records = self.validators[0].store.membership().read().await?;
+            Failure::unless_empty(membership::misfits(migration, &records, &task))?;
+            if problems.is_empty() {
+                problems.extend(membership::unfinished(migration, &records, &task));
+            }
+            if problems.is_empty() && !matches!(goal, Goal::Applied(_)) {
+                problems.extend(self.outdated_list(migration, &task, records.version));
+            }
+            self.has_leftovers = records.open_omissions().next().is_some();
+
             if problems.is_empty() && goal == Goal::Drained {
                 problems = self.unchecked(migration, &task).await?;
             }
@@ -122,7 +135,8 @@ impl Proof {
                 require_no_stuck_lock(migration, cluster, &mut unlocked_at)?;
             }
 
-            let n_scanned = self.validators.iter().map(|it| it.status.n_rows_compared).sum();
+            let n_compared = self.validators.iter().map(|it| it.status.n_rows_compared);
+            let n_scanned = n_compared.sum::<u64>() + records.n_sweep_batches;
             if std::mem::replace(&mut n_rows, n_scanned) != n_scanned {
                 advanced_at = Instant::now();
             }
@@ -170,6 +184,22 @@ impl Proof {
 
             sleep((began.elapsed() / POLLS_PER_WAIT).clamp(MIN_POLL, MAX_POLL)).await;
         }
+    }
+
+    /// About a validator whose results do not reflect the last join, departure or sweep yet.
+    fn outdated_list(
+        &self,
+        migration: &Migration,
+        task: &pb::QueryStatusListResponse,
+        version: u64,
+    ) -> Option<ProofProblem> {
+        let mut sources = migration.sources.iter().zip(&self.validators);
+        let (source, validator) = sources.find(|(source, validator)| {
+            !lag::is_idle(source, task)
+                && validator.status.leftovers.listed_version.is_some_and(|it| it != version)
+        })?;
+
+        Some(not_validated(source, validator, "shards have joined or left".to_owned()))
     }
 
     /// About the children of a cascade that replication could not replay, as from a reference

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use dm_cutover_machine::CommitPoint;
 use dm_ddl::{SqlMode, table::parse_create};
+use dm_proto::pb::TableResult;
 use dm_validation::record::{
     Cascade, EXTRA_ROWS_NOTE, Inheritance, Mode, Status, TableState, TableStatus, TargetPosition,
     TargetWatch,
@@ -52,6 +53,7 @@ pub async fn inheritance(
     let tables = inventory.tables.iter().zip(compared).filter_map(|((name, table), compared)| {
         let [shard] = table.shards.as_slice() else { return None };
         let is_equal = results::is_proven(&compared)
+            && compared.result() == TableResult::Equal
             && !compared.notes.iter().any(|note| note.starts_with(EXTRA_ROWS_NOTE));
 
         is_equal.then(|| TableStatus {

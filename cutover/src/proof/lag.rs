@@ -127,6 +127,10 @@ fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
         ));
     }
 
+    if sync.pending_sweeps().next().is_some() {
+        return Some(sync.sweep_notes().join("; "));
+    }
+
     if sync.pending_table_commands > 0 {
         return Some("a command about a table is not carried out yet".to_owned());
     }

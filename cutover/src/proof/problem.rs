@@ -65,10 +65,27 @@ pub(crate) enum ProofProblem {
     ToolTables { tables: String },
     #[error("target tables keep rows that a DROP or TRUNCATE has removed from a source: {tables}")]
     KeptRows { tables: String },
+    #[error(
+        "the target still has rows that a DROP or TRUNCATE has removed from a source: {tables}"
+    )]
+    LeftoverRows { tables: String },
+    #[error("shards have left the merge: {shards}")]
+    Departed { shards: String },
+    #[error("the new shard {shard} cannot join: {reason}")]
+    Misfit { shard: String, reason: String },
+    #[error("the sources have shards that replication has not found yet: {shards}")]
+    Unnoticed { shards: String },
+    #[error("the shards of {table} were renamed, but the old table still has {things}")]
+    LeftBehind { table: TableName, things: String },
     #[error("reference table {table} in {copies} lacks, or has other values for, {rows}")]
     CopyDiffers { table: TableName, copies: String, rows: String },
     #[error("data of reference table {table} in {copies} would be lost: {what}")]
     OnlyInCopy { table: TableName, copies: String, what: String },
+    #[error(
+        "reference table {table} in {copies} has another unique value than the origin for {ids}, \
+         so that shard's rows in {children} would reference something else"
+    )]
+    Reassigned { table: TableName, copies: String, ids: String, children: String },
     #[error("{table} is in a shard-DDL lock, because this DDL is missing for {shards}: {ddl}")]
     Rollout { table: TableName, shards: String, ddl: String },
     #[error("{table} is in a shard-DDL lock. {reason}")]
@@ -168,9 +185,30 @@ impl Coded for ProofProblem {
             }
             Self::KeptRows { .. } => (
                 61526,
-                "Validation does not report extra rows in these tables. \
-                 If the application must not see them, run the table's statement, \
-                 add `--recompare`, and repair the differences.",
+                "The task file asks to keep them. If the application must not see them, \
+                 run `dmctl validation repair TASK --dry-run`.",
+            ),
+            Self::LeftoverRows { .. } => (
+                63280,
+                "The application would see these rows again. Review and delete them with \
+                 `validation repair`, or accept this finding to keep them.",
+            ),
+            Self::Departed { .. } => {
+                (63281, "Check that these shards were dropped or renamed on purpose.")
+            }
+            Self::Misfit { .. } => (
+                63282,
+                "Change the new shard as `query-status` advises, or drop it. DM then continues.",
+            ),
+            Self::Unnoticed { .. } => (
+                63283,
+                "DM finds and copies new shards while the task runs. \
+                 Repeat the command once they have joined.",
+            ),
+            Self::LeftBehind { .. } => (
+                63284,
+                "Add what the application needs to the table with the new name. \
+                 Then drop the old table in the target, or accept this finding.",
             ),
             Self::CopyDiffers { .. } => (
                 61527,
@@ -181,6 +219,12 @@ impl Coded for ProofProblem {
                 61528,
                 "Add it to the origin, from which DM replicates it, or remove it from the copy. \
                  Accept this finding only if nobody needs that data.",
+            ),
+            Self::Reassigned { .. } => (
+                61528,
+                "Give the rows the origin's ids in that shard, also in the child tables. With a \
+                 shard column, repeat `dmctl migrate` with `--reference-tables '!TABLE'` instead, \
+                 which keeps each shard's rows.",
             ),
             Self::Rollout { .. } => (
                 61529,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::shell_word;
 use dm_proto::pb::{ComparedTable, TableResult};
-use dm_validation::record::{DifferenceState, TableState};
+use dm_validation::record::{DifferenceState, Leftovers, Omissions, TableState, TableStatus};
 
 use crate::{
     Inventory, Migration, Result,
@@ -45,6 +45,7 @@ pub(crate) async fn read(
                     TableState::Different(format!("see `dmctl validation show-error {task}`"));
             }
 
+            table.notes.extend(table.leftovers.as_ref().map(Leftovers::note));
             if ignored.contains(&table.source) {
                 table.notes.push(IGNORED.to_owned());
             }
@@ -52,6 +53,7 @@ pub(crate) async fn read(
         }
     }
 
+    let membership = validators[0].store.membership().read().await?;
     let mut pending = BTreeSet::new();
     let results = inventory.tables.values().map(|table| {
         let mut compared =
@@ -69,19 +71,20 @@ pub(crate) async fn read(
             compared.source_rows += record.map_or(0, |it| it.n_rows);
             compared.notes.extend(record.into_iter().flat_map(|it| it.notes.clone()));
 
-            let (result, reason) = match record.filter(|it| !it.is_outdated()).map(|it| &it.state) {
-                _ if migration.skips(&table.name) => {
-                    (TableResult::NotCompared, Some("left out by --skip"))
-                }
-                Some(TableState::Compared) => continue,
-                Some(TableState::Different(reason)) => {
-                    (TableResult::Different, Some(reason.as_str()))
-                }
-                Some(TableState::NotCompared(reason)) => {
-                    (TableResult::NotCompared, Some(reason.as_str()))
-                }
-                Some(TableState::Pending) | None => (TableResult::NotCompared, None),
-            };
+            let (result, reason) =
+                match record.filter(|it| !it.is_outdated()).map(TableStatus::proven_state) {
+                    _ if migration.skips(&table.name) => {
+                        (TableResult::NotCompared, Some("left out by --skip"))
+                    }
+                    Some(TableState::Compared) => continue,
+                    Some(TableState::Different(reason)) => {
+                        (TableResult::Different, Some(reason.as_str()))
+                    }
+                    Some(TableState::NotCompared(reason)) => {
+                        (TableResult::NotCompared, Some(reason.as_str()))
+                    }
+                    Some(TableState::Pending) | None => (TableResult::NotCompared, None),
+                };
 
             // An acceptance must not pass a shard without a result because another one cannot be
             // compared.
@@ -92,6 +95,11 @@ pub(crate) async fn read(
                 is_pending = reason.is_none();
                 reason.unwrap_or(NO_RESULT).clone_into(&mut compared.msg);
             }
+        }
+
+        let omissions = membership.omissions_of(&table.name);
+        if compared.result() == TableResult::Equal && omissions.is_some_and(Omissions::are_open) {
+            compared.set_result(TableResult::HasLeftovers);
         }
 
         pending.extend(is_pending.then(|| compared.table.clone()));
@@ -105,9 +113,10 @@ pub(crate) async fn read(
     Ok(Results { tables, pending })
 }
 
-/// Whether the target has exactly the source's rows of the table.
+/// Whether the target has all the source's rows of the table.
 pub(crate) fn is_proven(table: &ComparedTable) -> bool {
-    table.result() == TableResult::Equal && table.notes.iter().all(|note| note != IGNORED)
+    matches!(table.result(), TableResult::Equal | TableResult::HasLeftovers)
+        && table.notes.iter().all(|note| note != IGNORED)
 }
 
 /// About the tables that differ or cannot be compared. The pending ones are left to the caller.

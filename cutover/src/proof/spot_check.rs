@@ -28,7 +28,9 @@ pub(crate) async fn one_sided<'a>(
     deadline: Instant,
 ) -> Result<(Vec<&'a str>, bool)> {
     let mut suspects: Vec<Suspect<'_>> = inventory.tables.values().zip(results).collect();
-    suspects.retain(|(_, compared)| compared.result() == TableResult::Equal);
+    suspects.retain(|(_, compared)| {
+        matches!(compared.result(), TableResult::Equal | TableResult::HasLeftovers)
+    });
 
     let mut is_confirmed = true;
     for _ in 0..N_PROBES {
@@ -70,7 +72,8 @@ async fn probe<'a>(proof: &mut Proof, suspects: Vec<Suspect<'a>>) -> Result<Vec<
     // A table that keeps extra rows on purpose has a note.
     let found =
         suspects.into_iter().zip(sides).filter(|((_, compared), (in_source, in_target))| {
-            in_source != in_target && (*in_source || compared.notes.is_empty())
+            let is_exact = compared.result() == TableResult::Equal && compared.notes.is_empty();
+            in_source != in_target && (*in_source || is_exact)
         });
 
     Ok(found.map(|(suspect, _)| suspect).collect())

@@ -42,3 +42,18 @@ pub async fn request_pass(migration: &Migration) -> Result<()> {
     }
     Ok(())
 }
+
+/// As [`request_pass`], but only for the sources with a shard that was loaded without the binlog.
+/// That load may have continued after the shard was copied and compared.
+///
+/// # Errors
+/// The target does not answer.
+pub async fn recompare_unlogged(migration: &Migration) -> Result<()> {
+    for source in migration.sources.iter().filter(|source| source.config.is_sharded()) {
+        let mut store = Box::pin(ValidationStore::connect(&source.config)).await?;
+        if store.has_unlogged_shard().await? {
+            store.request_pass().await?;
+        }
+    }
+    Ok(())
+}

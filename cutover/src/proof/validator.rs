@@ -66,9 +66,10 @@ impl Validator {
         let mut n_pending = 0;
         let mut n_stale = 0;
 
-        for table in tables.iter().filter(|it| it.state == TableState::Pending || it.is_outdated())
+        for table in
+            tables.iter().filter(|it| *it.proven_state() == TableState::Pending || it.is_outdated())
         {
-            match table.state {
+            match table.proven_state() {
                 _ if migration.skips(&table.target) => {}
                 TableState::Pending => n_pending += 1,
                 TableState::Compared | TableState::Different(_) | TableState::NotCompared(_) => {

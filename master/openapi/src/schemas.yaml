@@ -121,6 +121,7 @@ Task:
     task_mode: {type: string, enum: [all, full, incremental, dump, load], description: Mode dump writes to data_dir and ignores target_config. Mode load reads data_dir.}
     shard_mode: {type: string, enum: [pessimistic, optimistic]}
     strict_optimistic_shard_mode: {type: boolean, default: false}
+    departed_shards: {type: string, enum: [delete, keep], description: departed-shards of a task file. An update without it keeps the stored value.}
     meta_schema: {type: string, default: dm-meta, description: The target database for checkpoints. A task file defaults to dm_meta.}
     timezone: {type: string}
     enhance_online_schema_change: {type: boolean, default: true, description: online-ddl of a task file.}

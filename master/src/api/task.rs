@@ -10,6 +10,7 @@ mod from_dm;
 pub(crate) mod lifecycle;
 pub(crate) mod membership;
 mod new_target;
+pub(crate) mod origins;
 mod references;
 pub(super) mod shared_tables;
 mod start_position;

@@ -5,6 +5,7 @@
 
 pub(crate) mod control;
 pub(crate) mod differences;
+mod leftovers;
 mod listing;
 mod records;
 pub(crate) mod report;

@@ -88,6 +88,8 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     }
     if migration.options.recompares {
         proof::request_pass(migration).await?;
+    } else {
+        proof::recompare_unlogged(migration).await?;
     }
 
     let (evaluation, comparison) = if migration.options.rollback == Some(Method::Compare) {

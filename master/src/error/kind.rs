@@ -68,6 +68,7 @@ impl Error {
             | Self::CopyOnly { .. }
             | Self::NoTarget { .. }
             | Self::CutOver
+            | Self::LeftoversStay { .. }
             | Self::ProxyRuns { .. }
             | Self::NoCutover { .. }
             | Self::MirrorWithoutProxy { .. }

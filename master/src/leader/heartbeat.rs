@@ -58,6 +58,7 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
             .map(|id| OperatorId(Revision(id)))
             .collect(),
         start_time_consumed: message.start_time_consumed,
+        new_origins: message.new_origins,
         recent_ddls: message.recent_ddls.into_iter().map(Into::into).collect(),
         shown: message.status.map(PassedOn::new),
         ..ObservedSubtask::new(id, Epoch(message.epoch))

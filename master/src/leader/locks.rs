@@ -34,6 +34,8 @@ pub async fn answer(
             blocking(move || serde_json::from_slice(&bytes).map_err(unreadable)).await?;
         if leading.cluster.local().cluster().version < ReportShards::PROVENANCE_SINCE {
             report.provenance = None;
+            report.reconciliations.clear();
+            report.unused.clear();
         }
 
         let command =

@@ -47,14 +47,15 @@ impl Webhook {
             known.ok_or_else(|| invalid("events", format!("`{name}` is not one of {all}")))
         };
         let template = config.template.as_deref().unwrap_or(DEFAULT_TEMPLATE);
+        let template = Template::parse(template).map_err(|error| invalid("template", error))?;
 
         Ok(Self {
             endpoint: Endpoint::new(config)?,
-            template: Template::parse(template).map_err(|error| invalid("template", error))?,
             events: match &config.events {
                 Some(names) => names.iter().map(kind).collect::<Result<_, _>>()?,
-                None => EventKind::OF_TASK.to_vec(),
+                None => template.default_events(),
             },
+            template,
         })
     }
 

@@ -59,6 +59,9 @@ pub(crate) fn observe(
     (seen.unit, seen.ddls, seen.validation) =
         (report.unit, report.recent_ddls, validation(&status));
 
+    let conflicts = status.reference_conflicts.as_deref();
+    seen.reference_conflict = conflicts.and_then(|text| text.lines().next()).map(str::to_owned);
+
     if let Some(sync) = status.replication() {
         let needs_operator = |it: &&pb::DetachedTable| {
             matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy)

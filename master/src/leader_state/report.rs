@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 
 use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{BinlogPosition, Epoch, Revision, SourceId, Stage, SubtaskId, UnitKind};
-use dm_proto::{PassedOn, pb, session::SourceReport};
+use dm_proto::{
+    PassedOn, pb,
+    session::{NewOrigin, SourceReport},
+};
 use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 
 /// One heartbeat.
@@ -48,6 +51,7 @@ pub struct ObservedSubtask {
     pub consumed_operators: Vec<OperatorId>,
     pub start_time_consumed: bool,
     pub recent_ddls: Vec<ReplicatedDdl>,
+    pub new_origins: Vec<NewOrigin>,
     /// The whole status, for `query-status`.
     pub shown: Option<PassedOn<pb::SubTaskStatus>>,
 }
@@ -72,6 +76,7 @@ impl ObservedSubtask {
             consumed_operators: Vec::new(),
             start_time_consumed: false,
             recent_ddls: Vec::new(),
+            new_origins: Vec::new(),
             shown: None,
         }
     }

@@ -117,6 +117,13 @@ impl Statuses {
         fenced.map(|(id, _)| id.clone()).collect()
     }
 
+    /// The subtasks whose last report names new origins for reference tables.
+    pub(crate) fn with_new_origins(&self) -> Vec<SubtaskId> {
+        let inner = self.inner.lock();
+        let choosing = inner.reports.iter().filter(|(_, it)| !it.report.new_origins.is_empty());
+        choosing.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Changes with every heartbeat.
     pub fn version(&self) -> watch::Receiver<u64> {
         self.version.subscribe()

@@ -21,7 +21,8 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
     let at_bottleneck = status.explanation.as_ref().map_or("", |it| it.actor.as_str());
     let validation = status.validation.as_ref();
     let comparison = validation.and_then(|it| it.comparison.as_ref());
-    let differs = comparison.is_some_and(|it| it.open_differences + it.different_tables > 0);
+    let differs = comparison
+        .is_some_and(|it| it.open_differences + it.different_tables + it.leftover_rows > 0);
 
     let is_binlog_at_risk =
         status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
@@ -135,7 +136,9 @@ fn phase(status: &pb::SubTaskStatus, facts: &Facts) -> State {
 }
 
 fn has_all_tables(sync: &pb::SyncStatus) -> bool {
-    sync.detached_table_count == 0 && sync.pending_table_commands == 0
+    sync.detached_table_count == 0
+        && sync.pending_table_commands == 0
+        && sync.pending_sweeps().next().is_none()
 }
 
 fn has_error(result: Option<&pb::ProcessResult>) -> bool {
@@ -188,6 +191,11 @@ mod tests {
         assert_eq!(after(|_, sync, _| sync.total_rows = 0), "catching-up catching-up stale");
         assert_eq!(
             after(|_, sync, _| sync.pending_table_commands = 1),
+            "catching-up catching-up stale"
+        );
+
+        assert_eq!(
+            after(|_, sync, _| sync.sweeps.push(pb::Sweep::default())),
             "catching-up catching-up stale"
         );
 

@@ -114,10 +114,11 @@ pub async fn checklist_item(
     (item, report)
 }
 
-/// The evidence of `report` for the item Settings.
+/// The evidence of `report` for the items Settings and Schema.
 pub fn recorded(report: &Report) -> Recorded<'_> {
     Recorded {
         statements: report.samples.iter().map(|sample| sample.sql.reveal()).collect(),
+        digests: report.samples.iter().map(dm_workload::Sample::pattern).collect(),
         is_complete: report.has_all_statements(),
         own_variables: report.own_variables.unwrap_or_default().names(),
     }

@@ -72,7 +72,8 @@ pub(crate) fn log_of(action: &str, log: &str) -> Result<String> {
     Ok(format!("{setup}{MARKER}{}\n", own.rsplit_once('\n').unwrap_or_default().0))
 }
 
-async fn output([interpreter, script]: [&str; 2], arguments: &[&str]) -> Result<String> {
+/// Runs a script of `tests/applications`, and returns what it prints.
+pub(crate) async fn output([interpreter, script]: [&str; 2], arguments: &[&str]) -> Result<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications").join(script);
     let output =
         Command::new(interpreter).arg(path).args(arguments).kill_on_drop(true).output().await?;

@@ -64,6 +64,7 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     it.sources[1].execute_as_root(&[fix.as_str()]).await?;
     page.follow("[value=check]").await?;
     page.text("[value=start]").await?;
+    ensure!(page.text("[data-departed-shards]").await?.contains("are deleted in the target"));
     page.audit("wizard-review").await?;
     ensure!(strings(&it.dmctl("operate-source show").await?["sources"], "/source").is_empty());
 

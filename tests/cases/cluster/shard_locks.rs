@@ -228,7 +228,8 @@ async fn the_first_shard_adds_a_partition_and_only_all_drop_one() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binlog_commands_release_a_shard_that_has_added_a_column_again() -> Result<()> {
-    let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
+    let settings = "task-mode: all\nshard-mode: optimistic\nauto-table-copy: false";
+    let merge = Merge::start(settings).await?;
     merge
         .at_source("ALTER TABLE s1.t DROP b; ALTER TABLE s1.t ADD b INT; UPDATE s1.t SET b = 5")
         .await?;

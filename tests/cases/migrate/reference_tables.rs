@@ -126,21 +126,28 @@ async fn reference_tables_arrive_once(target: impl Into<Version>, flags: &str) -
 
     for output in [
         app.output_of(&["stop-task", "m", "-s", "m-1"]).await?,
-        app.update(&line, "").await?,
         app.update(&line, &entries("s_9")).await?,
     ] {
         ensure!(output.contains("60633"), "{output}");
     }
 
-    // The tables outlive the origin's database, and another shard takes over.
-    app.on(0..1, "DROP DATABASE s_0").await?;
+    if flags.is_empty() {
+        let output = app.update(&line, "").await?;
+        ensure!(output.contains("cannot be removed"), "{output}");
+    }
+
+    // The tables outlive the origin's database, and the user names another shard.
     app.on(1..3, "DELETE FROM countries WHERE code = 'it'").await?;
+    app.on(0..1, "DROP DATABASE s_0").await?;
     app.on(1..3, "INSERT INTO orders VALUES (@shard + 2, 'fr')").await?;
-    app.target_has(join, "0,1,2,3,4").await?;
+    app.target_has(join, "1,2,3,4").await?;
     app.target_has(NAMES, "Germany,France,Italy").await?;
 
     let output = app.update(&line, &entries("s_2")).await?;
-    ensure!(output.contains("would lose 1 row"), "{output}");
+    ensure!(output.contains("lacks 1 key"), "{output}");
+
+    // DM chooses no origin among copies that disagree.
+    app.on(1..2, "UPDATE countries SET title = 'other'").await?;
     let discard =
         ["DELETE FROM m.countries WHERE code = 'it'", "UPDATE m.countries SET title = ''"];
     app.shop.target.execute(&discard).await?;

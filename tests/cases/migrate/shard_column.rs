@@ -1,6 +1,6 @@
 //! `--shard-column`: shards that all count from 1, with equal names on two servers.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use dm_tests::{MariaDb, ServerKind, ServerOptions, Version, wait};
 use nix::sys::signal::Signal;
 
@@ -112,6 +112,7 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
         "--block=external",
         "--quiet-time=200ms",
         "--recompare",
+        "--accept=61568-3507b4cee8",
         "--accept-items=settings,rollback",
     ];
     let ready = || async {
@@ -122,25 +123,15 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
 
     let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
     ensure!(
-        checklist.contains("unique only together with `shard`") && !checklist.contains("61526"),
+        checklist.contains("`shard` must be in") && !checklist.contains("63281"),
         "{checklist}"
     );
 
-    // A dropped shard's rows stay, until the operator follows the checklist's advice.
+    // A dropped shard's rows leave with it.
     on(2..3, "DROP TABLE log_2").await?;
-    let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
-    let statement = checklist.find("DELETE FROM").and_then(|at| checklist[at..].split(';').next());
-    shop.target.execute(&[statement.with_context(|| checklist.clone())?]).await?;
-
-    let refusal = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?.stdout;
-    ensure!(
-        refusal.contains("tables differ: `m`.`log`") && !refusal.contains("61526"),
-        "{refusal}"
-    );
-
-    shop.dmctl().ok(&["validation", "repair", "m", "--all"]).await?;
     has("log WHERE shard LIKE '%s_2%'", "id", "m-2:s_2.log_1 1").await?;
-    wait::until("a ready checklist", LIMIT, ready).await?;
+    let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
+    ensure!(checklist.contains("left the merge: `s_2`.`log_2` in source m-2"), "{checklist}");
 
     shop.dmctl().ok(&words).await?;
     shop.target.execute(&["INSERT INTO m.users (n) VALUES (5)"]).await?;

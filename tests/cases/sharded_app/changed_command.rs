@@ -58,11 +58,11 @@ async fn shards_and_tables_join_and_leave(target: impl Into<Version>) -> Result<
 
     app.on(2, "DELETE FROM orders").await?;
     app.on(0, "INSERT INTO countries VALUES ('it', 'Italia')").await?;
-    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "would lose 1 row")?;
+    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "`countries` lacks 1 key")?;
 
     app.on(1, "INSERT INTO countries VALUES ('it', 'Italy')").await?;
     app.on(2, "INSERT INTO countries VALUES ('pl', 'Poland')").await?;
-    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "1 row that the target lacks")?;
+    app.migrate_shards(&[1], &format!("--yes {flag}"))?.exits(1, "the target lacks 1 key")?;
 
     app.on(2, "DELETE FROM countries WHERE code = 'pl'").await?;
     let run = app.migrate_shards(&[1], &format!("--yes {flag}"))?.prints("Resumed").await?;

@@ -36,7 +36,7 @@ pub(crate) fn translations(run: &Run) -> String {
         .recent_ddls()
         .list(UnixMillis(0))
         .into_iter()
-        .filter(|it| it.is_translation)
+        .filter(|it| it.kind == dm_proto::insight::EventKind::Translation)
         .map(|it| it.text + "\n")
         .collect()
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_store::validation::Selection;
-use dm_tests::Version;
+use dm_tests::{Version, subtask::LIMIT, wait};
 use dm_validation::record::DifferenceState;
 
 use crate::validator::fixture::{FULL, Records, pair, script};
@@ -21,7 +21,9 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     pair.sections += RULES;
 
     for (id, table) in
-        ["a_1", "a_2", "b_1", "b_2", "f_dropped", "f_renamed", "f_idle", "plain"].iter().enumerate()
+        ["a_1", "a_2", "b_1", "b_2", "f_dropped", "f_renamed", "f_idle", "plain", "f_gone"]
+            .iter()
+            .enumerate()
     {
         script(&pair.source, &format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT {id} id"))
             .await?;
@@ -36,7 +38,7 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     let records = Records::of(&pair)?;
     records.run_pass().await?;
 
-    let ddls = "TRUNCATE a_2; DROP TABLE b_2; DROP TABLE f_dropped; \
+    let ddls = "TRUNCATE a_2; DROP TABLE b_2; DROP TABLE f_dropped, f_gone; \
             CREATE TABLE f_dropped (id INT PRIMARY KEY);
         TRUNCATE f_renamed; RENAME TABLE f_renamed TO moved; TRUNCATE f_keyless; \
             INSERT INTO f_keyless VALUES (1);
@@ -53,11 +55,45 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
     records.run_pass().await?;
     records.expect(&["a_1 Missing id=0", "emptied Extra id=99", "f_idle Extra id=99"]).await?;
 
-    let noted = records.noted("has kept rows").await?;
-    ensure!(
-        noted == ["a_1", "a_2", "b_1", "f_dropped", "f_keyless", "f_parts", "moved"],
-        "{noted:?}"
-    );
+    // Each of these tables has lost its one row. `f_keyless` has got an equal one since.
+    let mut store = records.store().await?;
+    let ids = [records.0.id.clone()];
+    let leftovers = store.membership().leftovers(&ids).await?;
+    let counts: Vec<_> =
+        leftovers.iter().map(|it| (it.omissions.target.table.as_str(), it.n_rows)).collect();
+    let tables = ["a", "b", "f_dropped", "f_gone", "f_keyless", "f_parts", "moved"];
+    ensure!(counts == tables.map(|table| (table, Some(1))), "{counts:?}");
+
+    for table in &leftovers {
+        store.membership().request_sweep(&records.0, &table.omissions.target).await?;
+    }
+    let sizes = tables.map(|table| format!("(SELECT COUNT(*) FROM app.{table})")).join(", ");
+    wait::until("the deletion", LIMIT, || async {
+        let sizes = pair.target.text(&format!("SELECT CONCAT({sizes})")).await?;
+        ensure!(
+            sizes == "0100100",
+            "{sizes}: {:?}",
+            records.store().await?.membership().departures(&records.0).await?
+        );
+        Ok(Some(()))
+    })
+    .await?;
+
+    // A TRUNCATE that leaves no row excuses no later one, and neither does a finished sweep.
+    script(&pair.source, "TRUNCATE f_dropped").await?;
+    pair.settle(&run).await?;
+    records.run_pass().await?;
+    script(&pair.target, "INSERT INTO b VALUES (98); INSERT INTO f_dropped VALUES (98)").await?;
+    records.run_pass().await?;
+    records
+        .expect(&[
+            "a_1 Missing id=0",
+            "b_1 Extra id=98",
+            "emptied Extra id=99",
+            "f_dropped Extra id=98",
+            "f_idle Extra id=99",
+        ])
+        .await?;
 
     run.drain().await
 }

@@ -52,6 +52,7 @@ pub const LAWS: &[Law] = &[
         "dm-cutover",
         Io,
         &[
+            "dm-copies",
             "dm-config",
             "dm-cutover-machine",
             "dm-cutover-rules",
@@ -141,16 +142,12 @@ pub const LAWS: &[Law] = &[
     law(
         "dm-preflight",
         Io,
-        &[
-            "dm-config",
-            "dm-ddl",
-            "dm-migration",
-            "dm-model",
-            "dm-mysql",
-            "dm-rules",
-            "dm-store",
-            "dm-validation",
-        ],
+        &["dm-config", "dm-migration", "dm-model", "dm-mysql", "dm-rules", "dm-store"],
+    ),
+    law(
+        "dm-copies",
+        Io,
+        &["dm-config", "dm-ddl", "dm-model", "dm-mysql", "dm-projection", "dm-validation"],
     ),
     law("dm-runtime", Io, &["dm-model"]),
     law("dm-storage", Io, &["dm-model", "dm-config"]),
@@ -209,6 +206,7 @@ pub const LAWS: &[Law] = &[
         Io,
         &[
             "dm-binlog",
+            "dm-fence",
             "dm-config",
             "dm-copy-plan",
             "dm-ddl",
@@ -279,6 +277,7 @@ pub const LAWS: &[Law] = &[
         "dm-syncer",
         Io,
         &[
+            "dm-copies",
             "dm-binlog",
             "dm-config",
             "dm-copy",
@@ -308,6 +307,7 @@ pub const LAWS: &[Law] = &[
         "dm-precheck",
         Io,
         &[
+            "dm-validation",
             "dm-config",
             "dm-ddl",
             "dm-expression",
@@ -325,6 +325,7 @@ pub const LAWS: &[Law] = &[
         "dm-master",
         Io,
         &[
+            "dm-copies",
             "dm-access",
             "dm-config",
             "dm-cutover",
@@ -386,6 +387,7 @@ pub const LAWS: &[Law] = &[
         "dmctl",
         Io,
         &[
+            "dm-copies",
             "dm-access",
             "dm-config",
             "dm-cutover-machine",

@@ -205,6 +205,11 @@ impl Copier {
         waits.clone()
     }
 
+    /// Ends the table's wait for a key, because its copy begins anew.
+    pub fn forget_key_wait(&self, table: &TableName) {
+        self.key_waits.lock().remove(table);
+    }
+
     fn note_collisions(&self, collisions: BTreeMap<TableName, Report>) {
         let earlier = self.key_waits();
         for (table, report) in collisions {

@@ -18,8 +18,8 @@ use std::{
 
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
-use dm_mysql::{Purpose, ServerFacts, SingleStatement, pipeline, schema};
-use dm_store::StoreError;
+use dm_mysql::{Purpose, ServerFacts, SingleStatement, error_number, pipeline, schema};
+use dm_store::{StoreError, fence::merged_table};
 use dm_subtask::{ownership::Ownership, target::refuse_engine};
 use dm_translate::shard_column::ShardKeys;
 use mysql_async::{Conn, prelude::Queryable};
@@ -313,6 +313,23 @@ async fn create_tables(
             outcome = run(to, &routed(&unnamed, wanted)).await;
         }
 
+        // While the shards rename a table, its former target still has the names of its keys.
+        let number = outcome.as_ref().err().and_then(|error| error.number());
+        if ownership.config.reconciles_shards()
+            && number.is_some_and(error_number::may_be_name_in_use)
+        {
+            let renamed = |create: &Piece| {
+                dm_translate::with_temporary_foreign_keys(&routed(create, wanted), target)
+            };
+
+            outcome = run(to, &renamed(&create)).await;
+            if outcome.is_err()
+                && let Some(unnamed) = dm_translate::without_check_names(&create)
+            {
+                outcome = run(to, &renamed(&unnamed)).await;
+            }
+        }
+
         outcome.map_err(|source| Error::CreateTable {
             table: table.clone(),
             target: target.clone(),
@@ -320,6 +337,12 @@ async fn create_tables(
         })?;
         info!(%table, %target, "target table created");
         dm_subtask::fail_point::pass("target-table");
+    }
+
+    if ownership.config.is_sharded() {
+        let targets: Vec<&TableName> = tables.iter().map(|wanted| wanted.target).collect();
+        run(to, &merged_table::put_created_sql(&ownership.target, &targets)).await?;
+        run(to, "COMMIT").await?;
     }
 
     Ok(())

@@ -11,11 +11,14 @@
 mod catch_up;
 mod check;
 mod copy;
+mod joining;
 mod lock;
 mod long_ddls;
 mod meeting;
+mod origins;
 mod refusal;
 mod refused_execution;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -34,9 +37,12 @@ pub use self::{
     catch_up::{CatchUp, CatchUpPlanner},
     check::{CheckResult, CheckStep, Comparison, SourceAnswer},
     copy::{CopyPlanner, CopyStep, CopyWait},
+    joining::{CandidateWait, Candidates, Inspection, Join, MemberDef, RejoinPlanner},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, LongDdlPlanner, MAX_MERGED_DDLS, has_room_for_merged_ddl},
+    origins::{Origin, OriginState},
     refusal::{KeyWait, Reaction, RefusalKind, StreamFailure},
+    survey::{SettledShard, Surveyor, pending_copies},
 };
 use self::{check::Check, copy::Attempts, refusal::Retries};
 use crate::{
@@ -83,6 +89,8 @@ pub struct Coordinator {
     /// Partially copied tables that get no stream, because a round writes their chunks or they wait
     /// for one.
     between_streams: BTreeSet<TableName>,
+    /// Members that get no stream while candidates of their foreign-key group are prepared.
+    held_for_join: Vec<TableName>,
     /// Pending comparisons with the source, after a DDL such as adding an AUTO_INCREMENT column
     /// generated values.
     checks: BTreeMap<TableName, Check>,
@@ -108,6 +116,7 @@ impl Coordinator {
             retries: BTreeMap::new(),
             copies: BTreeMap::new(),
             between_streams: BTreeSet::new(),
+            held_for_join: Vec::new(),
             checks: BTreeMap::new(),
             revision: 0,
         };
@@ -145,7 +154,7 @@ impl Coordinator {
 
         for row in metadata.suspended {
             self.waits.remove(&row.table);
-            if !row.is_detached() {
+            if !row.is_detached() || row.is_candidate() {
                 self.retries.remove(&row.table);
             }
             if !row.is_to_copy() {
@@ -211,9 +220,8 @@ impl Coordinator {
         self.fk_groups().of(tables)
     }
 
-    /// Nothing cascades from a reference table into an unmarked shard.
     fn fk_groups(&self) -> FkGroups {
-        self.fk_groups_with(|parent| self.config.router.reference_role(parent).is_none())
+        self.fk_groups_with(|_| true)
     }
 
     /// Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays
@@ -223,7 +231,9 @@ impl Coordinator {
         let merged = self.merged_targets();
 
         FkGroups::by_keys(config, self.existing(), |child, key| {
-            connects(config, key)
+            connects(config, child, key)
+                && !self.is_candidate(child)
+                && !self.is_candidate(&Spelling::new(config).of_table(&key.parent(child)))
                 && (config.parent_keys
                     || !is_unmarked(config, child, &merged)
                     || ties_unmarked(&key.parent(child)))
@@ -260,9 +270,11 @@ impl Coordinator {
     }
 
     /// Pairs each row with its partners: the tables that must resume in the same stream, or that it
-    /// waits for.
+    /// waits for. Nothing waits for a candidate.
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
-        self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
+        self.rows()
+            .flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
+            .filter(|(row, partner)| !row.is_candidate() && !self.is_candidate(partner))
     }
 
     fn is_detached(&self, table: &TableName) -> bool {

@@ -23,6 +23,8 @@ use crate::source::xa::Xid;
 /// leads to that. The table's rows are then deleted and copied again, so no other error may have
 /// this code.
 pub(crate) const INCOMPLETE_CASCADE: u32 = 60039;
+/// The coordinator makes a candidate of the table, so no other error may have this code.
+pub(crate) const UNLOGGED_SHARD: u32 = 63242;
 const SKIP: &str =
     "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 
@@ -181,6 +183,8 @@ pub enum Error {
         "the statement needs {table} as it was at this position, but the table was copied later"
     )]
     CopiedLater { table: TableName },
+    #[error("the shard {table} has rows in the binlog, but no CREATE TABLE")]
+    Unlogged { table: TableName },
     #[error("the statement may remove rows of {table} or change their keys")]
     BeforeCopy { table: TableName },
     #[error(
@@ -234,6 +238,13 @@ impl Coded for Error {
                 Level::High,
                 "set `binlog_row_image` = FULL in the source; events written before must be passed \
                  by a new start",
+            ),
+            Self::Unlogged { .. } => Code::new(
+                UNLOGGED_SHARD,
+                SyncUnit,
+                Upstream,
+                Level::Medium,
+                "DM copies the shard automatically once its definition fits",
             ),
             Self::NoTableMap => {
                 Code::new(11038, Functional, Upstream, Level::High, "restart the task")

@@ -10,12 +10,14 @@ mod empty;
 mod error;
 mod fit;
 pub(crate) mod keys;
+mod merged;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::table::Table;
+use dm_fence::departure::{Cause, Departure, State};
 use dm_model::{
     TableName,
     quoting::{push_quoted, quote_identifier},
@@ -31,8 +33,13 @@ use dm_rules::{
 use dm_translate::Feature;
 
 pub use self::{
-    attributes::TidbAttributes, automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit,
+    attributes::TidbAttributes,
+    automatic::{TargetUse, obstacle_to_drop},
+    empty::EmptyTarget,
+    error::Error,
+    fit::Fit,
     keys::give_up_binlog,
+    merged::MergedTarget,
 };
 use crate::{
     config::Config,
@@ -95,7 +102,7 @@ pub enum Method {
     /// Replays key changes from the binlog up to the snapshot, then overwrites the rows with the
     /// snapshot's values.
     Overwrite,
-    /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
+    /// The shard is gone from the source. It departs, as at a DROP TABLE.
     Leave,
     /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have
     /// one of its other unique keys.
@@ -196,7 +203,10 @@ impl DueTable {
         // The table is new to the task, so no operator has agreed to delete rows that its target
         // already has.
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
+        let is_reference = config.router.reference_rule(&self.target.table).is_some();
         match (found.kind, self.row.reason.rows, found.source) {
+            // The new origin is lost already, and the other shards still need the rows.
+            (_, _, None) if is_added && is_reference => Ok(Method::Leave),
             (TargetKind::Own, Rows::None | Rows::Unknown, _)
                 if is_added && !found.is_target_empty =>
             {
@@ -205,7 +215,16 @@ impl DueTable {
                     target: self.target.table.clone(),
                 })
             }
+            // Rows with a candidate's mark are kept ones.
+            _ if self.row.is_candidate() => Ok(Method::Insert),
             (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => {
+                Ok(Method::Leave)
+            }
+            (
+                TargetKind::Marked | TargetKind::Unmarked,
+                Rows::Keys | Rows::Replaying | Rows::Partial,
+                None,
+            ) if config.merges.deletes_departed && self.keeps(config, EventName::DropTable) => {
                 Ok(Method::Leave)
             }
             // The source has dropped the table, but the task filters DROP TABLE, so the target
@@ -295,6 +314,25 @@ impl DueTable {
         }
     }
 
+    /// The departure that [`Method::Leave`] stores. `None` if a filter keeps the table's rows.
+    pub fn departure(&self, config: &Config, kind: TargetKind) -> Option<Departure> {
+        let mark = match kind {
+            TargetKind::Own => return None,
+            TargetKind::Marked => self.target.extracted.clone(),
+            TargetKind::Unmarked => Vec::new(),
+        };
+
+        // The binlog is skipped, so any of these statements may have removed the table.
+        let events = [EventName::DropTable, EventName::DropDatabase, EventName::RenameTable];
+        events.into_iter().all(|event| self.keeps(config, event)).then(|| Departure {
+            shard: self.row.table.clone(),
+            target: self.target.table.clone(),
+            cause: Cause::Drop,
+            mark,
+            state: State::initial(config.merges.deletes_departed),
+        })
+    }
+
     pub fn refusal(&self, why: impl Into<String>) -> Error {
         let table = self.row.table.clone();
         let why = why.into();
@@ -370,7 +408,8 @@ pub fn parents(
 ) -> Vec<TableName> {
     // An unmarked shard is copied alone, and then compared with its source.
     let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
-    let keys = table_def.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
+    let keys =
+        table_def.foreign_keys.iter().filter(|key| is_connected && connects(config, child, key));
     keys.map(|key| Spelling::new(config).of_table(&key.parent(child)))
         .filter(|it| is_replicated(config, it))
         .collect()

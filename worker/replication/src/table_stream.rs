@@ -40,6 +40,20 @@ pub struct DetachReason {
     /// Set in the state `Copy` if DM has scheduled the copy in place of a DDL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_copy: Option<AutoCopy>,
+    /// Set in the state `Copy` if the table is a [candidate](TableStream::is_candidate).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<Arrival>,
+}
+
+/// How a table has become a candidate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Arrival {
+    /// It was created, renamed, or added to the task.
+    New,
+    /// It has appeared without a statement in the binlog.
+    Unlogged,
+    /// It was a member, and has given up its rows.
+    Rejoin,
 }
 
 /// Marks a copy that DM has scheduled in place of a DDL.
@@ -153,6 +167,7 @@ impl TableStream {
                 since,
                 rows: TargetRows::Replicated,
                 auto_copy: None,
+                candidate: None,
             },
         }
     }
@@ -190,8 +205,27 @@ impl TableStream {
         matches!(self.reason.state, TableState::Copy { .. })
     }
 
+    /// Whether the table waits to join its merged table. A candidate owns no row of the target, has
+    /// no vote in the shard-DDL lock, and needs no binlog. Nothing waits for it.
+    pub fn is_candidate(&self) -> bool {
+        self.is_to_copy() && self.reason.candidate.is_some()
+    }
+
+    /// Makes the table a candidate. If the target has rows of it, the same transaction must store
+    /// its departure.
+    pub fn nominate(&mut self, arrival: Arrival) {
+        self.reason = DetachReason {
+            state: TableState::Copy { can_resume: false, is_added: true, is_repair: false },
+            partners: Vec::new(),
+            rows: TargetRows::None,
+            auto_copy: None,
+            candidate: Some(arrival),
+            ..self.reason
+        };
+    }
+
     /// Whether the table waits for a copy that no operator has requested, and that drops its target
-    /// table.
+    /// table unless other tables share that.
     pub fn is_to_recreate(&self) -> bool {
         self.is_to_copy() && self.reason.auto_copy.is_some()
     }

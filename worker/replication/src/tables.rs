@@ -2,6 +2,8 @@
 //! target.
 
 pub mod catalog;
+pub mod departure;
 pub(crate) mod fk_group;
+pub mod renamed_parent;
 pub mod sharing;
 pub mod table_list;

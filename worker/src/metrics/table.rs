@@ -289,6 +289,12 @@ pub(super) const READ: &[ReadSeries] = &[
         of_validator(view, |status| one(f64::from(u8::from(status.error.is_some()))))
     }),
     view(
+        "syncer_reference_conflicts",
+        "copies of reference tables that give a referenced id another unique value",
+        TS,
+        |view, _| one(view.progress.reference_conflicts.len() as f64),
+    ),
+    view(
         "syncer_detached_tables",
         "tables that are detached from the main stream",
         &["task", "source_id", "state"],

@@ -5,6 +5,8 @@
 //! holds the configuration of the current run, and `desired` the latest assignment from the
 //! DM-master leader. The `Inbox` receives replication's progress.
 
+use std::sync::Arc;
+
 use dm_mysql::connector::background;
 use dm_runtime::Tasks;
 use dm_subtask::{
@@ -43,6 +45,30 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
     };
 
     AbortOnDropHandle::new(Tasks::new().spawn("validator", background::run(validate)))
+}
+
+/// Deletes the rows of departed shards until the handle is dropped. Unlike validation, that begins
+/// during the full copy.
+pub(super) fn spawn_sweeper(ownership: Arc<Ownership>) -> AbortOnDropHandle<()> {
+    let mut desired = ownership.context.desired.clone();
+    let sweep = async move {
+        loop {
+            let known = desired.borrow_and_update().peer_source_yamls.clone();
+            let subtask = subtask(&ownership, Replication::Running);
+            let fence = Arc::clone(&ownership.target);
+
+            let changed =
+                async { desired.wait_for(|it| it.peer_source_yamls != known).await.is_ok() };
+            tokio::select! {
+                biased;
+                true = changed => {}
+                never = Box::pin(dm_validator::sweep(subtask, fence)) => match never {},
+                never = Box::pin(dm_syncer::show_sweeps(&ownership)) => match never {},
+            }
+        }
+    };
+
+    AbortOnDropHandle::new(Tasks::new().spawn("sweeper", background::run(sweep)))
 }
 
 /// Compares the result of a task that only copies.

@@ -10,6 +10,7 @@ pub mod bottleneck;
 pub mod copy_activity;
 pub mod recent_ddls;
 pub mod refused_row;
+mod shard_news;
 pub mod view;
 mod wire;
 
@@ -20,11 +21,13 @@ use dm_proto::{pb, session};
 use dm_relay::Relay;
 use dm_throttle::Throttle;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
+pub use self::shard_news::ShardChange;
 pub use self::view::{
     AddressesInUse, ConsumedView, DetachedState, DetachedTable, IndexesView, LoadView,
-    OwnershipView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
+    OwnershipView, Pause, ProgressView, StatusView, SweepState, SweepView, SyncView, TableView,
+    UnitView,
 };
 use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics, owner_watch};
@@ -36,6 +39,7 @@ pub struct StatusCell {
     metrics: Arc<SubtaskMetrics>,
     refused_rows: RefusedRows,
     recent_ddls: RecentDdls,
+    departed: watch::Sender<()>,
     copy_activity: CopyActivity,
     throttle: Throttle,
     relay: Relay,
@@ -72,6 +76,11 @@ impl StatusCell {
 
     pub fn recent_ddls(&self) -> &RecentDdls {
         &self.recent_ddls
+    }
+
+    /// Signals that replication has stored a departure, so that the sweeps must be read again.
+    pub fn departed(&self) -> &watch::Sender<()> {
+        &self.departed
     }
 
     pub fn copy_activity(&self) -> &CopyActivity {
@@ -140,6 +149,7 @@ impl Board {
             metrics: Arc::default(),
             refused_rows: RefusedRows::default(),
             recent_ddls: RecentDdls::default(),
+            departed: watch::Sender::default(),
             copy_activity: CopyActivity::default(),
             throttle: Throttle::default(),
             relay: self.relay(&id.source),
@@ -183,9 +193,12 @@ impl Board {
 
     /// All reports, as a heartbeat sends them.
     pub fn reports(&self, now: UnixMillis) -> Vec<session::SubtaskReport> {
-        let report = |(id, cell): (SubtaskId, StatusCell)| session::SubtaskReport {
-            recent_ddls: cell.recent_ddls.list(now).into_iter().map(Into::into).collect(),
-            ..wire::report(&id, &cell.read(), now)
+        let report = |(id, cell): (SubtaskId, StatusCell)| {
+            cell.recent_ddls.announce_shards(&id, now);
+            session::SubtaskReport {
+                recent_ddls: cell.recent_ddls.list(now).into_iter().map(Into::into).collect(),
+                ..wire::report(&id, &cell.read(), now)
+            }
         };
         self.cells().into_iter().map(report).collect()
     }

@@ -11,6 +11,7 @@ mod cascade;
 mod divergence;
 mod duplicate_key;
 mod left_ddl;
+mod new_mark;
 mod refusal;
 mod scan;
 mod statements;
@@ -352,8 +353,12 @@ impl ApplierTask {
     /// (`also`) and the progress (`update`) are committed together afterwards. `is_left` means that
     /// the binlog reader was stopped meanwhile.
     async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
+        Box::pin(new_mark::wait_for_sweeps(self, command)).await?;
+
         let piece = piece(command, &self.shared.source_zone);
-        let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
+        let target = &self.shared.target;
+        let mut also = table_defs::put(target, &command.table_defs, &command.obsolete);
+        also.extend(command.candidates.iter().map(|row| table_defs::put_table(target, row)));
         let update = self.update(None, command.done.clone())?;
 
         let shared = Arc::clone(&self.shared);
@@ -489,7 +494,9 @@ impl ApplierTask {
             ignorable: &[],
         };
 
-        let also = table_defs::put(&self.shared.target, &skip.table_defs, &skip.obsolete);
+        let target = &self.shared.target;
+        let mut also = table_defs::put(target, &skip.table_defs, &skip.obsolete);
+        also.extend(skip.candidates.iter().map(|row| table_defs::put_table(target, row)));
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;

@@ -10,6 +10,7 @@
 mod applier;
 mod config;
 mod ddl_log;
+mod departures;
 mod driver;
 mod file_identity;
 mod idle_row;
@@ -35,7 +36,8 @@ use dm_subtask::{
 };
 use tracing::info;
 
-use self::{streams::Streams, trailing_copy::TrailingCopy};
+pub use self::departures::sweep_status::show_sweeps;
+use self::{start::unlogged, streams::Streams, trailing_copy::TrailingCopy};
 
 /// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It
 /// also runs the remaining rounds of the full copy. `on_copied` is called when that is complete, or
@@ -89,6 +91,17 @@ pub async fn run(
             biased;
             report = trailing.insert(begun?).follow() => Err(report.into()),
             ended = streams.run() => ended,
+        }
+    };
+
+    let replicate = async {
+        tokio::select! {
+            biased;
+            restart = Box::pin(unlogged::watch(&ownership)) => Err(restart),
+            ended = Box::pin(replicate) => match ended {
+                Err(end) => Err(unlogged::explain(&ownership, end).await),
+                Ok(end) => Ok(end),
+            },
         }
     };
 

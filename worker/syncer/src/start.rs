@@ -15,6 +15,7 @@ mod gtids;
 mod origin;
 mod source_tables;
 mod start_time;
+pub(crate) mod unlogged;
 
 use dm_config::task::OnRefused;
 use dm_copy_plan::coverage::Unfinished;
@@ -128,6 +129,7 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
     if ownership.config.enable_gtid && start.resume.location.gtid.is_none() {
         gtids::add(ownership, &mut start.rows, &mut start.resume).await?;
     }
+    Box::pin(unlogged::adopt(ownership, &mut start)).await?;
     start.check_replay(ownership)?;
 
     start.store_applier_count(ownership, facts.n_appliers).await?;

@@ -180,8 +180,8 @@ pub(super) fn show(
 
     let mut before = std::mem::take(&mut cell.progress);
     if cell.load().is_none() {
-        let ProgressView { detached_until, copy_incidents, .. } = before;
-        before = ProgressView { detached_until, copy_incidents, ..ProgressView::default() };
+        let ProgressView { detached_until, copy_incidents, sweeps, .. } = before;
+        before = ProgressView { detached_until, copy_incidents, sweeps, ..ProgressView::default() };
     }
     cell.progress = ProgressView { applied_until, ..progress(status, before) };
 

@@ -12,9 +12,11 @@ mod check;
 mod commands;
 mod control;
 mod copy;
+mod joining;
 mod lock;
 mod long_ddls;
 mod members;
+mod references;
 mod repair;
 mod rounds;
 mod running;
@@ -53,6 +55,7 @@ use self::{
     commands::UserCommands,
     control::{ControlConnection, StoredStream},
     copy::RunningCopy,
+    joining::Joining,
     lock::{LockEvent, LockWork},
     long_ddls::LongDdls,
     rounds::Rounds,
@@ -89,6 +92,7 @@ pub(super) struct Streams {
     rounds: Rounds,
     /// The running preparation of a `table copy`.
     copy: Option<RunningCopy>,
+    joining: Joining,
     /// Present while automatic copies wait for the rest of an application's upgrade.
     upgrade: Option<UpgradeWait>,
     /// The running *check*: a comparison with the source, after an ALTER for which the target
@@ -116,6 +120,7 @@ struct SourceContext {
     children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
     system_zone: Vec<String>,
+    references: references::Watch,
 }
 
 /// What the loop has waited for.
@@ -193,6 +198,7 @@ impl Streams {
                 is_copied: begin.is_copied,
                 children: begin.children,
                 system_zone: begin.source_zone,
+                references: references::Watch::default(),
             },
             control,
             // The first row belongs to `control`. The others are for connections that alter merged
@@ -202,6 +208,7 @@ impl Streams {
             ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
             rounds: Rounds::new(&ownership, copier, unfinished.clone()),
             copy: None,
+            joining: Joining::default(),
             upgrade,
             check: None,
             first: Some(StoredStream {
@@ -223,6 +230,9 @@ impl Streams {
 
         for table in added.tables {
             Box::pin(streams.add_table(table, Vec::new())).await?;
+        }
+        if let Some(former) = &added.former {
+            Box::pin(references::drop_merged(&mut streams, former)).await?;
         }
         streams.control.write(&added.done).await?;
 
@@ -320,6 +330,7 @@ impl Streams {
 
         if !self.rounds.stops_all_streams() {
             Box::pin(self.steer_long_ddls()).await?;
+            Box::pin(joining::steer(self)).await?;
             if self.running.main().is_none() {
                 self.open_main().await?;
             }
@@ -331,6 +342,7 @@ impl Streams {
             // A comparison needs the validator, and all rows.
             if !self.rounds.is_first_copy() {
                 Box::pin(self.steer_checks()).await?;
+                Box::pin(references::steer(self)).await?;
             }
 
             Box::pin(self.steer_copy()).await?;
@@ -340,6 +352,7 @@ impl Streams {
         self.show_during_round();
         self.clean_up().await?;
         if self.config.merges.is_sharded {
+            lock::surveys::steer(self);
             self.lock.ask(&self.core, &mut self.control, &self.ownership).await?;
         }
         self.control.keep_alive().await;
@@ -507,6 +520,9 @@ impl Streams {
         match event {
             StreamEvent::Committed(metadata) => {
                 self.rounds.note_restarts(&metadata.table_defs);
+                crate::departures::announce(&self.ownership, &metadata.table_defs);
+                self.joining.is_main_outdated |= stream != StreamId::MAIN
+                    && metadata.suspended.iter().any(TableStream::is_candidate);
                 let adds_check = metadata.table_defs.iter().any(|entry| entry.needs_check);
                 self.core.committed(metadata);
                 self.tell_validator();

@@ -5,9 +5,10 @@
 //! rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
 //! target contains.
 
+mod departed;
 mod planning;
 mod recreate;
-mod reference;
+pub(crate) mod reference;
 mod replay;
 mod target;
 
@@ -25,12 +26,13 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_schema::StoredTableDef;
+use dm_schema::{KeptRows, StoredTableDef};
 use dm_store::fence::{SqlWrite, chunk, intent, stream};
 use dm_subtask::{
     end::{EarlyEnd, Stop},
     log_field,
     ownership::Ownership,
+    status::ShardChange,
     target::writer::{WriteRefusal, Writer},
 };
 use mysql_async::Conn;
@@ -83,7 +85,7 @@ struct TableCopyPlan {
     method: Method,
     /// The tables whose foreign keys would not fit this one after an automatic copy.
     stale_children: Vec<TableName>,
-    /// The table is the new origin of a reference table, whose target it replaces.
+    /// The table is the new origin of a reference table, whose rows it replaces in place.
     takes_over: bool,
 }
 
@@ -98,10 +100,20 @@ impl TableCopyPlan {
 impl CopyJob {
     pub(super) async fn run(self) -> Result<CopyEnd, EarlyEnd> {
         Box::pin(self.end_old_ddl()).await?;
+        Box::pin(self.require_present_rules()).await?;
         let mut plans = Box::pin(self.plan_tables()).await?;
         if plans.iter().any(|plan| plan.method == Method::Resume) {
             return Ok(CopyEnd::Unnecessary);
         }
+
+        let has_changed = |plan: &&TableCopyPlan| {
+            plan.due.row.is_candidate() && plan.table_def() != plan.due.joined
+        };
+        if let Some(plan) = plans.iter().find(has_changed) {
+            return Err(not_now(format!("the source has changed {}", plan.due.row.table)));
+        }
+
+        Box::pin(departed::check(&self, &plans)).await?;
 
         let fk_group: Vec<TableName> =
             plans.iter().map(|plan| plan.due.row.table.clone()).collect();
@@ -174,22 +186,20 @@ impl CopyJob {
             )));
         }
 
-        let to_repair = plans.iter().find(|plan| plan.method == Method::Repair);
-        if to_repair.is_none() {
+        let to_repair: Vec<&TableCopyPlan> =
+            plans.iter().filter(|plan| plan.method == Method::Repair || plan.takes_over).collect();
+        if to_repair.is_empty() {
             view.close();
         }
 
         let point = Box::pin(self.read_to_snapshot(plans, main, view.position.clone())).await?;
-        Box::pin(self.replace_references(plans, &view)).await?;
+        Box::pin(self.prepare_references(plans, &view)).await?;
         Box::pin(self.recreate_targets(plans, &view, &point)).await?;
-        for plan in plans {
+        for plan in plans.iter().filter(|plan| !plan.takes_over) {
             Box::pin(self.prepare_target(plan, &view, &point)).await?;
         }
 
-        let state = match to_repair {
-            Some(plan) => Box::pin(self.repair(plan, round, view)).await?,
-            None => TableState::Ready,
-        };
+        let state = Box::pin(self.repair(&to_repair, round, view)).await?;
         let fence = &self.ownership.target;
         let mut statements = Vec::new();
         let ledger = Ledger::new(chunk::load_unfinished(&mut self.connect().await?, fence).await?);
@@ -210,6 +220,7 @@ impl CopyJob {
             statements.extend(self.put_table_def(plan, &point));
 
             let chunks = match plan.method {
+                _ if plan.takes_over => Vec::new(),
                 Method::Refill | Method::Insert if plan.source.is_some() => {
                     vec![dm_fence::ChunkRow::unplanned(table.clone(), Restart::Empty)]
                 }
@@ -226,6 +237,12 @@ impl CopyJob {
         }
 
         self.write(&statements).await?;
+        for plan in
+            plans.iter().filter(|it| it.method == Method::Leave && it.kind != TargetKind::Own)
+        {
+            let news = self.ownership.context.cell.recent_ddls();
+            news.shard_changed(ShardChange::Left, &plan.due.row.table);
+        }
         info!(
             tables = log_field::list(fk_group),
             location = %point.location,
@@ -236,39 +253,58 @@ impl CopyJob {
         Ok(())
     }
 
-    /// Replaces the table's rows from this one view, and returns its next state. Rows that the
+    /// Replaces the tables' rows from this one view, and returns their next state. Rows that the
     /// source lacks stay, so an operator has to decide if the row counts differ.
     async fn repair(
         &self,
-        plan: &TableCopyPlan,
+        plans: &[&TableCopyPlan],
         round: Round<'_>,
         view: View,
     ) -> Result<TableState, EarlyEnd> {
+        if plans.is_empty() {
+            return Ok(TableState::Ready);
+        }
+
         let fence = &self.ownership.target;
-        let table = &plan.due.row.table;
-        self.notify(format!("it replaces the rows of {table}"));
+        let tables: BTreeSet<TableName> = plans.iter().map(|it| it.due.row.table.clone()).collect();
+        self.notify(format!("it replaces the rows of {}", log_field::list(&tables)));
 
         let mut rows =
             stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
-        self.write(&chunk::restart(fence, table, Restart::Empty)).await?;
-        round.copy(view, &BTreeSet::from([table.clone()]), rows).await?;
+        for table in &tables {
+            self.write(&chunk::restart(fence, table, Restart::Empty)).await?;
+        }
+        round.copy(view, &tables, rows).await?;
 
-        if table_defs::load_unfinished(&mut self.connect().await?, fence).await?.contains_key(table)
-        {
-            return Err(not_now(format!(
-                "the source has altered {table} or closed the connection"
-            )));
+        let mut conn = self.connect().await?;
+        let unfinished = table_defs::load_unfinished(&mut conn, fence).await?;
+        let mut state = TableState::Ready;
+
+        for TableCopyPlan { due, takes_over, .. } in plans {
+            let table = &due.row.table;
+            if unfinished.contains_key(table) {
+                let why = format!("the source has altered {table} or closed the connection");
+                return Err(not_now(why));
+            }
+
+            let (n_rows, _) = self.copier.rows_of(table);
+            let sql = format!("SELECT COUNT(*) FROM {}", due.target.table);
+            let counted = dm_mysql::query::typed::one(&mut conn, &sql).await;
+            let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
+
+            // The next attempt finds out whether the origin still lacks a key.
+            if *takes_over && n_there != n_rows {
+                return Err(not_now(format!(
+                    "{table} has {n_rows} rows, and its target {n_there}"
+                )));
+            }
+            state = state_after_repair(table, n_rows, n_there);
         }
 
-        let (n_rows, _) = self.copier.rows_of(table);
-        let mut conn = self.connect().await?;
-        let sql = format!("SELECT COUNT(*) FROM {}", plan.due.target.table);
-        let counted = dm_mysql::query::typed::one(&mut conn, &sql).await;
-        let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
         let _closed = conn.disconnect().await;
 
-        Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
+        Ok(state)
     }
 
     /// A DDL of an earlier attempt must not take effect after the rows of this one.
@@ -295,9 +331,13 @@ impl CopyJob {
         let table_def = plan.table_def().map(Arc::new);
         let mut stored = StoredTableDef::new(table, point.number, table_def);
 
-        // The source has dropped this shard, but its rows stay in the merged table.
+        // The source has dropped this shard, and its rows are still in the merged table.
         if plan.method == Method::Leave {
             stored.existence = dm_fence::Existence::RowsLeft;
+            stored.departure = plan.due.departure(&self.config, plan.kind).map(Box::new);
+            if stored.departure.is_none() && plan.kind != TargetKind::Own {
+                stored.kept_rows = Some(Box::new(KeptRows::In(plan.due.target.table.clone())));
+            }
         }
 
         table_defs::put(&self.ownership.target, &[stored], &[])
@@ -326,6 +366,6 @@ fn failed(error: Error) -> EarlyEnd {
 }
 
 /// An error after which the copy is retried automatically.
-fn not_now(why: impl Into<String>) -> EarlyEnd {
+pub(super) fn not_now(why: impl Into<String>) -> EarlyEnd {
     failed(Error::NotNow(why.into()))
 }

@@ -29,7 +29,7 @@ use dm_schema::{
 use dm_store::fence::{
     FenceTarget, SqlWrite, chunk,
     copy_incident::{self, Incident},
-    kept_rows, table_check, table_def, table_stream,
+    departure, kept_rows, merged_table, table_check, table_def, table_stream,
 };
 use dm_subtask::{
     end::{EarlyEnd, Failure},
@@ -150,7 +150,7 @@ impl TableDefReader {
         self.read_text(table).await?.map(|text| parse(table, &text)).transpose()
     }
 
-    async fn read_text(&mut self, table: &TableName) -> Result<Option<String>, Report> {
+    pub(super) async fn read_text(&mut self, table: &TableName) -> Result<Option<String>, Report> {
         self.query(table, |conn, table| Box::pin(show(conn, table))).await
     }
 
@@ -208,7 +208,7 @@ async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<Str
     if may_be_view && schema::is_view(conn, table).await? { Ok(None) } else { shown }
 }
 
-fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
+pub(super) fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
     let parsed = match table.table.as_str() {
         "" => schema_defaults::parse(text),
         _ => parse_create(text, SqlMode::default()).map(|(_, _, table_def)| table_def),
@@ -246,6 +246,8 @@ pub(super) async fn load(
                 exchanged_partition: None,
                 kept_rows: None,
                 loses_rows: false,
+                departure: None,
+                created_target: None,
             })
         })
         .collect()
@@ -306,6 +308,12 @@ pub(super) fn put(
             copied: None,
         };
 
+        // The departure takes the definition that the shard had before the DDL.
+        statements.extend(stored.departure.iter().flat_map(|it| departure::put(target, it)));
+        if let Some(created) = &stored.created_target {
+            statements.push(SqlWrite::new(merged_table::put_created_sql(target, &[created])));
+        }
+
         statements.push(table_def::put(target, &row));
         statements.extend(
             stored
@@ -330,10 +338,14 @@ pub(super) fn put(
 
         // Record which target table may have rows that the source has removed, as after a skipped
         // TRUNCATE.
-        statements.extend(stored.kept_rows.as_deref().map(|kept| match kept {
-            KeptRows::In(table) => kept_rows::put(target, table),
-            KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),
-        }));
+        match stored.kept_rows.as_deref() {
+            Some(KeptRows::In(table)) => statements.push(kept_rows::put(target, table)),
+            Some(KeptRows::Moved { from, to }) => {
+                statements.push(kept_rows::inherit(target, to, from));
+                statements.push(departure::inherit(target, to, from));
+            }
+            None => {}
+        }
 
         statements.extend(
             stored

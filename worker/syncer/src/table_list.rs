@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_fence::Existence;
+use dm_fence::{Existence, departure::Cause};
 use dm_model::{TableName, error::Retry};
 use dm_mysql::{Purpose, schema};
 use dm_replication::{engine::Config, name_case::Spelling, tables::table_list};
@@ -39,6 +39,16 @@ pub(super) async fn complete(
         let existing = newest.iter().filter(|(_, row)| row.existence == Existence::Exists);
         config.merges.targets =
             table_list::merged_targets(config, existing.map(|(table, _)| table));
+    }
+
+    // A table stays merged after its shards have left, because it may still have their rows.
+    if config.merges.is_sharded {
+        let departures = crate::departures::load(ownership).await?.into_iter();
+        let targets = departures.map(|stored| stored.departure).filter(|departure| {
+            matches!(departure.cause, Cause::Drop | Cause::Rename | Cause::Rejoin)
+                && config.router.reference_rule(&departure.target).is_none()
+        });
+        config.merges.targets.extend(targets.map(|departure| departure.target));
     }
 
     // The last shard of a table must still spare the rows of one that the task has excluded.

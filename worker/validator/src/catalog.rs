@@ -7,6 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
 };
 
@@ -18,11 +19,13 @@ use dm_ddl::{
 use dm_model::TableName;
 use dm_mysql::ServerFacts;
 use dm_projection::Projection;
-use dm_rules::{EventName, event_filter::FilterDecision, reachability::Reachability};
-use dm_store::fence::kept_rows;
+use dm_rules::{
+    EventName, event_filter::FilterDecision, other_sources::SourceRules, reachability::Reachability,
+};
+use dm_store::validation::{Membership, RecordScope};
 use dm_validation::{
     ComparisonSide,
-    record::TableState,
+    record::{Leftovers, Omissions, TableState},
     table_plan::{Scope, TablePlan},
 };
 
@@ -39,18 +42,25 @@ pub(crate) struct Catalog {
     folded: BTreeMap<TableName, Vec<TableName>>,
     /// Whether the source ignores case.
     folds: bool,
+    /// The [`Membership::version`] that the list reflects.
+    pub(crate) version: u64,
+    /// The uncounted leftovers of the target tables that have no source table. Only the task's first
+    /// source has them.
+    pub(crate) abandoned: Vec<Leftovers>,
 }
 
 /// A table of the subtask's own source.
 pub(crate) struct Entry {
     pub(crate) shard: Shard,
-    /// All source tables with the same target, including this one. Every subtask has them in the
-    /// same order.
+    /// All source tables with the same target, including this one, but no other candidate. Every
+    /// subtask has them in the same order.
     pub(crate) group: Arc<[Shard]>,
     /// Whether a source without a subtask may have written to the target table too.
     pub(crate) has_unknown_shards: bool,
     /// The target has rows of a source or a table that has left the task.
     has_removed_shards: bool,
+    /// Those of the target table, if it has ever had any.
+    pub(crate) omissions: Option<Omissions>,
     /// The source's estimates.
     pub(crate) n_rows: u64,
     pub(crate) n_bytes: u64,
@@ -68,8 +78,6 @@ pub(crate) struct Shard {
     /// Why the task makes rows differ on purpose.
     omission: Option<&'static str>,
     keeps_deleted_rows: bool,
-    /// Whether its target is one of [`targets_with_kept_rows`].
-    pub(crate) has_kept_rows: bool,
 }
 
 /// A plan, and the shard behind each of its source readers.
@@ -85,26 +93,37 @@ pub(crate) type Planned = std::result::Result<Arc<Comparison>, TableState>;
 impl Catalog {
     pub(crate) async fn list(subtask: &Subtask, servers: &mut Servers) -> Result<Self> {
         let ignores_case = servers.target.facts().lower_case_table_names != 0;
-        let target_of =
-            |shard: &Shard| if ignores_case { fold(&shard.target) } else { shard.target.clone() };
-        let kept = targets_with_kept_rows(subtask, &mut servers.target).await?;
-        let own = list_shards(&subtask.config, OWN, &kept, servers.sources.get(OWN).await?).await?;
+        let key = |target: &TableName| if ignores_case { fold(target) } else { target.clone() };
+        let target_of = |shard: &Shard| key(&shard.target);
+
+        let membership = membership(subtask, &mut servers.target).await?;
+        let is_first = subtask.peers.iter().all(|peer| peer.id.source > subtask.config.id.source);
+        let open: Vec<_> =
+            if is_first { membership.open_omissions().collect() } else { Vec::new() };
+
+        let own = list_shards(&subtask.config, OWN, servers.sources.get(OWN).await?).await?;
         let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
 
         for (peer, source_idx) in subtask.peers.iter().zip(1..) {
             let rules = peer.rules()?;
             // Connect to a peer only if its rules could route a table to one of our targets
             // (`way_to`).
-            if own.iter().any(|(it, ..)| {
-                rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None
-            }) {
+            let own_targets = own.iter().map(|(it, ..)| &it.target);
+            if own_targets
+                .chain(open.iter().map(|it| &it.target))
+                .any(|target| rules.router.way_to(target, &rules.block_allow) != Reachability::None)
+            {
                 let listed =
-                    list_shards(peer, source_idx, &kept, servers.sources.get(source_idx).await?)
-                        .await?;
+                    list_shards(peer, source_idx, servers.sources.get(source_idx).await?).await?;
                 shards.extend(listed.into_iter().map(|(shard, ..)| shard));
             }
         }
 
+        let is_candidate = |shard: &Shard| {
+            let source = subtask.source(shard.source_idx).id.source.to_string();
+            membership.candidates.contains(&(source, shard.name.clone()))
+        };
+        shards.retain(|shard| !is_candidate(shard));
         shards.sort_by_cached_key(|it| {
             (target_of(it), subtask.source(it.source_idx).id.source.clone(), it.name.clone())
         });
@@ -114,20 +133,25 @@ impl Catalog {
             .map(|group| (target_of(&group[0]), group.into()))
             .collect();
         let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
-        let mut catalog = Self { folds, ..Self::default() };
+        let mut catalog = Self { folds, version: membership.version, ..Self::default() };
+
+        for omissions in open.into_iter().filter(|it| !groups.contains_key(&key(&it.target))) {
+            catalog.abandoned.push(uncounted(subtask, omissions, &[]));
+        }
 
         for (shard, n_rows, n_bytes) in own {
-            // The tables of a source on which the task does not run cannot be listed.
-            let mut absent = subtask.others.rules().iter().filter(|rules| {
-                subtask.peers.iter().all(|peer| peer.id.source != rules.source)
-                    && rules.way_to(&shard.target) != Reachability::None
-            });
-            let has_unknown_shards = absent.clone().any(|rules| !rules.is_removed());
-            let has_removed_shards = absent.any(|rules| rules.is_removed())
-                || subtask.others.has_excluded(&shard.target);
+            let has_unknown_shards = has_unknown_shards(subtask, &shard.target);
+            let has_removed_shards = has_removed_shards(subtask, &shard.target);
 
             let name = shard.name.clone();
-            let group = Arc::clone(&groups[&target_of(&shard)]);
+            let omissions = membership.omissions_of(&shard.target).cloned();
+            let members = groups.get(&target_of(&shard)).map_or_else(Arc::default, Arc::clone);
+            let group = if is_candidate(&shard) {
+                members.iter().chain([&shard]).cloned().collect()
+            } else {
+                members
+            };
+
             catalog.folded.entry(fold(&name)).or_default().push(name.clone());
             catalog.tables.insert(
                 name,
@@ -136,6 +160,7 @@ impl Catalog {
                     group,
                     has_unknown_shards,
                     has_removed_shards,
+                    omissions,
                     n_rows,
                     n_bytes,
                 }),
@@ -179,21 +204,39 @@ impl Entry {
 
     /// Why rows that only the target has are no difference, if so.
     pub(crate) fn reason_for_extra_rows(&self, subtask: &Subtask) -> Option<&'static str> {
-        let reasons = [
-            (subtask.config.validate.ignores_extra_rows, "`extra-rows` is `ignore`"),
-            (
-                self.group.iter().any(|shard| shard.keeps_deleted_rows),
-                "an event filter drops deletes",
-            ),
-            (
-                self.shard.has_kept_rows,
-                "the target has kept rows that a DDL removed from the source",
-            ),
-            (self.has_unknown_shards, "the task is not started on all of its sources"),
-            (self.has_removed_shards, "the target keeps the rows of a removed shard"),
-        ];
+        let leftovers = self.has_leftovers().then_some("a DROP or TRUNCATE has left rows");
+        self.reason_for_other_rows(subtask).or(leftovers)
+    }
 
-        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    /// Why the target may have rows that DM must never delete, if so.
+    pub(crate) fn reason_for_other_rows(&self, subtask: &Subtask) -> Option<&'static str> {
+        reason_for_other_rows(subtask, &self.shard.target, &self.group)
+    }
+
+    /// Whether an omitted DROP or TRUNCATE may have left rows in the target.
+    pub(crate) fn has_leftovers(&self) -> bool {
+        self.omissions.as_ref().is_some_and(Omissions::are_open)
+    }
+
+    /// The uncounted leftovers of the target table, if they are filed under this table.
+    pub(crate) fn leftovers(&self, subtask: &Subtask) -> Option<Leftovers> {
+        let omissions = self.omissions.as_ref().filter(|it| it.are_open())?;
+        (self.group[0] == self.shard).then(|| uncounted(subtask, omissions, &self.group))
+    }
+
+    /// A checksum of all that this table's result says about other tables' rows, if anything.
+    pub(crate) fn basis(&self, subtask: &Subtask) -> Option<u64> {
+        if self.group[0] != self.shard || (!self.is_merged() && self.omissions.is_none()) {
+            return None;
+        }
+
+        let mut hasher = DefaultHasher::new();
+        (&self.omissions, self.leftovers(subtask)).hash(&mut hasher);
+        for shard in self.group.iter() {
+            (subtask.source(shard.source_idx).id.source.as_str(), &shard.name).hash(&mut hasher);
+        }
+
+        Some(hasher.finish())
     }
 
     /// Reads the current definitions.
@@ -305,7 +348,7 @@ pub(crate) async fn definition(
     Ok(server.create_table(name).await?.map(|sql| parse(name, &sql)))
 }
 
-fn parse(name: &TableName, sql: &str) -> std::result::Result<Table, TableState> {
+pub(crate) fn parse(name: &TableName, sql: &str) -> std::result::Result<Table, TableState> {
     match parse_create(sql, SqlMode::default()) {
         // Table options do not matter here, and some are counters.
         Ok((_, _, table)) => Ok(Table { tail: String::new(), ..table }),
@@ -315,23 +358,66 @@ fn parse(name: &TableName, sql: &str) -> std::result::Result<Table, TableState> 
     }
 }
 
-/// The target tables, in lower case, for which replication has left out a DDL that removes rows.
-pub(crate) async fn targets_with_kept_rows(
-    subtask: &Subtask,
-    target: &mut Connection,
-) -> Result<BTreeSet<TableName>> {
-    let mut tables = BTreeSet::new();
+pub(crate) async fn membership(subtask: &Subtask, target: &mut Connection) -> Result<Membership> {
+    let config = &subtask.config;
+    let scope = RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
+
+    let mut membership = Membership::default();
     let add = |row: &[Option<&[u8]>]| {
-        if let [Some(schema), Some(table)] = row {
-            tables.insert(fold(&TableName::new(
-                String::from_utf8_lossy(schema),
-                String::from_utf8_lossy(table),
-            )));
+        let texts: Vec<String> =
+            row.iter().flatten().map(|it| String::from_utf8_lossy(it).into()).collect();
+        if let Ok(texts) = texts.try_into() {
+            membership.add(texts);
         }
     };
-    target.query(&kept_rows::query(&subtask.config), add).await?;
+    target.query(&Membership::query(&scope), add).await?;
 
-    Ok(tables)
+    Ok(membership)
+}
+
+fn uncounted(subtask: &Subtask, omissions: &Omissions, shards: &[Shard]) -> Leftovers {
+    Leftovers {
+        is_intended: subtask.config.keeps_leftover_rows()
+            || shards.iter().any(|it| it.keeps_deleted_rows),
+        other_rows: reason_for_other_rows(subtask, &omissions.target, shards).map(str::to_owned),
+        ..Leftovers::uncounted(omissions.clone())
+    }
+}
+
+fn reason_for_other_rows(
+    subtask: &Subtask,
+    target: &TableName,
+    shards: &[Shard],
+) -> Option<&'static str> {
+    let reasons = [
+        (subtask.config.validate.ignores_extra_rows, "`extra-rows` is `ignore`"),
+        (shards.iter().any(|shard| shard.keeps_deleted_rows), "an event filter drops deletes"),
+        (has_unknown_shards(subtask, target), "the task is not started on all of its sources"),
+        (has_removed_shards(subtask, target), "the target keeps the rows of a removed shard"),
+    ];
+
+    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+}
+
+fn has_unknown_shards(subtask: &Subtask, target: &TableName) -> bool {
+    absent_sources(subtask, target).any(|rules| !rules.is_removed())
+}
+
+fn has_removed_shards(subtask: &Subtask, target: &TableName) -> bool {
+    absent_sources(subtask, target).any(SourceRules::is_removed)
+        || subtask.others.has_excluded(target)
+}
+
+/// The sources that may have written to `target`, and whose tables cannot be listed, because the
+/// task does not run on them.
+fn absent_sources<'a>(
+    subtask: &'a Subtask,
+    target: &'a TableName,
+) -> impl Iterator<Item = &'a SourceRules> {
+    subtask.others.rules().iter().filter(|rules| {
+        subtask.peers.iter().all(|peer| peer.id.source != rules.source)
+            && rules.way_to(target) != Reachability::None
+    })
 }
 
 pub(crate) fn fold(name: &TableName) -> TableName {
@@ -343,7 +429,6 @@ pub(crate) fn fold(name: &TableName) -> TableName {
 async fn list_shards(
     config: &SubtaskConfig,
     source_idx: usize,
-    kept: &BTreeSet<TableName>,
     source: &mut Connection,
 ) -> Result<Vec<(Shard, u64, u64)>> {
     let rules = config.rules()?;
@@ -361,7 +446,6 @@ async fn list_shards(
             source_idx,
             omission: omission(config, &rules, &table.name),
             keeps_deleted_rows: drops(&rules, &table.name, EventName::Delete),
-            has_kept_rows: kept.contains(&fold(&route.table)),
             projection: rules.ignored_columns.of(&table.name),
             name: table.name,
             target: route.table,

@@ -5,14 +5,13 @@
 //! written meanwhile explains the mismatch. READ UNCOMMITTED shows transactions that are logged but
 //! not yet visible.
 //!
-//! The main stream does not apply a detached table, so waiting proves nothing for it. *Kept rows*
-//! remain in the target because replication left out a DDL that removed them.
+//! The main stream does not apply a detached table, so waiting proves nothing for it.
 
+pub(crate) mod shards;
 pub(crate) mod window;
 
 use std::collections::BTreeMap;
 
-use dm_rules::reachability::Reachability;
 use dm_runtime::clock;
 use dm_store::validation::ValidationStore;
 use dm_validation::{
@@ -24,7 +23,7 @@ use dm_validation::{
 
 use self::window::Window;
 use crate::{
-    catalog::{Catalog, Comparison, fold, targets_with_kept_rows},
+    catalog::{Catalog, Comparison, membership},
     context::Checkout,
     error::{Error, Result},
     handle::covers,
@@ -79,10 +78,11 @@ pub(crate) async fn judge(
     // An `Extra` row, which only the target has, may belong to a shard that was created or dropped
     // meanwhile.
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
-    if needs_all_shards {
-        await_former_shards(checkout, comparison).await?;
-    }
     Box::pin(verify_premises(checkout, comparison, needs_all_shards)).await?;
+    Box::pin(shards::require_noticed(checkout, comparison)).await?;
+    if needs_all_shards {
+        Box::pin(shards::await_departures(checkout, comparison)).await?;
+    }
 
     // A shard was detached during the reads, so the target may merely have been behind.
     if count_detachments(checkout, comparison).await? != n_detachments {
@@ -105,7 +105,7 @@ pub(crate) async fn judge(
 
 /// Runs `steps` and collects what they read for each key. `Unlogged` says which changes without a
 /// row event, such as foreign-key cascades, may have happened in the window.
-async fn observe(
+pub(crate) async fn observe(
     checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     keys: &[Key],
@@ -224,21 +224,6 @@ pub(crate) async fn count_detachments(
     Ok(count)
 }
 
-/// Another source may have dropped its last shard. The kept rows are only on record once it has
-/// replicated the DROP.
-async fn await_former_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<()> {
-    let context = checkout.context;
-    for (peer, source_idx) in context.subtask.peers.iter().zip(1..) {
-        let rules = peer.rules()?;
-        let way = rules.router.way_to(&comparison.entry.shard.target, &rules.block_allow);
-        if way != Reachability::None && !comparison.source_idxs().contains(&source_idx) {
-            checkout.await_replication(source_idx).await?;
-        }
-    }
-
-    Ok(())
-}
-
 /// Fails if the servers, the table definitions or the shards are no longer those that the
 /// comparison assumed.
 pub(crate) async fn verify_premises(
@@ -254,8 +239,8 @@ pub(crate) async fn verify_premises(
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut checkout.servers)
         .await?
         .is_ok_and(|it| it.plan == *plan);
-    let kept = targets_with_kept_rows(subtask, &mut checkout.servers.target).await?;
-    is_current &= kept.contains(&fold(&entry.shard.target)) == entry.shard.has_kept_rows;
+    let membership = membership(subtask, &mut checkout.servers.target).await?;
+    is_current &= membership.omissions_of(&entry.shard.target) == entry.omissions.as_ref();
 
     let may_be_merged = plan.scope != Scope::Table
         || !subtask.peers.is_empty()

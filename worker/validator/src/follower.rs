@@ -8,8 +8,8 @@
 //! (`judge`) also waits for replication and accounts for concurrent changes, so it can prove a
 //! difference. A table whose changes cannot be compared is *skipped*, and left to a scan.
 
+mod bulk;
 mod heirs;
-mod sweep;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -205,7 +205,14 @@ impl Follower {
     fn adopt_catalog(&mut self) -> Arc<Catalog> {
         let catalog = self.job.context.catalog();
         if !Arc::ptr_eq(&catalog, &self.catalog) {
-            self.tables.retain(|name, _| catalog.tables.contains_key(name));
+            self.tables.retain(|name, table| {
+                let Some(entry) = catalog.tables.get(name) else { return false };
+                let is_followed = table.adopt(entry);
+                if !is_followed && !table.pending.is_empty() {
+                    self.skipped.insert(name.clone());
+                }
+                is_followed
+            });
             self.catalog = Arc::clone(&catalog);
         }
         catalog
@@ -284,7 +291,7 @@ impl Follower {
             self.skip(name);
         }
 
-        match Box::pin(sweep::run(checkout, &mut self.tables)).await {
+        match Box::pin(bulk::run(checkout, &mut self.tables)).await {
             // The loop finds out which table it was.
             Err(error) if concerns_table(&error) => {
                 checkout.servers = Servers::connect(checkout.context.pool.new_sources()).await?
@@ -357,6 +364,24 @@ impl Follower {
 }
 
 impl Followed {
+    /// Takes the table's entry from a new list. False if it needs a new plan.
+    fn adopt(&mut self, entry: &Arc<Entry>) -> bool {
+        let Comparison { entry: former, shards, plan } = &*self.comparison;
+        if former.group == entry.group && former.omissions == entry.omissions {
+            return true;
+        }
+
+        // Only the plan of one shard does not depend on the others.
+        if plan.scope != Scope::Shard || !entry.is_merged() {
+            return false;
+        }
+
+        let entry = Arc::clone(entry);
+        self.comparison =
+            Arc::new(Comparison { entry, shards: shards.clone(), plan: plan.clone() });
+        true
+    }
+
     async fn compare(
         &mut self,
         job: &Job,

@@ -44,6 +44,7 @@ pub(crate) enum Event {
         /// is done.
         cursor: (usize, Option<RowKey>),
         n_rows: u64,
+        n_leftovers: u64,
     },
     Finished {
         table: TableName,

@@ -83,7 +83,7 @@
 //! during a `hold`, and `target_watch` notices other writers in the target's binlog.
 //! docs/internals/validation.md covers merged tables, tables without a key and the remaining
 //! limits, and ADR 43 records the decision. A rollback by comparison uses the same scan and
-//! statements in [`reconcile`].
+//! statements in [`reconcile`], and [`sweep()`] deletes the rows of departed shards.
 
 mod binlog;
 mod catalog;
@@ -101,6 +101,7 @@ mod scan;
 mod servers;
 mod session;
 mod subtask;
+mod sweep;
 mod target_watch;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -120,7 +121,9 @@ pub use self::{
     handle::{Applied, Handle, Inbox},
     hold::{HoldRequest, RepairTarget, RepairWrite},
     repair::{blocker::Blocker, reconcile::reconcile},
+    session::standby::wait_for_departures,
     subtask::{Replication, Subtask},
+    sweep::{sweep, sweep_obstacle},
 };
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

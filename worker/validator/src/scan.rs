@@ -8,6 +8,7 @@
 
 pub(crate) mod bundle;
 pub(crate) mod chunk;
+mod leftovers;
 pub(crate) mod orphans;
 mod recheck;
 
@@ -20,7 +21,8 @@ use dm_validation::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::recheck::recheck;
+use self::chunk::Tally;
+pub(crate) use self::recheck::{TABLE_GONE, recheck};
 use crate::{
     catalog::{Comparison, Entry, Planned},
     error::{Error, Result},
@@ -44,16 +46,23 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let table = entry.shard.name.clone();
     let mut comparisons: Vec<Arc<Comparison>> = Vec::new();
-    for scope in
-        [entry.own_scope()].into_iter().chain(entry.is_merged().then_some(Scope::AllShards))
-    {
+    let counts = entry.leftovers(&job.context.subtask).is_some_and(|it| !it.omissions.is_pending);
+    let all_shards = (entry.is_merged() || counts).then_some(Scope::AllShards);
+    for scope in [entry.own_scope()].into_iter().chain(all_shards) {
         let is_doubted = is_requested
             && comparisons
                 .iter()
                 .flat_map(|own| &own.plan.sources)
                 .any(|reader| reader.side.table_def.has_cascades());
-        if scope == Scope::AllShards && !entry.leads_group() && !is_doubted {
+        if scope == Scope::AllShards && !entry.leads_group() && !is_doubted && !counts {
             break;
+        }
+
+        // Orphans would pass for leftover rows. Only a sweep by mark never waits for this scan.
+        let is_sweeping = entry.omissions.as_ref().is_some_and(|it| it.is_pending);
+        if is_doubted && is_sweeping && !entry.is_unmarked() && open.is_empty() {
+            let target = &entry.shard.target;
+            return Err(Error::Waiting(format!("the deletion of leftover rows in {target}")));
         }
 
         match settled_plan(&job, &entry, scope).await? {
@@ -69,8 +78,12 @@ pub(crate) async fn run(
         Box::pin(orphans::record(&job, &comparisons[0])).await?;
     }
 
-    let traversals: Vec<_> = comparisons
+    // A table that is not merged needs `AllShards` only for the count.
+    let counting = counts.then(|| leftovers::comparison(&comparisons[1]));
+    let compared = if entry.is_merged() { &comparisons[..] } else { &comparisons[..1] };
+    let traversals: Vec<_> = compared
         .iter()
+        .chain(&counting)
         .flat_map(|it| it.plan.traversals().into_iter().map(move |traversal| (it, traversal)))
         .collect();
     let (first_traversal, mut lower) = cursor.unwrap_or_default();
@@ -78,6 +91,10 @@ pub(crate) async fn run(
         traversals.into_iter().enumerate().skip(first_traversal)
     {
         walk(&job, comparison, (traversal_idx, traversal), lower.take()).await?;
+    }
+
+    if counts {
+        leftovers::confirm(&job, &comparisons[1]).await?;
     }
 
     recheck::after_scan(&job, &entry, &open).await?;
@@ -133,7 +150,7 @@ async fn walk(
         return Err(Error::Stale);
     }
 
-    let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<u64>>)> = VecDeque::new();
+    let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<Tally>>)> = VecDeque::new();
     loop {
         let upper = next_bound(job, comparison, &traversal, lower.as_ref()).await?;
         let chunk =
@@ -154,7 +171,7 @@ async fn walk(
         while running.len() > if runs_ahead { job.context.subtask.parallelism() } else { 0 }
             && let Some((upper, task)) = running.pop_front()
         {
-            let n_rows = task.await.map_err(|_| Error::Panic)??;
+            let Tally { n_rows, n_leftovers } = task.await.map_err(|_| Error::Panic)??;
             let cursor = (traversal_idx + usize::from(upper.is_none()), upper);
 
             // Later traversals read the same rows again.
@@ -162,6 +179,7 @@ async fn walk(
                 table: comparison.name().clone(),
                 cursor,
                 n_rows: if traversal_idx == 0 { n_rows } else { 0 },
+                n_leftovers,
             })
             .await;
         }
@@ -209,7 +227,7 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
         ));
     }
 
-    if let Some(reason) = entry.reason_for_extra_rows(subtask) {
+    if let Some(reason) = entry.reason_for_other_rows(subtask) {
         notes.push(format!("{EXTRA_ROWS_NOTE}, because {reason}"));
     }
 

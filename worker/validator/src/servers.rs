@@ -120,6 +120,11 @@ impl Sources {
         }
     }
 
+    /// Later connections must still lead to the same servers.
+    pub(crate) fn close(&mut self) {
+        self.open.clear();
+    }
+
     /// Fails with [`Error::Failover`] if a new connection leads to another server than the first
     /// one did.
     pub(crate) async fn get(&mut self, source_idx: usize) -> Result<&mut Connection> {

@@ -8,6 +8,7 @@
 
 mod events;
 mod jobs;
+mod leftovers;
 mod other_writers;
 mod schedule;
 pub(crate) mod standby;
@@ -226,6 +227,7 @@ impl<'a> Session<'a> {
         if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent)
         {
             self.watch_failures = WatchFailures::default();
+            self.is_listed &= !is_urgent;
         }
         self.subtask.limiter.set_lifted(self.is_urgent);
 
@@ -324,6 +326,7 @@ impl<'a> Session<'a> {
         self.follows()
             || self.status.differences.n_open > 0
             || !self.inbox.unanswered.is_empty()
+            || leftovers::all(self).next().is_some()
             || (self.runs_passes() && has_scans())
     }
 
@@ -415,9 +418,13 @@ impl<'a> Session<'a> {
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));
         let stuck = stuck.map(|table| format!("an uninterrupted scan of {table}"));
 
+        let swept = leftovers::all(self).map(|it| &it.omissions).find(|it| it.is_pending);
+        let sweep = swept.map(|it| format!("the deletion of leftover rows in {}", it.target));
+
         detached
             .map(|table| format!("{table} to catch up with the other tables"))
             .or_else(deferred)
             .or(stuck)
+            .or(sweep)
     }
 }

@@ -17,7 +17,8 @@ pub struct WebhookConfig {
     /// `text`, `id`, `event`, `task` and `time`.
     pub template: Option<String>,
     /// The events to send, out of `stopped`, `paused`, `resumed`, `finished`, `removed`,
-    /// `table-suspended`, `differences` and `in-sync`. Default: all.
+    /// `table-suspended`, `differences`, `in-sync`, `shard-joined` and `shard-left`. A template
+    /// with `action` gets the last two only if they are listed. Default: all.
     pub events: Option<Vec<String>>,
     /// A PEM file with the certificate authorities to trust. Default: Mozilla's root certificates.
     pub ssl_ca: Option<String>,

@@ -101,6 +101,15 @@ impl CopyRules {
         new.taken_in(tables.into_iter().filter(|table| !was_migrated(table)))
     }
 
+    /// The routes and reference tables of `source`.
+    ///
+    /// # Errors
+    /// A rule does not compile.
+    pub fn router(&self, source: &SourceId) -> Result<route::Router, Error> {
+        let router = route::Router::compile(&self.routes, self.case)?;
+        Ok(router.with_references(&self.reference_tables, source.as_str(), self.case)?)
+    }
+
     /// Those of the source's `tables` that both migrate, but by different routes.
     ///
     /// # Errors
@@ -133,8 +142,7 @@ impl CopyRules {
         source: &SourceId,
         tables: impl Iterator<Item = TableName>,
     ) -> Result<BTreeSet<TableName>, Error> {
-        let router = route::Router::compile(&self.routes, self.case)?;
-        let router = router.with_references(&self.reference_tables, source.as_str(), self.case)?;
+        let router = self.router(source)?;
         let routes = tables.filter_map(|table| router.route_table(&table, source.as_str()).ok());
         let targets = routes.map(|route| route.table);
 

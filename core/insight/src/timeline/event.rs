@@ -38,12 +38,14 @@ pub enum EventKind {
     InSync,
     /// The target got something other than what a DDL of the source says.
     Translation,
+    ShardJoined,
+    ShardLeft,
 }
 
 impl EventKind {
     /// The events of a whole task. Only these go to the webhook, so that an outage of 64 shards is
     /// one message.
-    pub const OF_TASK: [Self; 8] = [
+    pub const OF_TASK: [Self; 10] = [
         Self::Stopped,
         Self::Paused,
         Self::Resumed,
@@ -52,10 +54,17 @@ impl EventKind {
         Self::TableSuspended,
         Self::Differences,
         Self::InSync,
+        Self::ShardJoined,
+        Self::ShardLeft,
     ];
 
     const OF_SOURCE: [Self; 6] =
         [Self::Started, Self::Copied, Self::Ddl, Self::Translation, Self::Failover, Self::Error];
+
+    /// Whether shards have joined or left. That neither begins nor ends a problem.
+    pub fn is_shard_change(self) -> bool {
+        matches!(self, Self::ShardJoined | Self::ShardLeft)
+    }
 
     /// The inverse of [`as_str`](Self::as_str).
     pub fn parse(text: &str) -> Option<Self> {
@@ -79,6 +88,8 @@ impl EventKind {
             Self::TableSuspended => "table-suspended",
             Self::Differences => "differences",
             Self::InSync => "in-sync",
+            Self::ShardJoined => "shard-joined",
+            Self::ShardLeft => "shard-left",
         }
     }
 }

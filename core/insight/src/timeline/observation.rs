@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dm_model::{Epoch, SourceId, UnitKind, UnixMillis, human::duration};
 
+use super::event::EventKind;
 use crate::text::truncated;
 
 /// One subtask at one instant.
@@ -19,6 +20,8 @@ pub struct Observation {
     /// Rows were written recently, or the main stream has none to write.
     pub is_advancing: bool,
     pub has_detached_tables: bool,
+    /// Describes a copy of a reference table whose ids mean something else in the target.
+    pub reference_conflict: Option<String>,
     /// A table that is not replicated until an operator acts.
     pub suspended_table: Option<String>,
     pub validation: ValidationState,
@@ -57,14 +60,15 @@ pub enum ValidationState {
     Different,
 }
 
-/// A DDL that the target has executed, or one way in which its translation differs from it.
+/// A DDL that the target has executed, one way in which its translation differs from it, or the
+/// shards that have joined or left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicatedDdl {
     /// Counts the entries of one epoch, from 1.
     pub number: u64,
     pub time: UnixMillis,
     pub text: String,
-    pub is_translation: bool,
+    pub kind: EventKind,
 }
 
 impl ReplicatedDdl {
@@ -95,6 +99,7 @@ impl Observation {
             is_caught_up: false,
             is_advancing: false,
             has_detached_tables: false,
+            reference_conflict: None,
             suspended_table: None,
             validation: ValidationState::Off,
             ddls: Vec::new(),
@@ -111,6 +116,7 @@ impl Observation {
                 Some("it is not running")
             }
             _ if self.unit != Some(UnitKind::Sync) => Some("the full copy is not complete"),
+            _ if self.reference_conflict.is_some() => Some("a reference table has other ids"),
             _ if self.has_detached_tables => Some("some tables are suspended or catching up"),
             _ if !self.is_caught_up => Some("replication has not caught up"),
             (_, ValidationState::Pending) => Some("validation has not compared all tables yet"),

@@ -87,17 +87,14 @@ impl SourceMark {
             self.last_ddl.replace((ddl.number, ddl.time)).map_or(0, |(number, _)| number);
         let text = match ddl.number.saturating_sub(previous + 1) {
             0 => ddl.text.clone(),
-            n_missed if ddl.is_translation => {
+            _ if ddl.kind.is_shard_change() => ddl.text.clone(),
+            n_missed if ddl.kind == EventKind::Translation => {
                 format!("{} ({n_missed} earlier events are omitted)", ddl.text)
             }
             n_missed => format!("{}, after {n_missed} more", ddl.text),
         };
 
-        Some((
-            ddl.time,
-            if ddl.is_translation { EventKind::Translation } else { EventKind::Ddl },
-            text,
-        ))
+        Some((ddl.time, ddl.kind, text))
     }
 
     /// Returns the text of an error, unless it repeats the previous one of the same outage.

@@ -122,7 +122,7 @@ fn a_burst_of_ddls_is_counted_and_displaces_no_error() {
         number,
         time: UnixMillis(1),
         text: "DDL".into(),
-        is_translation: false,
+        kind: EventKind::Ddl,
     };
 
     let with = |ddls| (1, Observation { ddls, ..running() });
@@ -139,6 +139,17 @@ fn a_burst_of_ddls_is_counted_and_displaces_no_error() {
 }
 
 #[test]
+fn a_departure_is_sent_once_also_after_a_leader_change() {
+    let text = "`t_2`.`a` has left".into();
+    let left = ReplicatedDdl { number: 7, time: UnixMillis(1), text, kind: EventKind::ShardLeft };
+    let step = (1, Observation { ddls: vec![left], ..running() });
+
+    let timeline = play(&[step.clone(), step]);
+    assert_eq!(kinds(&timeline), "started shard-left");
+    assert_eq!(timeline.next_unsent().unwrap().text, "Task shop, source s1: `t_2`.`a` has left.");
+}
+
+#[test]
 fn translations_outlast_later_ddls_and_displace_no_error() {
     for (n_translations, kept) in
         [(1, "translation ddl ddl"), (90, "translation translation translation")]
@@ -147,7 +158,7 @@ fn translations_outlast_later_ddls_and_displace_no_error() {
             number,
             time: UnixMillis(1),
             text: "DDL".into(),
-            is_translation: number <= n_translations,
+            kind: if number <= n_translations { EventKind::Translation } else { EventKind::Ddl },
         };
 
         let mut timeline = play(&[

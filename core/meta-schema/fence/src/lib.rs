@@ -9,6 +9,7 @@ pub mod acknowledged;
 pub mod chunk;
 pub mod committed_above;
 pub mod ddl;
+pub mod departure;
 pub mod existence;
 pub mod fallback;
 pub mod intent;

@@ -38,9 +38,9 @@ use dm_mysql::{Connector, Purpose};
 pub use outcome::ApplierOutcome;
 use parking_lot::{Mutex, MutexGuard};
 pub use records::{
-    chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa,
-    row_owner, selection, stream, synced_object, table_check, table_copy, table_def, table_stream,
-    task_fact,
+    chunk, copy_incident, current_table_def, deferred_index, departure, kept_rows, merged_table,
+    prepared_xa, row_owner, selection, stream, synced_object, table_check, table_copy, table_def,
+    table_stream, task_fact,
 };
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};

@@ -17,6 +17,7 @@ pub mod owner_watch;
 pub mod primary;
 pub mod repair_fence;
 pub mod source_position;
+pub mod sweep;
 pub mod task_rules;
 pub mod validation;
 

@@ -7,6 +7,7 @@
 //! Masters write the settings and read the results.
 
 mod differences;
+mod membership;
 mod overview;
 mod results;
 
@@ -25,14 +26,22 @@ use mysql_async::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use self::{differences::Selection, overview::Overview};
+pub use self::{
+    differences::Selection,
+    membership::{Membership, MembershipStore},
+    overview::Overview,
+};
 use crate::{
     error::StoreError,
     fence::{
+        copy_incident::Incident,
         ensure_meta_tables,
         row::gtid,
         row_owner,
-        tables::{PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
+        tables::{
+            COPY_INCIDENT, PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION,
+            VALIDATION_TABLE,
+        },
     },
 };
 
@@ -98,6 +107,11 @@ impl ValidationStore {
     /// Switches to the records of another subtask in the same meta schema.
     pub fn switch_to(&mut self, subtask: &SubtaskId) {
         self.scope.subtask.clone_from(subtask);
+    }
+
+    /// The records of all sources about the shards that join and leave.
+    pub fn membership(&mut self) -> MembershipStore<'_> {
+        MembershipStore(self)
     }
 
     /// Records that the rows with these [hashes](row_owner) are those of `shard`. It needs no
@@ -170,6 +184,12 @@ impl ValidationStore {
         let texts: Vec<String> =
             self.select("status", VALIDATION_TABLE, "ORDER BY src_schema, src_table").await?;
         texts.iter().map(|text| decode(VALIDATION_TABLE, "status", text)).collect()
+    }
+
+    /// Whether a shard has joined that was loaded without the binlog.
+    pub async fn has_unlogged_shard(&mut self) -> Result<bool> {
+        let incidents: Vec<String> = self.select("DISTINCT incident", COPY_INCIDENT, "").await?;
+        Ok(incidents.iter().any(|it| it == Incident::UnloggedLoad.as_str()))
     }
 
     /// The source tables that replication has yet to compare and repair.
@@ -286,7 +306,11 @@ fn encode<T: Serialize>(record: &T) -> String {
         .expect("invariant: records have no map whose keys are not strings")
 }
 
-fn decode<T: DeserializeOwned>(table: &'static str, column: &'static str, text: &str) -> Result<T> {
+pub(crate) fn decode<T: DeserializeOwned>(
+    table: &'static str,
+    column: &'static str,
+    text: &str,
+) -> Result<T> {
     serde_json::from_str(text).map_err(|error| {
         Error::from(StoreError::CorruptMeta {
             table,

@@ -8,7 +8,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 25] = [
+const OURS: [&str; 27] = [
     "dm_applier_marker",
     "dm_applier_progress",
     "dm_fence_session",
@@ -25,6 +25,8 @@ const OURS: [&str; 25] = [
     "dm_table_check",
     "dm_copy_incident",
     "dm_kept_rows",
+    "dm_departure",
+    "dm_created_table",
     "dm_row_owner",
     "dm_deferred_index",
     "dm_prepared_transaction",

@@ -1,7 +1,11 @@
 //! Judges the samples, and lists the user's choices. DM never chooses: equal rows may also be each
 //! tenant's own defaults. Pure.
 
-use dm_model::human;
+use std::collections::BTreeSet;
+
+use dm_ddl::table::{Column, IndexOn};
+use dm_model::{human, quoting::quote_identifier};
+use dm_validation::copies::is_time;
 
 use super::{merged::Merged, sample::Tally};
 use crate::verdict::{CheckState, Choice, Finding};
@@ -17,7 +21,7 @@ pub(super) enum Tolerance {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// The same keys and, in nine of ten rows, the same values.
+    /// The same keys and, in nine of ten rows, the same values; or only times differ.
     Copies,
     /// The same keys with other values, such as the time at which each shard was set up.
     Similar,
@@ -33,6 +37,8 @@ pub(super) struct Suspect<'a> {
     /// The key to which the tally belongs.
     columns: String,
     tally: Tally,
+    /// The columns in which rows with the same key differ.
+    different: Vec<&'a Column>,
 }
 
 impl<'a> Suspect<'a> {
@@ -42,12 +48,20 @@ impl<'a> Suspect<'a> {
         let has_same_names = keys().any(|(key, tally)| key.has_text() && tally.has_same_keys);
 
         let shared = keys().enumerate().filter(|(_, (_, tally))| tally.n_shared > 0);
-        let suspects = shared.map(|(key_idx, (key, &tally))| {
+        let suspects = shared.map(|(key_idx, (key, tally))| {
             let is_mostly_equal = tally.n_different * 2 <= tally.n_shared;
+
+            let different: Vec<&Column> =
+                tally.different_columns.iter().filter_map(|idx| key.compared.get(*idx)).collect();
+
+            // Equal numbers prove little, because every shard counts alike.
+            let differs_in_time = different.iter().all(|column| is_time(&column.data_type))
+                && key.compared.iter().any(|column| column.data_type.has_charset());
+            let is_equal = differs_in_time || tally.n_different * 10 <= tally.n_shared;
 
             // Children reference the first key, so copies must agree in that one.
             let may_be_copies = tally.has_same_keys && key_idx == 0 && table.pattern.is_some();
-            let kind = if may_be_copies && tally.n_different * 10 <= tally.n_shared {
+            let kind = if may_be_copies && is_equal {
                 Kind::Copies
             } else if may_be_copies && (has_same_names || is_mostly_equal) {
                 Kind::Similar
@@ -57,7 +71,7 @@ impl<'a> Suspect<'a> {
                 Kind::Collision
             };
 
-            Self { table, kind, columns: key.columns(), tally }
+            Self { table, kind, columns: key.columns(), tally: tally.clone(), different }
         });
 
         suspects.min_by_key(|suspect| suspect.kind).filter(Self::matters)
@@ -65,6 +79,15 @@ impl<'a> Suspect<'a> {
 
     pub(super) fn may_be_reference(&self) -> bool {
         self.kind <= Kind::Similar
+    }
+
+    /// Whether shards give one id different values in another unique key.
+    fn reassigns_ids(&self) -> bool {
+        let mut parts = self.table.shards[0].table_def.unique_keys().flat_map(|key| &key.parts);
+        parts.any(|part| {
+            let IndexOn::Column(name) = &part.on else { return false };
+            self.different.iter().any(|column| column.name.eq_ignore_ascii_case(name))
+        })
     }
 
     fn matters(&self) -> bool {
@@ -81,15 +104,28 @@ impl<'a> Suspect<'a> {
         let sampled = human::plural(n_sampled, "sampled row");
 
         if self.may_be_reference() {
-            format!("{target} ({} of {sampled} equal)", n_shared - n_different)
+            let names = self.different.iter().map(|column| quote_identifier(&column.name));
+            let mut others = human::short_list(names);
+            if !others.is_empty() {
+                others.insert_str(0, ", with differences only in ");
+            }
+
+            format!("{target} ({} of {sampled} equal{others})", n_shared - n_different)
         } else {
             format!("{} of {target} ({n_shared} of {sampled})", self.columns)
         }
     }
 }
 
-/// Rows that reference a sharded table belong to their shard, even if they are equal.
+/// Rows that reference a sharded table belong to their shard, even if they are equal. So do rows
+/// whose referenced ids stand for something else on another shard.
 pub(super) fn rule_out_children(suspects: &mut Vec<Suspect<'_>>, tables: &[Merged<'_>]) {
+    for parent in suspects.iter_mut().filter(|one| one.may_be_reference() && one.reassigns_ids()) {
+        if tables.iter().any(|child| child.references(parent.table)) {
+            parent.kind = Kind::Collision;
+        }
+    }
+
     loop {
         let is_sharded = |table: &Merged<'_>| {
             !suspects.iter().any(|one| one.may_be_reference() && one.table.target == table.target)
@@ -121,7 +157,19 @@ pub(super) fn before_copy(
         suspects.iter().any(|one| Some(one.kind) > declared && one.stops_copy(tolerance))
     };
 
+    let keeps_databases = !has_column
+        && tolerance != Tolerance::All
+        && needs_column(Some(Kind::Copies))
+        && have_distinct_databases(tables);
+
     let mut choices = Vec::new();
+    if keeps_databases {
+        let effect = "Keep each database under its own name, and merge nothing. \
+                      The application's statements work unchanged.";
+        let choice = Choice { effect: effect.to_owned(), keeps_databases, ..Choice::default() };
+        choices.push(from_the_start(choice, tables));
+    }
+
     for declared in [Some(Kind::Copies), Some(Kind::Similar), None] {
         let references = declared.and_then(|kind| reference_choice(suspects, kind));
         if declared.is_some() && references.is_none() {
@@ -153,6 +201,10 @@ pub(super) fn before_copy(
             Kind::Collision | Kind::Move if has_column => {
                 "Add the shard column to the target table's unique keys, or drop the table so \
                  that DM creates it."
+            }
+            Kind::Collision if keeps_databases => {
+                "Keep each database, without a merge. Or add the shard's name to the keys \
+                 (`shard-column`), which every statement of the application must then use."
             }
             Kind::Collision | Kind::Move => {
                 "To keep all rows, add the shard's name to the keys (`shard-column`). \
@@ -214,6 +266,7 @@ fn reference_choice(suspects: &[Suspect<'_>], kind: Kind) -> Option<Choice> {
             human::short_list(&patterns)
         ),
         arguments: vec!["--reference-tables".to_owned(), patterns.join(",")],
+        keeps_databases: false,
     })
 }
 
@@ -226,10 +279,10 @@ fn with_shard_column(
     let ending = match (&references, has_copies) {
         (Some(_), _) => " Keep all rows of the other tables, with the shard's name in their keys.",
         (None, true) => {
-            "Add the shard's name to all keys. This discards nothing, but a join with one of the \
-             copies must compare the shard too, or it multiplies its rows."
+            "Add the shard's name to all keys. A join with one of the copies must compare the \
+             shard too, or it multiplies its rows."
         }
-        (None, false) => "Add the shard's name to all keys. This discards nothing.",
+        (None, false) => "Add the shard's name to all keys.",
     };
 
     let shards = || tables.iter().flat_map(|table| &table.shards);
@@ -240,8 +293,25 @@ fn with_shard_column(
 
     let mut choice = references.unwrap_or_default();
     choice.effect += ending;
+    choice.effect += &format!(
+        " The application must change: a statement without `{column}` reads or overwrites the \
+         rows of all shards."
+    );
     choice.arguments.extend(["--shard-column".to_owned(), column]);
 
+    from_the_start(choice, tables)
+}
+
+/// Whether the shards are in several databases, and no two servers use one name.
+fn have_distinct_databases(tables: &[Merged<'_>]) -> bool {
+    let shards = tables.iter().flat_map(|table| &table.shards);
+    let databases: BTreeSet<_> = shards.map(|it| (it.source_idx, &it.table.name.schema)).collect();
+    let names: BTreeSet<_> = databases.iter().map(|(_, name)| name.to_lowercase()).collect();
+    names.len() > 1 && names.len() == databases.len()
+}
+
+/// Completes a choice that no existing task can adopt.
+fn from_the_start(mut choice: Choice, tables: &[Merged<'_>]) -> Choice {
     if tables.iter().any(|table| table.exists) {
         choice.effect += " First drop the migrated tables in the target.";
         choice.arguments.push("--start-over".to_owned());

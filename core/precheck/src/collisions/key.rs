@@ -9,11 +9,11 @@ use dm_model::{
 
 use super::sample::Row;
 
-/// A key without parts stands for a table without a usable one. A row's checksum is then its key.
+/// A key without parts stands for a table without a usable one. A row's checksums are its key.
 pub(super) struct Key {
     parts: Vec<Part>,
-    /// An expression over all columns that the shards have in common.
-    checksum: String,
+    /// The columns that the shards have in common, in the order of a row's checksums.
+    pub(super) compared: Vec<Column>,
 }
 
 struct Part {
@@ -36,7 +36,7 @@ enum Form {
 
 impl Key {
     pub(super) fn of_whole_row(shards: &[&Table]) -> Self {
-        Self { parts: Vec::new(), checksum: checksum(shards) }
+        Self { parts: Vec::new(), compared: compared(shards) }
     }
 
     /// `None` unless every shard can read `unique` in the order of an index.
@@ -53,7 +53,7 @@ impl Key {
             let form = Form::of(first.column(name)?.1, first)?;
             Some(Part { column: quote_identifier(name), form, is_descending: part.descending })
         });
-        Some(Self { parts: parts.collect::<Option<_>>()?, checksum: checksum(shards) })
+        Some(Self { parts: parts.collect::<Option<_>>()?, compared: compared(shards) })
     }
 
     pub(super) fn columns(&self) -> String {
@@ -88,14 +88,19 @@ impl Key {
 
     pub(super) fn query(&self, table: &TableName, clauses: &str) -> String {
         let columns = self.parts.iter().map(|part| &part.column);
-        format!("SELECT {} FROM {table} {clauses}", human::list(columns.chain([&self.checksum])))
+        let names = self.compared.iter().map(|column| quote_identifier(&column.name));
+        let sums = names.map(|name| format!("IFNULL(CRC32({name}), -1)"));
+
+        // The constant keeps the list from being empty.
+        let checksums = format!("CONCAT_WS(',', {})", human::list(sums.chain(["0".to_owned()])));
+        format!("SELECT {} FROM {table} {clauses}", human::list(columns.chain([&checksums])))
     }
 
     /// `None` for a key with a NULL, which collides with nothing.
     pub(super) fn decode(&self, values: &[Option<&[u8]>]) -> Option<Row> {
-        let checksum: u32 = str::from_utf8((*values.last()?)?).ok()?.parse().ok()?;
+        let checksums = str::from_utf8((*values.last()?)?).ok()?.to_owned();
         if self.parts.is_empty() {
-            return Some(Row { key: checksum.to_string(), checksum });
+            return Some(Row { key: checksums.clone(), checksums });
         }
 
         let literals: Option<Vec<String>> = self
@@ -104,7 +109,7 @@ impl Key {
             .zip(values)
             .map(|(part, value)| part.form.literal((*value)?))
             .collect();
-        Some(Row { key: format!("({})", literals?.join(",")), checksum })
+        Some(Row { key: format!("({})", literals?.join(",")), checksums })
     }
 }
 
@@ -146,7 +151,7 @@ impl Form {
     }
 }
 
-fn checksum(shards: &[&Table]) -> String {
+fn compared(shards: &[&Table]) -> Vec<Column> {
     use DataType::{Geometry, Other, Vector};
 
     let columns = shards.iter().take(1).flat_map(|first| &first.columns).filter(|column| {
@@ -154,9 +159,5 @@ fn checksum(shards: &[&Table]) -> String {
             && !matches!(column.data_type, Geometry { .. } | Vector { .. } | Other { .. })
             && shards.iter().all(|shard| shard.column(&column.name).is_some())
     });
-    let sums =
-        columns.map(|column| format!("IFNULL(CRC32({}), -1)", quote_identifier(&column.name)));
-
-    // The constant keeps the list from being empty.
-    format!("CRC32(CONCAT_WS(',', {}))", human::list(sums.chain(["0".to_owned()])))
+    columns.cloned().collect()
 }

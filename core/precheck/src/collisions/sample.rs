@@ -15,26 +15,28 @@ const N_LOOKUPS: usize = 32_768;
 pub(super) struct Row {
     /// The key as SQL literals, in parentheses.
     pub(super) key: String,
-    /// A checksum of all values.
-    pub(super) checksum: u32,
+    /// A checksum of each value, separated by commas.
+    pub(super) checksums: String,
 }
 
 pub(super) struct Sample {
     /// The keys at the ends of each shard.
     ends: Vec<BTreeSet<String>>,
     /// The checksums of each key's rows, by shard.
-    holders: BTreeMap<String, BTreeMap<usize, u32>>,
+    holders: BTreeMap<String, BTreeMap<usize, String>>,
     looked_up: BTreeSet<String>,
 }
 
 /// Counts of distinct keys.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) n_sampled: usize,
     /// On several shards.
     pub(super) n_shared: usize,
     /// Shared, with different values.
     pub(super) n_different: usize,
+    /// The positions of the checksums in which those rows differ.
+    pub(super) different_columns: BTreeSet<usize>,
     /// On more than two shards, which a move cannot explain.
     pub(super) n_repeated: usize,
     /// Looked up, and missing on some shard.
@@ -77,8 +79,8 @@ impl Sample {
     /// Takes the rows that the look-up has found in each shard.
     pub(super) fn add_found(&mut self, shards: Vec<Vec<Row>>) {
         for (shard_idx, rows) in shards.into_iter().enumerate() {
-            for Row { key, checksum } in rows {
-                self.holders.entry(key).or_default().insert(shard_idx, checksum);
+            for Row { key, checksums } in rows {
+                self.holders.entry(key).or_default().insert(shard_idx, checksums);
             }
         }
     }
@@ -96,7 +98,14 @@ impl Sample {
         let related = self.ends.iter().filter(|keys| keys.iter().any(|key| is_common(key)));
 
         let rows = || self.holders.values();
+        let mut different_columns = BTreeSet::new();
+        for (one, next) in rows().flat_map(|sums| sums.values().zip(sums.values().skip(1))) {
+            let pairs = one.split(',').zip(next.split(',')).enumerate();
+            different_columns.extend(pairs.filter(|(_, (a, b))| a != b).map(|(idx, _)| idx));
+        }
+
         Tally {
+            different_columns,
             n_sampled: self.holders.len(),
             n_shared: rows().filter(|sums| sums.len() > 1).count(),
             n_different: rows().filter(|sums| sums.values().min() != sums.values().max()).count(),
@@ -116,7 +125,7 @@ mod tests {
     /// Rows with the same key are equal.
     fn tally(shards: &[Range<u32>]) -> Tally {
         let read = |select: &dyn Fn(Range<u32>) -> Vec<u32>| -> Vec<Vec<Row>> {
-            let row = |id: u32| Row { key: id.to_string(), checksum: id };
+            let row = |id: u32| Row { key: id.to_string(), checksums: id.to_string() };
             shards.iter().map(|ids| select(ids.clone()).into_iter().map(row).collect()).collect()
         };
 

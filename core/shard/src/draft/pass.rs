@@ -12,7 +12,7 @@ use crate::cohort::{Cohort, ShardClass};
 use crate::column;
 use crate::ddl::ElementChange;
 use crate::element::{Definition, ElementKey, is_missed};
-use crate::operator::{Shard, shortened, some_of};
+use crate::operator::{DdlKind, Shard, shortened, some_of};
 use crate::rollout::{Party, shards_of};
 
 impl<'a> Draft<'a> {
@@ -299,7 +299,10 @@ impl<'a> Draft<'a> {
         if let Some(needed) = needed.filter(is_cut)
             && !(authority == DdlAuthority::ByHand && cohort.ddl().is_switch())
         {
-            return Ok(needed);
+            let is_postponed = cohort.ddl().kind() != DdlKind::Switch
+                && !self.narrowing.allows(element, &current, &needed);
+            let wider = if is_postponed { element.join(&current, &needed) } else { None };
+            return Ok(wider.unwrap_or(needed));
         }
 
         let differs = |it: &Definition| {

@@ -27,8 +27,13 @@ impl Group {
     /// reported its shards). `gone` sources are no longer waited for, and `orders` are the pending
     /// effects of `shard-ddl-lock unlock`.
     pub(crate) fn decide(&mut self, task: &TaskSettings) {
+        if self.convergence.awaits_stops(task) {
+            return self.verdicts.clear();
+        }
+
         if task.silent.is_empty() && self.running.is_none() {
             self.assume_record(task);
+            self.assume_record_after_drop(task);
             self.record = self.draft(task).map(Draft::enrol);
             let decision = self.next(task);
 
@@ -65,6 +70,7 @@ impl Group {
         let mut draft = Draft::new(&self.target, self.record.clone()?, self.writers(task));
         draft.undefined =
             self.present(task).filter(|it| it.is_undefined()).map(|it| &it.shard).collect();
+        draft.narrowing = self.convergence.narrowing();
         Some(draft)
     }
 
@@ -149,9 +155,9 @@ impl Group {
     /// Derives a record (version 0) from the shards' definitions while none is stored. For a single
     /// shard it is derived anew each time, because that shard's DDLs alter the target without the
     /// lock.
-    fn assume_record(&mut self, task: &TaskSettings) {
+    pub(super) fn assume_record(&mut self, task: &TaskSettings) {
         let is_alone = self.n_members() <= 1;
-        self.record.take_if(|it| it.version == 0 && is_alone);
+        self.record.take_if(|it| it.version == 0 && is_alone && !self.convergence.has_begun());
         if self.record.is_some() {
             return;
         }
@@ -237,7 +243,7 @@ impl Group {
         let verdicts = blocked.into_iter().map(|(cohort, CohortObstacle { reason, cause })| {
             (
                 cohort.shards(),
-                if cause == WaitCause::TooOld {
+                if cause == WaitCause::TooOld && !self.convergence.has_begun() {
                     Verdict::NeedsCopy { reason }
                 } else {
                     Verdict::Suspend { reason }
@@ -256,6 +262,8 @@ impl Group {
         cohort: &Cohort<'a>,
         waiting: &BTreeSet<&Shard>,
     ) -> Result<Draft<'a>, CohortObstacle> {
+        self.convergence.check(draft, cohort)?;
+
         if task.has_rules_of_version_7
             && task.mode != Mode::Pessimistic
             && let Some(next) = draft.repartition(cohort)
@@ -269,7 +277,11 @@ impl Group {
             && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket))
         {
             DdlAuthority::Operator
-        } else if self.n_members() == 1 && task.gone.is_empty() {
+        } else if (self.n_members() == 1 && task.gone.is_empty())
+            || (self.convergence.is_altering()
+                && draft.writers.len() == 1
+                && draft.undefined.is_empty())
+        {
             DdlAuthority::OnlyShard
         } else {
             DdlAuthority::Lock

@@ -6,7 +6,7 @@
 
 use dm_model::{BinlogPosition, SourceId};
 
-use super::members::MemberEntry;
+use super::members::{MemberActivity, MemberEntry};
 use super::{Group, RunningExecution};
 use crate::error::Error;
 use crate::operator::Shard;
@@ -42,9 +42,17 @@ impl Group {
         let has_left = |shard: Shard| {
             self.entry(&shard)
                 .is_none_or(|it| it.ticket().is_none() || self.dismissal(it).is_some())
+                || self.convergence.stops(&shard)
         };
+
+        // All shards have stopped, so that the table can be created again.
+        let is_superseded = self.convergence.is_altering()
+            && !running.execution.recreates_table()
+            && self.entries().all(|it| !it.has_joined() || it.state == MemberActivity::NeedsCopy);
+
         running.refusal.is_some()
-            && running.owner().map_or(!self.members.contains_key(&running.source), has_left)
+            && (is_superseded
+                || running.owner().map_or(!self.members.contains_key(&running.source), has_left))
     }
 }
 

@@ -10,7 +10,7 @@ use super::{Group, TaskSettings};
 use crate::cohort::Cohort;
 use crate::ddl::Text;
 use crate::ddl::parse;
-use crate::draft::{CohortObstacle, Draft, WaitCause};
+use crate::draft::{CohortObstacle, Draft, Narrowing, WaitCause};
 use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
@@ -189,6 +189,7 @@ impl Group {
 
     /// The view when no shard waits, but a contraction is pending or the shards still differ.
     fn view_of_rollouts(&self, mut draft: Draft<'_>) -> Option<LockView> {
+        draft.narrowing = Narrowing::Allowed;
         draft.contract(&BTreeSet::new());
 
         let Some(run) = &draft.run else {

@@ -39,7 +39,7 @@ fn clause(rng: &mut Rng, column: &str, new: &str, table: &Table) -> String {
     }
 }
 
-fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
+pub(super) fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
     let step = |n: usize| {
         let first = rng.usize(..100);
         let n_clauses = rng.usize(1..=2);
@@ -119,7 +119,7 @@ fn play_with_reverts(seed: u64, mode: Mode, operator: Operator, at_end: fn(&Worl
     Model::new(world, mode, operator, faults).walk(&mut rng, at_end);
 }
 
-fn for_all_seeds(test: fn(u64)) {
+pub(super) fn for_all_seeds(test: fn(u64)) {
     let n_seeds = if has_large_bounds() { 200 } else { 15 };
     let failed: Vec<u64> =
         (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| test(seed)).is_err()).collect();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use dm_model::{SourceId, TableName};
 use expect_test::expect_file;
 
+use super::converge::Workers;
 use super::world::{Phase, World, deliver, reloaded, source, statements, table, target};
 use crate::{LockView, Locks, Mode, Shard, Unlock, Verdict};
 
@@ -27,13 +28,15 @@ macro_rules! scripts {
     };
 }
 
-scripts!(pessimistic, optimistic, traps, members, late, unlock, partitions);
+scripts!(pessimistic, optimistic, traps, members, late, unlock, partitions, converge);
 
 const DROP_TABLE: &str = "DROP TABLE";
 
 struct Stage {
     world: World,
     locks: Locks,
+    workers: Workers,
+    is_reconciled: bool,
     offline: BTreeSet<SourceId>,
     /// `works`, `hangs` or `refuses`.
     target_state: String,
@@ -56,6 +59,12 @@ fn play(script: &str) -> String {
             }
             ["optimistic", ref shards @ ..] => {
                 stage = Some(Stage::new(Mode::Optimistic, shards, rest))
+            }
+            ["reconciled", ref shards @ ..] => {
+                stage = Some(Stage {
+                    is_reconciled: true,
+                    ..Stage::new(Mode::Optimistic, shards, rest)
+                })
             }
             ["strict", ref shards @ ..] => {
                 stage = Some(Stage::new(Mode::StrictOptimistic, shards, rest))
@@ -91,6 +100,8 @@ impl Stage {
         Self {
             locks: world.leader(mode),
             world,
+            workers: Workers::default(),
+            is_reconciled: false,
             offline,
             target_state: "works".to_owned(),
             shown,
@@ -127,6 +138,10 @@ impl Stage {
                 self.locks.set_sources(names.iter().map(|it| source(it)).collect())
             }
             ["target", state] => state.clone_into(&mut self.target_state),
+            ["hold", name] => self.workers.held.extend([name.to_owned()]),
+            ["kept", "rows"] => {
+                self.workers.inspection.other_rows = Some("the table has kept rows".to_owned())
+            }
             ["restore"] => self.locks.forget_reports(),
             ["sql_mode", bits] => self.world.sql_mode = bits.parse().unwrap(),
             ["rows", "may", "differ"] => self.world.checks_rows = false,
@@ -164,11 +179,12 @@ impl Stage {
                 self.world.clone(),
                 serde_json::from_str(&serde_json::to_string(&self.locks).unwrap()).unwrap(),
             );
+            let workers = self.workers.clone();
             self.locks = reloaded(&before.1);
-            before.0.shards.keys().for_each(|name| self.world.advance(name));
+            before.0.shards.keys().for_each(|name| self.workers.advance(&mut self.world, name));
             before.0.stored.keys().for_each(|source| self.call(source));
 
-            if self.world == before.0 && self.locks == before.1 {
+            if self.world == before.0 && self.locks == before.1 && self.workers == workers {
                 break;
             }
         }
@@ -189,8 +205,14 @@ impl Stage {
             return;
         }
 
-        deliver(&mut self.locks, source, self.world.report(source));
+        deliver(&mut self.locks, source, self.workers.report(&self.world, source));
         let answer = self.locks.answer(source);
+        if self.is_reconciled {
+            self.workers.obey(&mut self.world, source, &answer);
+        }
+
+        self.output
+            .extend(answer.to_copy.iter().map(|it| format!("{} stops for a copy", it.table)));
         for (name, verdict) in answer.verdicts {
             self.world.obey(&name.table, &verdict);
             match verdict {
@@ -209,7 +231,10 @@ impl Stage {
 
         for execution in answer.executions {
             self.world.begin(source, &execution);
-            if self.target_state == "works" || execution.statements.is_empty() {
+            if self.target_state == "works"
+                || execution.statements.is_empty()
+                || execution.recreates_table()
+            {
                 self.world.finish(source);
             } else if self.target_state == "refuses" {
                 self.world.stored.get_mut(source).unwrap().refusal = Some("Error 1062".to_owned());

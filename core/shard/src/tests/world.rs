@@ -134,6 +134,31 @@ impl World {
         }
     }
 
+    /// The shard's definition in its source, after all DDLs that it has yet to come to.
+    pub(super) fn present(&self, name: &str) -> Option<Table> {
+        let mut table = self.shards[name].table.clone();
+        for clauses in &self.shards[name].todo {
+            if clauses == "DROP TABLE" {
+                return None;
+            }
+            alter(&mut table, Vec::new(), &statements(clauses), self.sql_mode);
+        }
+        Some(table)
+    }
+
+    /// The shard asks to join for a copy, or leaves if its source has dropped it.
+    pub(super) fn skip_to_present(&mut self, name: &str) {
+        let present = self.present(name);
+        let shard = self.shard(name);
+        shard.todo.clear();
+        shard.number += 1;
+        shard.phase = Phase::Absent;
+
+        if let Some(table) = present {
+            (shard.table, shard.phase) = (table, Phase::Joining);
+        }
+    }
+
     fn advance_in_source(&mut self, name: &str) {
         let sql_mode = self.sql_mode;
         let shard = self.shard(name);
@@ -243,7 +268,17 @@ impl World {
         };
 
         assert!(execution.record.version > newest, "two executions have one version");
-        stored.record = Some(execution.record);
+        stored.record = Some(execution.record.clone());
+        if execution.recreates_table() {
+            for shard in self.shards.values_mut() {
+                assert!(!matches!(shard.phase, Phase::Active | Phase::Waiting), "rows are lost");
+                shard.row_in_target.clear();
+            }
+
+            self.target = parse_create(&execution.statements[1], SqlMode::default()).unwrap().2;
+            return self.log.extend(execution.statements);
+        }
+
         self.alter_target(&execution.statements, execution.sql_mode);
         self.log.extend(execution.statements);
     }

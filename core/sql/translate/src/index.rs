@@ -39,8 +39,11 @@ pub(crate) fn uses(key: &Index, column: &str) -> bool {
 /// A temporary index name. It is a hash of the definition, so an index left by a skipped ALTER is
 /// not mistaken for another.
 pub(crate) fn spare_name(definition: &str) -> String {
-    let hash = definition
-        .bytes()
-        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    format!("_dm_key_{hash:08x}")
+    format!("_dm_key_{:08x}", hash(definition))
+}
+
+/// FNV-1a. Names in targets depend on it, so it must never change.
+pub(crate) fn hash(text: &str) -> u32 {
+    text.bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

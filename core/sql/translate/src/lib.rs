@@ -57,4 +57,7 @@ pub use servers::Servers;
 pub use source_ddl::Subject;
 pub use translator::check_names::without_check_names;
 pub use translator::renamed_tables::RenamedTable;
+pub use translator::temporary_keys::{
+    TEMPORARY_FOREIGN_KEY, temporary_foreign_key, with_temporary_foreign_keys,
+};
 pub use translator::{Step, Translation, Translator};

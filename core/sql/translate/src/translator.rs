@@ -6,6 +6,7 @@
 pub(crate) mod check_names;
 pub(crate) mod renamed_tables;
 mod table_ids;
+pub(crate) mod temporary_keys;
 #[cfg(test)]
 mod tests;
 
@@ -476,7 +477,8 @@ impl Translation {
 }
 
 impl Step {
-    fn of(piece: Piece) -> Self {
+    /// A statement without a fallback.
+    pub fn of(piece: Piece) -> Self {
         Self { piece, if_unsupported: None, n_fallbacks: 0, is_repairable: false }
     }
 }

@@ -7,7 +7,8 @@ use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Budget, Cascade, DifferenceState, Mode, OtherWriter, RowKey, TargetPosition, TargetWatch,
+    Budget, Cascade, DifferenceState, LeftoverSummary, Leftovers, Mode, OtherWriter, RowKey,
+    TargetPosition, TargetWatch,
 };
 
 /// Begins the note of a table in which the target may have more rows than the source.
@@ -59,6 +60,7 @@ pub struct Status {
     pub processed: ChangeCounts,
     pub pending: ChangeCounts,
     pub differences: DifferenceCounts,
+    pub leftovers: LeftoverSummary,
     /// Totals since validation began.
     pub n_rows_compared: u64,
     pub busy_ms: u64,
@@ -143,6 +145,13 @@ pub struct TableStatus {
     /// Set while the result is [inherited](Inheritance): the cascades that would end it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited: Option<Vec<Cascade>>,
+    /// If the table's scan looks for extra rows: a checksum of the shards and the omissions of its
+    /// target, on which the result rests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<u64>,
+    /// Set if that scan counts the extra rows, and does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leftovers: Option<Leftovers>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,7 +209,10 @@ impl Status {
 
     /// The verdict up to `end`, as for [`gap`](Self::gap).
     pub fn verdict(&self, end: Option<&Location>) -> Verdict {
-        if self.differences.n_open > 0 || self.tables.is_some_and(|tables| tables.n_different > 0) {
+        if self.differences.n_open > 0
+            || self.leftovers.n_rows > 0
+            || self.tables.is_some_and(|tables| tables.n_different > 0)
+        {
             return Verdict::Different;
         }
         self.gap(end).map_or(Verdict::Valid, Verdict::Incomplete)
@@ -245,7 +257,19 @@ impl TableStatus {
             replica: None,
             scan_replica: None,
             inherited: None,
+            basis: None,
+            leftovers: None,
         }
+    }
+
+    /// The state for verdicts. A [provisional](Leftovers::is_provisional) result is none.
+    pub fn proven_state(&self) -> &TableState {
+        let is_provisional = self.leftovers.as_ref().is_some_and(Leftovers::is_provisional);
+        if is_provisional && self.state == TableState::Compared {
+            return &TableState::Pending;
+        }
+
+        &self.state
     }
 
     /// Whether the table was compared, but may have changed in the target since. A cutover has it

@@ -29,17 +29,27 @@ pub(super) enum Attempt {
     Running,
 }
 
-pub(super) fn print(choices: &[Choice], attempt: Attempt, screen: &Screen) {
+pub(super) fn print(migration: &Migration, choices: &[Choice], attempt: Attempt, screen: &Screen) {
     let (removed, first_step) = match attempt {
         Attempt::Refused => (&[][..], ""),
         Attempt::Running => (&SPENT_FLAGS[..], " Press Ctrl-C, and run:"),
     };
 
-    for (Choice { effect, arguments }, number) in choices.iter().zip(1..) {
+    for (Choice { effect, arguments, keeps_databases }, number) in choices.iter().zip(1..) {
+        let mut arguments = arguments.clone();
+        if *keeps_databases {
+            arguments.extend(migration.arguments_without_merge());
+        }
+
         let added: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let command = own_command::with(&added, removed).unwrap_or_else(|| {
+        let (command, omission) = if *keeps_databases {
+            (own_command::without_merge(&added), ", and without --merge and the target's database")
+        } else {
+            (own_command::with(&added, removed), "")
+        };
+        let command = command.unwrap_or_else(|| {
             let words: Vec<String> = added.iter().map(|word| shell_word(word)).collect();
-            format!("the same command with {}", words.join(" "))
+            format!("the same command with {}{omission}", words.join(" "))
         });
 
         let text = format!("{effect}{first_step}\n{command}");

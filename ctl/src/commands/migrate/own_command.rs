@@ -6,11 +6,18 @@ use super::screen::printable;
 use crate::args::concealed;
 
 const FIRST_RUN_FLAGS: [&str; 2] = ["--start-over", "--take-over"];
+/// The options with a value that [`without_merge`] removes. A merge also names the task.
+const MERGE_OPTIONS: [&str; 3] = ["--merge", "--reference-tables", "--name"];
 
 /// `removed` are flags without a value. `None` at dmctl's prompt, where the process's arguments are
 /// not those of `migrate`.
 pub(super) fn with(added: &[&str], removed: &[&str]) -> Option<String> {
     command(&concealed::arguments(), added, removed)
+}
+
+/// As [`with`], for a migration in which every database keeps its name.
+pub(super) fn without_merge(added: &[&str]) -> Option<String> {
+    command(&unmerged(&concealed::arguments()), added, &["--keep-departed-shards"])
 }
 
 /// How to copy again after a rollback. Empty at dmctl's prompt.
@@ -42,6 +49,29 @@ fn command(words: &[String], added: &[&str], removed: &[&str]) -> Option<String>
     Some(line.join(" "))
 }
 
+fn unmerged(words: &[String]) -> Vec<String> {
+    let mut kept = Vec::new();
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        if MERGE_OPTIONS.contains(&word.as_str()) {
+            words.next();
+        } else if !word.split_once('=').is_some_and(|(flag, _)| MERGE_OPTIONS.contains(&flag)) {
+            kept.push(word.clone());
+        }
+    }
+
+    // A database in the target's URL would receive the tables of all databases.
+    if let Some(target) = kept.iter_mut().rfind(|word| word.contains("://") && word.contains('@'))
+        && let Some((login, server)) = target.rsplit_once('@')
+    {
+        let (location, query) = server.split_at(server.find('?').unwrap_or(server.len()));
+        let address = location.split_once('/').map_or(location, |(address, _)| address);
+        *target = format!("{login}@{address}{query}");
+    }
+
+    kept
+}
+
 /// Splits a URL as `dm_migration` does. `migrate` asks for a password that its URL lacks.
 fn without_password(word: &str) -> String {
     let stripped = word.split_once("://").and_then(|(scheme, rest)| {
@@ -54,6 +84,17 @@ fn without_password(word: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_a_merge_the_target_has_no_database() {
+        let line = "migrate --merge=a*.*=b.* mysql://u@a/a* --name n \
+                    tidb://u:p/w@b:4000/app?ssl-ca=/ca --merge c.*=b.* --exclude x";
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        assert_eq!(
+            unmerged(&words).join(" "),
+            "migrate mysql://u@a/a* tidb://u:p/w@b:4000?ssl-ca=/ca --exclude x"
+        );
+    }
 
     #[test]
     fn the_command_keeps_the_arguments_and_drops_the_passwords() {

@@ -365,6 +365,7 @@ fn replication_text(syncs: &[&SubTaskStatus]) -> String {
 
     for (count, noun) in [
         (sum(|it| it.detached_table_count), "lagging table"),
+        (sum(|it| it.pending_sweeps().map(|_| 1).sum()), "pending deletion"),
         (sum(|it| it.diverged_rows), "diverged row"),
         (sum(|it| i64::from(!it.blocking_dd_ls.is_empty())), "pending DDL statement"),
     ] {
@@ -413,6 +414,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         subtask
             .copy_restarts
             .iter()
+            .chain(&subtask.reference_conflicts)
             .flat_map(|it| it.lines())
             .map(|line| ("Warning", line.to_owned())),
     );
@@ -425,6 +427,11 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     }
 
     if let Some(sync) = subtask.replication() {
+        // Only refusals remain.
+        if sync.pending_sweeps().next().is_none() {
+            lines.extend(sync.sweep_notes().into_iter().map(|note| ("Warning", note)));
+        }
+
         // The tables that wait together have the same reason and the same fix.
         let groups = sync.detached_tables.chunk_by(|one, next| {
             (one.state, &one.command) == (next.state, &next.command)

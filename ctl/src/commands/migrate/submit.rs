@@ -150,7 +150,7 @@ pub(super) async fn create(
 
     let offered = view::precheck::choices(&response.check_result);
     let attempt = if response.result { Attempt::Running } else { Attempt::Refused };
-    choices::print(&offered, attempt, screen);
+    choices::print(migration, &offered, attempt, screen);
 
     if !response.result {
         // If this fails, the next attempt removes them.

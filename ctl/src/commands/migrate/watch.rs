@@ -1,6 +1,8 @@
 //! Shows the task, its cutover and its reverse task. The local cluster must outlive all three: only
 //! its master can finish or undo a cutover, and it serves the console and a rollback.
 
+mod shards;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -13,6 +15,7 @@ use dm_proto::pb::{
 use futures::StreamExt;
 use tokio::time::{sleep, timeout};
 
+use self::shards::ShardLines;
 use super::{
     MigrationRun,
     choices::{self, Attempt},
@@ -61,6 +64,7 @@ impl MigrationRun {
 
         let mut later_tables = choices::for_later_tables(&self.migration, &self.selected, start)?;
         let mut news = CutoverNews::default();
+        let mut shards = ShardLines::default();
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
             let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
@@ -83,6 +87,10 @@ impl MigrationRun {
                     self.screen.status("Cutover", &cutovers::status_text(cutover, &dmctl), &[]);
                 }
                 (Ok(Ok(status)), ..) if is_current && status.result => {
+                    for (label, text) in shards.poll(&mut master, &name).await {
+                        self.screen.print(label, &text);
+                    }
+
                     let update = progress.update(&status, began.elapsed());
                     update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
 
@@ -134,7 +142,7 @@ impl MigrationRun {
                 sleep(POLL_INTERVAL).await;
             } else if let Ok(Some(finding)) = timeout(POLL_INTERVAL, later_tables.next()).await {
                 self.screen.print("Warning", &printable(&finding.short_error));
-                choices::print(&finding.choices, Attempt::Running, &self.screen);
+                choices::print(&self.migration, &finding.choices, Attempt::Running, &self.screen);
             }
         }
     }

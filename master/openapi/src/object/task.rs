@@ -57,11 +57,15 @@ fn omitted_settings(task: &TaskConfig, object: &Value) -> BTreeSet<String> {
     }
 }
 
-/// Takes a missing `throttle`, and each missing `validator`, from `stored`. Clients written for DM
-/// drop these fields.
+/// Takes a missing `throttle` or `departed_shards`, and each missing `validator`, from `stored`.
+/// Clients written for DM drop these fields.
 pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
-    if let Some(throttle) = stored.get("throttle").filter(|_| object["throttle"].is_null()) {
-        object["throttle"] = throttle.clone();
+    for key in ["throttle", "departed_shards"] {
+        if object[key].is_null()
+            && let Some(value) = stored.get(key)
+        {
+            object[key] = value.clone();
+        }
     }
 
     let stored = items(&stored["source_config"]["source_conf"]);
@@ -112,6 +116,7 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
         "shard-mode": object["shard_mode"],
         "strict-optimistic-shard-mode":
             object.get("strict_optimistic_shard_mode").filter(|it| **it == true),
+        "departed-shards": object["departed_shards"],
         "meta-schema": object["meta_schema"],
         "timezone": object["timezone"],
         "online-ddl": object["enhance_online_schema_change"],
@@ -256,6 +261,7 @@ fn describe(task: &TaskConfig) -> Value {
         "task_mode": if task.mode == TaskMode::LoadAndSync { TaskMode::Load } else { task.mode },
         "shard_mode": task.shard_mode,
         "strict_optimistic_shard_mode": task.strict_optimistic_shard_mode,
+        "departed_shards": (!task.departed_shards.is_unset()).then_some(task.departed_shards),
         "meta_schema": task.meta_schema,
         "timezone": task.timezone.as_ref().map(|zone| zone.as_str()),
         "enhance_online_schema_change": task.online_ddl.enabled,

@@ -3,22 +3,19 @@
 //! A target table must have exactly the rows of its origin as of that source's checkpoint. So an
 //! origin changes only through an update, which makes the new one copy the table again.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use dm_config::SubtaskConfig;
-use dm_model::{Flavor, SourceId, SubtaskId, TableName, human};
+use dm_copies::obstacle_between;
+use dm_model::{Flavor, SourceId, SubtaskId, TableName};
 use dm_mysql::{Connector, Purpose, schema};
 use dm_precheck::gather::meta_tables;
-use dm_preflight::count_lost_keys;
 use dm_rules::reference::{Role, Rule};
-use dm_state::{State, record::DesiredStage};
+use dm_state::State;
 use dm_store::source_position;
 
-use super::{pause, set_stage, shared_tables::target_of};
-use crate::{
-    api::ApiError, context::Context, error::Error, leader::fence::config_of,
-    leader_state::LeaderState, tables,
-};
+use super::shared_tables::target_of;
+use crate::{api::ApiError, context::Context, error::Error, leader::fence::config_of, tables};
 
 const KEY: &str = "reference-tables";
 
@@ -48,13 +45,13 @@ pub(super) async fn adopted(
 /// before and after it.
 ///
 /// # Errors
-/// An entry is removed, or a target table would lose a key or not have exactly one origin.
+/// An entry cannot be removed, or a target table would not have exactly one origin that fits.
 pub(super) async fn check_update(
     pairs: &[(SubtaskConfig, SubtaskConfig)],
 ) -> Result<Vec<TableName>, ApiError> {
     let changed = pairs.iter().find(|(old, new)| old.reference_tables != new.reference_tables);
     let Some((old, new)) = changed else { return Ok(Vec::new()) };
-    check_kept(&old.reference_tables, new)?;
+    check_kept(&old.reference_tables, pairs.iter().map(|(_, new)| new))?;
 
     let mut supplied = Vec::new();
     for (old, new) in pairs {
@@ -85,19 +82,20 @@ pub(super) async fn check_update(
         let name = target.to_string().to_lowercase();
         let origins = Vec::from_iter(supplied.iter().filter(|(other, ..)| *other == name));
         let [(_, config, table)] = origins[..] else {
-            let why =
+            let mut why =
                 format!("that shard has {} tables for {target}, and needs one", origins.len());
+            if let Some(present) = before.reference_rule(&target) {
+                why = format!("{why}; the task now has {present}");
+            }
             return Err(refusal(rule, why).into());
         };
 
-        let count =
-            async { Ok(count_lost_keys((&new.target, &target), (&config.from, table)).await?) };
-        let n_lost = tables::in_target(new, Box::pin(count)).await?;
-        if n_lost > 0 {
+        let compare =
+            async { Ok(obstacle_between((&new.target, &target), (&config.from, table)).await?) };
+        if let Some(obstacle) = tables::in_target(new, Box::pin(compare)).await? {
             let why = format!(
-                "{target} would lose {} that this shard lacks; insert them there, or delete them \
-                 in the target after `SET foreign_key_checks = 0`",
-                human::plural(n_lost, "row")
+                "compared with {target}, this shard {obstacle}; give it the target's rows, or \
+                 delete them in the target after `SET foreign_key_checks = 0`"
             );
             return Err(refusal(rule, why).into());
         }
@@ -106,32 +104,6 @@ pub(super) async fn check_update(
     }
 
     Ok(replaced)
-}
-
-/// Runs `update` while the subtasks are paused. Otherwise, a worker that has not yet received the
-/// new configuration could write to a table that the new origin has already copied.
-pub(super) async fn while_paused<T>(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    ids: &[SubtaskId],
-    update: impl Future<Output = Result<T, Error>>,
-) -> Result<T, ApiError> {
-    let state = leading.cluster.local();
-    let is_running = |id: &&SubtaskId| {
-        state.subtask(id).is_some_and(|subtask| subtask.desired_stage == DesiredStage::Running)
-    };
-    let running: Vec<SubtaskId> = ids.iter().filter(is_running).cloned().collect();
-
-    let paused_update = async {
-        for outcome in pause(context, leading, &running).await? {
-            outcome.result?;
-        }
-        Ok::<T, ApiError>(update.await?)
-    };
-    let outcome = paused_update.await;
-    set_stage(leading, &running, DesiredStage::Running).await?;
-
-    outcome
 }
 
 /// Refuses to start the subtasks in `resumed` with other origins than the running subtasks have,
@@ -164,7 +136,7 @@ pub(super) async fn check_start(
             Ok(rules?)
         };
         let Some(stored) = tables::in_target(subtask, Box::pin(read)).await? else { continue };
-        check_kept(stored.reference_tables(), subtask)?;
+        check_kept(stored.reference_tables(), subtasks.iter())?;
 
         let mut own =
             subtask.reference_tables.iter().filter(|rule| names(rule, &subtask.id.source));
@@ -200,14 +172,30 @@ pub(super) fn check_leaving(
     }
 }
 
-/// The other copies have not been replicated, so they cannot simply become shards.
-fn check_kept(before: &[Rule], new: &SubtaskConfig) -> Result<(), Error> {
-    let is_removed =
-        |old: &&Rule| !new.reference_tables.iter().any(|rule| has_same_tables(old, rule));
-    match before.iter().find(is_removed) {
-        Some(rule) => Err(refusal(rule, "this entry cannot be removed from the task")),
-        None => Ok(()),
+/// Only a shard column lets the copies become shards, because their keys collide. The origin's
+/// source drops the target table for that, so it must stay in the task.
+fn check_kept<'a>(
+    before: &[Rule],
+    subtasks: impl Iterator<Item = &'a SubtaskConfig> + Clone,
+) -> Result<(), Error> {
+    for old in before {
+        let mut entries = subtasks.clone().flat_map(|subtask| &subtask.reference_tables);
+        if entries.any(|rule| has_same_tables(old, rule)) {
+            continue;
+        }
+
+        let Some(origin) = subtasks.clone().find(|subtask| names(old, &subtask.id.source)) else {
+            return Err(refusal(old, "remove this entry first, and then its source"));
+        };
+
+        let target = TableName::new(&old.target_schema, &old.table_pattern);
+        let unlisted = SubtaskConfig { reference_tables: Vec::new(), ..origin.clone() };
+        if unlisted.rules()?.router.shard_column_of_target(&target).is_none() {
+            return Err(refusal(old, "this entry cannot be removed without a shard column"));
+        }
     }
+
+    Ok(())
 }
 
 fn has_same_tables(one: &Rule, other: &Rule) -> bool {

@@ -79,7 +79,17 @@ impl SharedTables {
         state: &State,
         own: &SubtaskConfig,
     ) -> Result<Self, Error> {
-        Self::among(&mut Neighbours::default(), context, state, own).await
+        Self::including(context, state, own, &[]).await
+    }
+
+    /// As [`of`](Self::of), also for `more` target tables, of which the subtask may have no shard.
+    pub(crate) async fn including(
+        context: &Context,
+        state: &State,
+        own: &SubtaskConfig,
+        more: &[TableName],
+    ) -> Result<Self, Error> {
+        Self::among(&mut Neighbours::default(), context, state, own, more).await
     }
 
     async fn among(
@@ -87,6 +97,7 @@ impl SharedTables {
         context: &Context,
         state: &State,
         own: &SubtaskConfig,
+        more: &[TableName],
     ) -> Result<Self, Error> {
         let mut shared = Self::default();
         let others = if own.mode.has_target() {
@@ -99,7 +110,7 @@ impl SharedTables {
         }
 
         let ours = routes(own).await?;
-        let our_targets = TargetTables::new(ours.values());
+        let our_targets = TargetTables::new(ours.values().chain(more));
         for destination in others {
             let mut targets = destination.reachable(&our_targets);
             if targets.is_empty() {
@@ -151,7 +162,8 @@ pub(super) async fn warning(
     let mut by_task: BTreeMap<TaskName, BTreeSet<TableName>> = BTreeMap::new();
     let mut neighbours = Neighbours::default();
     for subtask in subtasks {
-        let shared = Box::pin(SharedTables::among(&mut neighbours, context, state, subtask)).await;
+        let shared =
+            Box::pin(SharedTables::among(&mut neighbours, context, state, subtask, &[])).await;
         for (table, other) in shared.unwrap_or_default().0 {
             by_task.entry(other).or_default().insert(table);
         }

@@ -167,9 +167,9 @@ async fn replace_text(
     changes.extend(
         leaving.iter().map(|id| format!("{} leaves the task, and its rows stay", id.source)),
     );
-    changes.extend(replaced.iter().map(|table| {
-        format!("{table} is dropped in the target, and gets the rows of its new origin only")
-    }));
+    changes.extend(
+        replaced.iter().map(|table| format!("{table} gets the rows of its new origin only")),
+    );
 
     let copies = Box::pin(copies_for_binary_columns(context, leading, &state, &pairs)).await?;
     changes.extend(copies.iter().map(|(id, copy)| {
@@ -208,10 +208,8 @@ async fn replace_text(
         let (done, former) = Box::pin(target_move.run(context, leading, proposal)).await?;
         changes.push(former);
         done
-    } else if keeps_origins {
-        proposal.await?
     } else {
-        Box::pin(references::while_paused(context, leading, &ids, proposal)).await?
+        proposal.await?
     };
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
@@ -414,7 +412,7 @@ pub(crate) async fn not_running(
 }
 
 /// Refuses what cannot be changed in an existing task.
-async fn evaluate(
+pub(super) async fn evaluate(
     context: &Context,
     leading: &LeaderState,
     state: &State,

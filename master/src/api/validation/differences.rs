@@ -14,6 +14,7 @@ use dm_validation::record::{
 use tracing::info;
 
 use super::{
+    leftovers,
     listing::{Listing, describe, dm_state_of, row_text},
     records::Records,
 };
@@ -139,10 +140,18 @@ pub(crate) async fn repair(
         }
     }
 
+    all.iter().try_for_each(Records::check_replicates)?;
+    let mut response = pb::RepairValidationResponse::default();
+    if request.ids.is_empty() {
+        response = Box::pin(leftovers::repair(context, leading, &request)).await?;
+        if !request.delete_leftovers.is_empty() {
+            return Ok(pb::RepairValidationResponse { result: true, ..response });
+        }
+    }
+
     check_ids(&mut all, open).await?;
     let state = leading.read().await?;
     for records in &mut all {
-        records.check_replicates()?;
         let shared = Box::pin(SharedTables::of(context, &state, &records.config)).await?;
         let mut selection = open;
         while !shared.is_empty()
@@ -201,6 +210,7 @@ pub(crate) async fn repair(
         msg: listing.note(),
         repairs: listing.items,
         table_copies,
+        ..response
     })
 }
 

@@ -10,7 +10,7 @@ use dm_model::{Stage, TaskName, error::Scope};
 use dm_proto::{pb, state::State};
 use dm_store::validation::{Selection, ValidationStore, configured_mode};
 use dm_validation::record::{
-    Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus,
+    Budget, Leftovers, Mode, Settings, Status, StoredDifference, TableState, TableStatus,
 };
 
 use crate::{
@@ -93,6 +93,11 @@ impl Records {
 
     pub(super) async fn tables(&mut self) -> Result<Vec<TableStatus>, ApiError> {
         let mut tables = self.store.tables().await?;
+        for table in &mut tables {
+            table.state = table.proven_state().clone();
+            table.notes.extend(table.leftovers.as_ref().map(Leftovers::note));
+        }
+
         if self.status.tables.is_none() {
             tables.iter_mut().for_each(|table| table.state = TableState::Pending);
         }

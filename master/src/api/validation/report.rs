@@ -13,7 +13,7 @@ use dm_proto::{
 use dm_runtime::clock;
 use dm_store::validation::Selection;
 use dm_validation::record::{
-    DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict,
+    DifferenceCounts, DifferenceState, Gap, Leftovers, Mode, TableState, TableStatus, Verdict,
 };
 
 use super::{
@@ -25,8 +25,7 @@ use crate::{api::ApiError, context::Context, leader_state::LeaderState};
 
 const GENERAL_CAVEATS: [&str; 2] = [
     "Changes after a table's last scan that are not in the source's binlog: \
-     writes to the target by others, unlogged writes to the source, and foreign-key cascades. \
-     The same holds for rows that a shard's DDL has left in a merged table.",
+     writes to the target by others, unlogged writes to the source, and foreign-key cascades.",
     "Tables that the task excludes, indexes, views, triggers, routines, events and users.",
 ];
 
@@ -122,8 +121,18 @@ async fn add_subtask(
     let mut verdict = records.status.verdict(None);
     for table in &tables {
         let counts = counts.get(&table.source).copied().unwrap_or_default();
-        verdict = verdict.max(judge(&table.state, counts).0);
+        verdict = verdict.max(judge(table, counts).0);
         report.tables.push(reported(&source, table, counts));
+    }
+
+    for leftovers in &records.status.leftovers.abandoned {
+        report.tables.push(pb::ReportedTable {
+            source: source.source.clone(),
+            dst_table: leftovers.omissions.target.to_string(),
+            state: judge_leftovers(leftovers).1.into(),
+            notes: vec!["no source has this table any more".to_owned(), leftovers.note()],
+            ..pb::ReportedTable::default()
+        });
     }
 
     report.sources.push(source);
@@ -158,8 +167,14 @@ fn caveats(records: &Records, n_accepted: u64) -> Vec<String> {
 }
 
 /// A table's verdict, and its state in the report.
-fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, ReportedState) {
-    match state {
+fn judge(table: &TableStatus, counts: DifferenceCounts) -> (Verdict, ReportedState) {
+    if let (Some(leftovers), TableState::Compared, 0) =
+        (&table.leftovers, &table.state, counts.n_open)
+    {
+        return judge_leftovers(leftovers);
+    }
+
+    match table.state {
         _ if counts.n_open > 0 => (Verdict::Different, ReportedState::Different),
         TableState::Different(_) => (Verdict::Different, ReportedState::Different),
         TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
@@ -168,6 +183,14 @@ fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, ReportedStat
         }
         TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, ReportedState::Accepted),
         TableState::Compared => (Verdict::Valid, ReportedState::Equal),
+    }
+}
+
+fn judge_leftovers(leftovers: &Leftovers) -> (Verdict, ReportedState) {
+    match leftovers.n_rows {
+        None => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
+        Some(_) if leftovers.is_intended => (Verdict::Valid, ReportedState::Accepted),
+        Some(_) => (Verdict::Different, ReportedState::Different),
     }
 }
 
@@ -180,7 +203,7 @@ fn reported(
         source: source.source.clone(),
         src_table: table.source.to_string(),
         dst_table: table.target.to_string(),
-        state: judge(&table.state, counts).1.into(),
+        state: judge(table, counts).1.into(),
         open: counts.n_open,
         ignored: counts.n_ignored,
         resolved: counts.n_resolved,

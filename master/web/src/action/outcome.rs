@@ -130,7 +130,15 @@ impl From<pb::RepairValidationResponse> for Outcome {
             format!("{} {}{columns}, row {}", it.action, format::table(&it.table), it.key)
         });
 
-        Self::new(response.result, response.msg).with_details(copies.chain(repairs))
+        let leftovers = response
+            .leftovers
+            .iter()
+            .map(|table| format!("Rows left by a DROP or TRUNCATE stay in {}", table.describe()));
+        let advice = [response.leftover_warning, response.leftover_command];
+        let advice = advice.into_iter().filter(|text| !text.is_empty());
+
+        Self::new(response.result, response.msg)
+            .with_details(copies.chain(leftovers).chain(advice).chain(repairs))
     }
 }
 

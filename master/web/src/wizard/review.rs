@@ -2,7 +2,7 @@
 //! a dmctl command.
 
 use dm_migration::{
-    Migration, Passwords, Request,
+    Migration, Passwords, Request, departed_shards,
     draft::{Draft, reworded},
 };
 use dm_model::{
@@ -38,6 +38,8 @@ pub struct Review {
     routes: Vec<(String, Vec<String>)>,
     /// The target tables that are reference tables.
     references: Vec<String>,
+    /// What happens to the rows of a dropped shard.
+    departed_shards: Option<String>,
 }
 
 /// An error prevents the start, and a note needs no action before it. The worst sorts first.
@@ -127,6 +129,10 @@ impl Review {
             name: migration.name.clone(),
             task_file: migration.files(Passwords::Omit).task,
             command: command(&draft.request(), master_addrs),
+            departed_shards: departed_shards::plan(
+                migration,
+                "go back and select \"Keep the rows of dropped shards\"",
+            ),
             references: references.map(show).collect(),
             routes: routes
                 .into_iter()
@@ -189,6 +195,7 @@ impl Review {
                     " at "
                     strong { (wizard.draft.target.address) } ", " (until)
                 }
+                @if let Some(text) = &self.departed_shards { p data-departed-shards { (text) } }
                 div.buttons.ends {
                     a.button href=(wizard.url(Step::Routes)) data-back { "Back" }
                     @if n_errors == 0 {
@@ -312,6 +319,7 @@ fn command(request: &Request, master_addrs: &str) -> String {
             .filter(|(_, value)| !value.is_empty())
             .map(|(flag, value)| format!("--{flag}={}", shell_word(&value))),
     );
+    lines.extend(request.keep_departed_shards.then(|| "--keep-departed-shards".to_owned()));
     lines.extend(request.copy_only.then(|| "--copy-only".to_owned()));
 
     lines.join(" \\\n    ")

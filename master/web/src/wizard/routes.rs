@@ -41,8 +41,17 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
                     "Add the shard's name to the keys"
                     small {
                         "For shards that use the same IDs. Merged tables get one more column, \
-                         in their primary and unique keys."
+                         in their primary and unique keys. The application must use it in every \
+                         statement, or it reads and changes the rows of all shards."
                     }
+                },
+            ))
+            (checkbox(
+                "keep-departed-shards",
+                draft.keep_departed_shards,
+                html! {
+                    "Keep the rows of dropped shards"
+                    small { "As an archive. Otherwise they are deleted, as on a replica." }
                 },
             ))
             (field(
@@ -119,6 +128,7 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
     [draft.rules, draft.name, draft.target_database, draft.reference_tables] =
         ["rules", "task", "database", "reference-tables"].map(|it| form.get(it).trim().to_owned());
     draft.shard_column = form.has("shard-keys").then(|| form.get("shard-column").trim().to_owned());
+    draft.keep_departed_shards = form.has("keep-departed-shards");
     draft.copy_only = form.has("copy-only");
 
     if form.get("do") == "back" { wizard.url(Step::Tables) } else { wizard.begin(Job::Check) }

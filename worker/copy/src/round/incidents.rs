@@ -109,6 +109,9 @@ fn describe(incident: Incident) -> String {
         Incident::UnfilteredUpdates => {
             format!("{TOO_LATE}: updates during the copy may have been applied")
         }
+        Incident::UnloggedLoad => {
+            "was loaded without the binlog, so the cutover compares it again".into()
+        }
         Incident::CascadeRestart => {
             format!("keeps one read view until it is copied, because {}", OneView::Restarts)
         }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use dm_ddl::table::Table;
-use dm_fence::{Existence, Restart, SequenceNumber};
+use dm_fence::{Existence, Restart, SequenceNumber, departure::Departure};
 use dm_model::TableName;
 
 /// A source table definition that a transaction stores in `dm_table_structure`. With an empty table
@@ -40,12 +40,16 @@ pub struct StoredTableDef {
     /// The target would have kept the rows that the DDL removes, but not all of them were copied
     /// yet. Never set in what is read from the target.
     pub loses_rows: bool,
+    /// What the DDL adds to `dm_departure`. Never set in what is read from the target.
+    pub departure: Option<Box<Departure>>,
+    /// What the DDL adds to `dm_created_table`. Never set in what is read from the target.
+    pub created_target: Option<Box<TableName>>,
 }
 
 /// Why a target table may have rows that the source has removed. All names are the target's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeptRows {
-    /// The DDL that removed them was not executed.
+    /// The user has filtered or skipped the DDL that removed them.
     In(TableName),
     /// `to` has received the rows of `from`, including any that were kept there.
     Moved { from: TableName, to: TableName },
@@ -68,6 +72,8 @@ impl StoredTableDef {
             needs_check: false,
             kept_rows: None,
             loses_rows: false,
+            departure: None,
+            created_target: None,
             restarts_copy: None,
             exchanged_partition: None,
         }
@@ -87,6 +93,8 @@ impl StoredTableDef {
             needs_check: false,
             kept_rows: None,
             loses_rows: false,
+            departure: None,
+            created_target: None,
             restarts_copy: None,
             exchanged_partition: None,
         }

@@ -250,6 +250,11 @@ impl Trial<'_> {
         }
     }
 
+    /// Whether the table was dropped before the statement, and its target has kept its rows.
+    pub fn has_left_rows(&self, table: &TableName) -> bool {
+        self.table_defs.existence_without_def(table) == Some(Existence::RowsLeft)
+    }
+
     /// Whether the table definitions include the DDL already.
     pub fn is_followed(&self) -> bool {
         self.is_followed

@@ -191,6 +191,8 @@ pub struct DdlCommand {
     pub done: Progress,
     /// Stored in the same transaction.
     pub table_defs: Vec<StoredTableDef>,
+    /// The rows of new candidates, stored in the same transaction.
+    pub candidates: Vec<TableStream>,
     /// Saved table definitions that no restart needs any more, deleted in the same transaction.
     pub obsolete: Vec<ObsoleteVersions>,
     pub start: BinlogPosition,
@@ -212,5 +214,7 @@ pub struct SkipDdl {
     pub warnings: Vec<String>,
     pub done: Progress,
     pub table_defs: Vec<StoredTableDef>,
+    /// The rows of new candidates, stored in the same transaction.
+    pub candidates: Vec<TableStream>,
     pub obsolete: Vec<ObsoleteVersions>,
 }

@@ -14,7 +14,7 @@ use dm_schema::is_schema;
 use super::Coordinator;
 use crate::{
     table_stream::{AutoCopy, TableState, TableStream},
-    tables::fk_group::FkGroups,
+    tables::{catalog::may_join, fk_group::FkGroups},
 };
 
 /// A catch-up stream that can begin.
@@ -234,6 +234,7 @@ impl CatchUpPlanner<'_> {
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
         !row.reason.is_paused
             && !self.coordinator.between_streams.contains(&row.table)
+            && !self.coordinator.held_for_join.contains(&row.table)
             && self.coordinator.long_ddl_planner().awaited_ddl(&row.table).is_none()
             && !self.coordinator.long_ddl_planner().is_schema_busy(&row.table)
             && match row.reason.state {
@@ -269,6 +270,8 @@ impl CatchUpPlanner<'_> {
             let mut row = row.clone().with_state(TableState::NeedsCopy(why));
             if self.coordinator.copy_planner().allows_auto_copy(&row.table) {
                 row.mark_for(Some(AutoCopy::default()));
+            } else if may_join(&self.coordinator.config, &row.table) {
+                row.mark_for_copy();
             }
 
             Some(row)

@@ -23,7 +23,7 @@ use crate::{
     name_case::Spelling,
     table_check::TablesToCheck,
     table_copy::{Error, unrepaired},
-    table_stream::TableState,
+    table_stream::{AutoCopy, TableState},
     tables::fk_group::is_unmarked,
 };
 
@@ -37,6 +37,8 @@ pub enum CheckStep {
     End(TableName, SequenceNumber),
     /// Suspend the table with this state: for a repair, or for an operator.
     Suspend(TableName, TableState),
+    /// Too many rows of this shard differ for a repair, so it is copied automatically.
+    CopyShard(TableName),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -231,6 +233,15 @@ impl Coordinator {
                     return Some(CheckStep::End(table, check.ddl));
                 }
                 Some(CheckResult::Different) => {
+                    // A child is compared after each copy, so it could be copied for ever.
+                    if self.config.merges.is_reconciled
+                        && self.merged_targets().contains(&target)
+                        && AutoCopy::obstacle_in_task(&self.config, &table).is_none()
+                        && self.ancestors(&table).is_empty()
+                    {
+                        return Some(CheckStep::CopyShard(table));
+                    }
+
                     // Only a table with its own target and no foreign-key ties is copied
                     // automatically. `unrepaired` suspends the others for an operator.
                     let state = match self.fk_group(std::slice::from_ref(&table)).len() {

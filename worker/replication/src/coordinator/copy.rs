@@ -101,6 +101,21 @@ impl Attempts {
         matches!(self.membership, JoinState::Joining { .. })
     }
 
+    /// Whether the shard has asked to join only a moment ago.
+    pub(super) fn has_just_asked(&self, now: UnixMillis) -> bool {
+        const MOMENT_MS: u64 = 3_000;
+        self.is_joining() && now.0.abs_diff(self.wait.0.0) < MOMENT_MS
+    }
+
+    pub(super) fn has_joined(&self) -> bool {
+        matches!(self.membership, JoinState::Joined(_))
+    }
+
+    /// Whether the backoff is over.
+    pub(super) fn is_due(&self, now: UnixMillis) -> bool {
+        !(self.wait.0..self.wait.1).contains(&now)
+    }
+
     fn needs_operator(&self) -> bool {
         self.error.as_ref().is_some_and(|error| error.retry == Retry::Never)
     }
@@ -110,6 +125,11 @@ impl TableStream {
     /// Schedules a copy, as for `dmctl table copy`. `can_resume` records whether the table could
     /// still continue from its binlog position instead.
     pub fn mark_for_copy(&mut self) {
+        // A candidate is copied as soon as that is possible.
+        if self.is_candidate() {
+            return;
+        }
+
         let can_resume = match self.reason.state {
             TableState::Copy { can_resume, .. } => can_resume,
             TableState::AtShardDdl(_) | TableState::NeedsCopy(_) => false,
@@ -126,7 +146,19 @@ impl TableStream {
     /// As [`mark_for_copy`](Self::mark_for_copy), but as an automatic copy if `auto_copy` is given.
     pub fn mark_for(&mut self, auto_copy: Option<AutoCopy>) {
         self.mark_for_copy();
-        self.reason.auto_copy = auto_copy;
+        if !self.is_candidate() {
+            self.reason.auto_copy = auto_copy;
+        }
+    }
+
+    /// Schedules the automatic copy of a shard, and takes it out of its lock at once.
+    pub fn mark_for_converging(&mut self) {
+        if !self.is_to_copy() {
+            self.mark_for(Some(AutoCopy::default()));
+        }
+        if let TableState::Copy { can_resume, .. } = &mut self.reason.state {
+            *can_resume = false;
+        }
     }
 
     /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`,
@@ -149,6 +181,14 @@ impl Coordinator {
     /// the table may be running.
     pub fn forget_attempts(&mut self, table: &TableName) {
         self.revision += u64::from(self.copies.remove(table).is_some());
+    }
+
+    /// Takes back the table's request to join, and keeps its error and its backoff.
+    pub fn withdraw(&mut self, table: &TableName) {
+        if let Some(attempts) = self.copies.get_mut(table) {
+            attempts.membership = JoinState::Out;
+            self.revision += 1;
+        }
     }
 
     /// Records a failed copy and starts the backoff. `Error::ROWS` means that the target rejected
@@ -287,6 +327,9 @@ impl Coordinator {
 
         let attempts = self.copies.entry(table.clone()).or_default();
         attempts.membership = match (&mut attempts.membership, verdict) {
+            (JoinState::Joined(_), Verdict::NeedsCopy { .. }) if row.is_candidate() => {
+                JoinState::Out
+            }
             (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
             (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number })
                 if *own == *number =>

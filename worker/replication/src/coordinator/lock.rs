@@ -58,7 +58,7 @@ impl Coordinator {
         let mut recent: Vec<(&Table, Projection, TableDefId)> = Vec::new();
         for (table, stored) in self.table_defs.iter().filter(|(_, it)| !it.existence.is_over()) {
             let Some(target) = self.target_of(table) else { continue };
-            if self.config.router.reference_rule(&target).is_some() {
+            if self.config.router.reference_rule(&target).is_some() || self.is_candidate(table) {
                 continue;
             }
 
@@ -276,6 +276,28 @@ impl Coordinator {
     /// Targets that have, or had, several source tables, counting those of other sources.
     pub fn merged_targets(&self) -> BTreeSet<TableName> {
         self.config.merges.merged_across_sources(&self.routed_targets(), self.versions.keys())
+    }
+
+    /// The targets of this source's former tables and candidates for which it has no member.
+    pub fn targets_without_members(&self) -> BTreeSet<TableName> {
+        let mut targets = BTreeSet::new();
+        let mut members = Vec::new();
+        for (table, stored) in &self.table_defs {
+            if stored.existence.is_over() || self.row(table).is_some_and(TableStream::is_candidate)
+            {
+                targets.extend(self.target_of(table));
+            } else {
+                members.push(table);
+            }
+        }
+
+        let candidates = self.rows().filter(|row| row.is_candidate());
+        targets.extend(candidates.filter_map(|row| self.target_of(&row.table)));
+        if targets.is_empty() {
+            return targets;
+        }
+
+        &targets - &members.into_iter().filter_map(|table| self.target_of(table)).collect()
     }
 
     /// The target of each existing source table.

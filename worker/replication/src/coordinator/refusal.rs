@@ -14,8 +14,9 @@ use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
 use crate::{
-    stop::{INCOMPLETE_CASCADE, RunError},
+    stop::{INCOMPLETE_CASCADE, RunError, UNLOGGED_SHARD},
     table_stream::TableState,
+    tables::catalog::may_join,
 };
 
 /// Maximum number of stream restarts per table. A restart rereads the merged table, which other
@@ -26,7 +27,8 @@ const MAX_RESTARTS: u32 = 3;
 const DUPLICATE_KEY_PATIENCE_MS: i64 = 10_000;
 /// The errors that a copy resolves: the target has no equivalent of a DDL, or another table of the
 /// DDL was copied later.
-const RESOLVED_BY_COPY: [u32; 2] = [dm_translate::Unsupported::CODE, 60701];
+const RESOLVED_BY_COPY: [u32; 2] = [dm_translate::Unsupported::CODE, COPIED_LATER];
+const COPIED_LATER: u32 = 60701;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(15));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +54,8 @@ pub enum Reaction {
     Copy(Vec<TableName>),
     /// These tables get a stale [restart marker](dm_fence::Restart), and the stream restarts.
     RestartCopy(Vec<TableName>),
+    /// These tables were created without the binlog, and become candidates.
+    Nominate(Vec<TableName>),
     /// The subtask stops with the stream's error.
     Fail,
 }
@@ -155,6 +159,10 @@ impl Coordinator {
             return Reaction::RestartCopy(tables);
         }
 
+        if report.code == UNLOGGED_SHARD && tables.iter().all(|it| self.is_unlogged(it)) {
+            return Reaction::Nominate(tables);
+        }
+
         if RESOLVED_BY_COPY.contains(&report.code) {
             // The tables of an online schema change tool have no target.
             let copied: Vec<TableName> =
@@ -164,6 +172,12 @@ impl Coordinator {
             {
                 return Reaction::Copy(copied);
             }
+        }
+
+        // A DDL of these shards has come just before the snapshot with which another one joined.
+        if report.code == COPIED_LATER && tables.iter().all(|it| may_join(&self.config, it)) {
+            let state = TableState::Copy { can_resume: false, is_added: false, is_repair: false };
+            return Reaction::Suspend { tables, state };
         }
 
         // The source may have freed the constraint name by a DDL on a lagging table, which the

@@ -53,6 +53,11 @@ impl Coordinator {
         Some(error.about(execution.member.clone()))
     }
 
+    /// Lets the lock's next answer start the refused execution again.
+    pub fn retry_execution(&mut self, target: &TableName) {
+        self.refused_targets.remove(target);
+    }
+
     /// The `binlog skip`, `replace` and `inject` commands at the position of the shard's DDL. They
     /// do not apply to an execution without statements, which `shard-ddl-lock unlock` may already
     /// have skipped.

@@ -3,6 +3,7 @@
 //! | Stage | Question | Result |
 //! |---|---|---|
 //! | [`parse`] | What does it say, and which objects does it name? | [`DdlEvent`], [`DdlObjects`] |
+//! | [`candidates`] | Which of its pieces concern only new shards? | [`DdlObjects`] |
 //! | [`assign`] | Does this stream apply its tables? | [`Assignment`] |
 //! | [`lookup`] | How were source and target tables defined at this position? | [`Schemas`] |
 //! | [`plan`] | What runs in the target, and which tables are suspended for it? | [`PlannedDdl`] |
@@ -15,6 +16,7 @@
 
 mod assign;
 mod before_copy;
+mod candidates;
 mod dependencies;
 mod execute;
 mod existing;
@@ -25,15 +27,16 @@ mod plan;
 
 use std::collections::VecDeque;
 
-use dm_model::UnixMillis;
+use dm_model::{TableName, UnixMillis};
 
 pub use self::plan::{MergedStep, merged_steps};
 use self::{
     assign::{Assignment, DdlAssigner},
+    candidates::CandidateFilter,
     execute::{DdlExecutor, PlannedDdl},
     existing::TableCensus,
     lookup::DdlLookup,
-    parse::{DdlObjects, named_tables},
+    parse::DdlObjects,
     plan::{DdlPlan, DdlPlanner, DdlRefusal},
 };
 pub(super) use self::{
@@ -94,7 +97,7 @@ impl DdlPipeline<'_> {
 
     fn run_stages(
         &mut self,
-        event: DdlEvent<'_>,
+        mut event: DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, Interrupt> {
         // After a reconnect, the source may resend a DDL that the committer already has.
@@ -112,20 +115,22 @@ impl DdlPipeline<'_> {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }
 
-        let named = named_tables(self.config, &event);
+        let (named, candidates) = self.candidate_filter().reduce(&mut event);
         match self.assigner().by_tables(&named, src_ts)? {
             Assignment::ThisStream => {
-                self.own_ddl(event, &named, src_ts).map_err(|it| it.about(named.tables))
+                self.own_ddl(event, &named, candidates, src_ts).map_err(|it| it.about(named.tables))
             }
             Assignment::OtherStream(suspended) => Ok(self.executor().hand_off(suspended, src_ts)),
         }
     }
 
-    /// Looks up, plans and executes a DDL whose tables all belong to this stream.
+    /// Looks up, plans and executes a DDL whose tables all belong to this stream. It makes
+    /// `candidates` of some.
     fn own_ddl(
         &mut self,
         event: DdlEvent<'_>,
         named: &DdlObjects,
+        mut candidates: Vec<TableName>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, Interrupt> {
         self.lookup().wait_for_indexes(named)?;
@@ -137,10 +142,13 @@ impl DdlPipeline<'_> {
             self.schemas,
             &event,
         )?;
-        let event = &DdlEvent { rewritten: online.pieces(), ..event };
-        self.lookup().complete(event)?;
+        let mut event = DdlEvent { rewritten: online.pieces(), ..event };
+        self.lookup().complete(&event)?;
+        candidates.extend(self.candidate_filter().take_new_shard(&mut event)?);
+        let event = &event;
 
         let mut plan = self.plan(event)?;
+        plan.candidates.extend(candidates);
         if let Assignment::OtherStream(suspended) =
             self.assigner().by_schema(named, &mut plan, event, src_ts)?
         {
@@ -165,6 +173,15 @@ impl DdlPipeline<'_> {
             table_defs: self.schemas.table_defs.trial(self.cursor.number()),
         };
         planner.plan(event).map_err(|DdlRefusal { error, sql }| self.cursor.ddl_error(&error, &sql))
+    }
+
+    fn candidate_filter(&mut self) -> CandidateFilter<'_> {
+        CandidateFilter {
+            config: self.config,
+            cursor: self.cursor,
+            detached: self.detached,
+            schemas: self.schemas,
+        }
     }
 
     fn lookup(&mut self) -> DdlLookup<'_> {

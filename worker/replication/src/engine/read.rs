@@ -17,6 +17,7 @@ use crate::{
         graph::{Access, Resource},
         watermark::Boundary,
     },
+    table_stream::TableStream,
     transaction::Transaction,
 };
 
@@ -90,6 +91,8 @@ pub(super) struct Ddl {
     pub(super) src_ts: Option<UnixMillis>,
     /// The source table definitions that are saved in the target when the DDL commits.
     pub(super) table_defs: Vec<StoredTableDef>,
+    /// The rows of the tables that are candidates once the DDL commits.
+    pub(super) candidates: Vec<TableStream>,
 }
 
 impl Ddl {

@@ -18,7 +18,9 @@ use crate::source::{
 };
 
 mod batch_sizes;
+mod candidates;
 mod ddl;
+mod departures;
 mod halves;
 mod long_ddls;
 mod merged;

@@ -6,7 +6,7 @@
 
 use std::mem::discriminant;
 
-use dm_ddl::table::{Column, DataType, Table};
+use dm_ddl::table::{Column, DataType, ForeignKey, Table};
 use dm_model::TableName;
 use dm_row::literal::Dialect;
 use dm_rules::table_ids::IdMode;
@@ -37,7 +37,7 @@ pub struct TargetUse {
 
 impl AutoCopy {
     /// Why the task file rules out an automatic copy of the table.
-    pub(crate) fn obstacle_in_task(config: &Config, table: &TableName) -> Option<&'static str> {
+    pub fn obstacle_in_task(config: &Config, table: &TableName) -> Option<&'static str> {
         if !config.allows_auto_copy {
             return Some("the task has `auto-table-copy: false` or `extra-rows: ignore`");
         }
@@ -67,7 +67,8 @@ impl AutoCopy {
         } else if used.is_cut_over {
             Some("the task was cut over".to_owned())
         } else if found.kind != TargetKind::Own {
-            Some("other tables share it".to_owned())
+            // The copy of a shard drops nothing: its lock gives the table the new definition.
+            (!config.merges.is_reconciled).then(|| "other tables share it".to_owned())
         } else if due.row.reason.rows == TargetRows::Partial {
             // An earlier attempt has passed these checks, and may have created the table from any
             // later definition.
@@ -107,7 +108,7 @@ impl AutoCopy {
         found: CopyConditions<'_>,
     ) -> Vec<TableName> {
         let Some(there) = found.target else { return Vec::new() };
-        let now = found.source.map(|it| translated(config, due, it)).unwrap_or_default();
+        let now = found.source.map(|it| in_target(config, &due.row.table, it)).unwrap_or_default();
         let shape = |table: &Table, name: &str| {
             let (_, column) = table.column(name)?;
             Some((
@@ -134,42 +135,86 @@ impl AutoCopy {
         there: &Table,
     ) -> Option<String> {
         let versions = due.stored.as_deref().into_iter().chain(&self.altered).chain(now);
-        let versions: Vec<Table> = versions.map(|it| translated(config, due, it)).collect();
-        let has_column = |column: &Column| {
-            let mut known = versions.iter().filter_map(|it| it.column(&column.name));
-            known.any(|(_, it)| is_like(&it.data_type, &column.data_type, config.dialect))
-        };
-        if let Some(column) =
-            there.columns.iter().find(|it| !it.name.starts_with(TEMPORARY) && !has_column(it))
-        {
-            return Some(format!(
-                "its column `{}` is missing in the source, or has another type",
-                column.name
-            ));
-        }
-
-        let has_index = |name: &str| {
-            name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some())
-        };
-        if let Some(index) = there.indexes.iter().find(|it| !has_index(&it.name)) {
-            return Some(format!("its index `{}` is missing in the source", index.name));
-        }
+        let versions: Vec<Table> =
+            versions.map(|it| in_target(config, &due.row.table, it)).collect();
 
         let mut skipped = due.stored.iter().flat_map(|it| &it.columns).filter(|it| it.left_out);
         if let Some(column) = skipped.find(|it| there.column(&it.name).is_none()) {
             return Some(format!("an operator has skipped its column `{}`", column.name));
         }
 
-        let is_partitioned = |table: &Table| !table.partitioning().is_empty();
-        (is_partitioned(there) && !versions.iter().any(is_partitioned))
-            .then(|| "only the target has partitions".to_owned())
+        unexplained_part(config, &versions, there)
     }
 }
 
-fn translated(config: &Config, due: &DueTable, source: &Table) -> Table {
-    let source = config.ignored_columns.of(&due.row.table).table(source);
-    let source = ShardKeys::of_source(&config.router, &due.row.table).table(&source);
-    config.translator.table_def(&due.row.table, &source).unwrap_or_else(|| source.into_owned())
+/// Why the merged table `there` must stay after its last shard has left. `table_defs` are the last
+/// definitions of its shards, one of which is `shard`. Any row counts in `used.has_own_rows`.
+pub fn obstacle_to_drop(
+    config: &Config,
+    shard: &TableName,
+    table_defs: &[Table],
+    there: &Table,
+    used: &TargetUse,
+) -> Option<String> {
+    let attributes =
+        TidbAttributes::of(&used.create_sql, config.translator.table_ids.chosen(shard));
+    let versions: Vec<Table> = table_defs.iter().map(|it| in_target(config, shard, it)).collect();
+    let is_explained = |key: &ForeignKey| {
+        versions.iter().flat_map(|it| &it.foreign_keys).any(|it| it.columns == key.columns)
+    };
+
+    if let Some(why) = AutoCopy::obstacle_in_task(config, shard) {
+        Some(why.to_owned())
+    } else if used.is_cut_over {
+        Some("the task was cut over".to_owned())
+    } else if used.has_own_rows {
+        Some("it has rows".to_owned())
+    } else if let Some(task) = &used.other_task {
+        Some(format!("task {task} may write to it too"))
+    } else if attributes == TidbAttributes::SetByUser {
+        Some("it has attributes that only TiDB knows".to_owned())
+    } else if !there.foreign_keys.iter().all(is_explained) {
+        Some("one of its foreign keys is missing in the source".to_owned())
+    } else {
+        unexplained_part(config, &versions, there)
+    }
+}
+
+/// Describes a part of `there` that none of `versions` has. All are in the target's terms.
+pub(super) fn unexplained_part(
+    config: &Config,
+    versions: &[Table],
+    there: &Table,
+) -> Option<String> {
+    let has_column = |column: &Column| {
+        let mut known = versions.iter().filter_map(|it| it.column(&column.name));
+        known.any(|(_, it)| is_like(&it.data_type, &column.data_type, config.dialect))
+    };
+    if let Some(column) =
+        there.columns.iter().find(|it| !it.name.starts_with(TEMPORARY) && !has_column(it))
+    {
+        return Some(format!(
+            "its column `{}` is missing in the source, or has another type",
+            column.name
+        ));
+    }
+
+    let has_index = |name: &str| {
+        name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some())
+    };
+    if let Some(index) = there.indexes.iter().find(|it| !has_index(&it.name)) {
+        return Some(format!("its index `{}` is missing in the source", index.name));
+    }
+
+    let is_partitioned = |table: &Table| !table.partitioning().is_empty();
+    (is_partitioned(there) && !versions.iter().any(is_partitioned))
+        .then(|| "only the target has partitions".to_owned())
+}
+
+pub(super) fn in_target(config: &Config, table: &TableName, source: &Table) -> Table {
+    let source = config.ignored_columns.of(table).table(source);
+    let source = ShardKeys::of_source(&config.router, table).table(&source);
+    config.translator.table_def(table, &source).unwrap_or_else(|| source.into_owned())
 }
 
 /// Whether replication may have given the type `there` to a column. Text types grow with each

@@ -29,13 +29,19 @@ pub enum Error {
          {why}"
     )]
     NoAutoCopy { table: TableName, target: TableName, why: String },
+    #[error("reference table {target} is not replicated, because it has no origin: {why}")]
+    NoOrigin { target: TableName, why: String },
     #[error("{0}")]
     NotNow(String),
 }
 
 impl Error {
+    pub(crate) const ROWS_UNKNOWN: u32 = 60710;
     pub const ROWS: u32 = 60712;
     pub const NO_REPAIR: u32 = 60715;
+    /// A round has met a duplicate key.
+    pub const COLLISION: u32 = 60823;
+    pub const NO_ORIGIN: u32 = 63300;
 
     /// [`Overwrite`](super::Method::Overwrite) deletes the shard's old rows by key. In safe mode,
     /// another shard's REPLACE may have taken over such a key, and its row would be deleted.
@@ -46,9 +52,8 @@ impl Error {
     /// Adapts the error of a round, whose advice is meant for the full copy.
     pub fn of_round(error: Report) -> Report {
         const ROWS_REFUSED: u32 = 60050;
-        const COLLISION: u32 = 60823;
 
-        if matches!(error.code, ROWS_REFUSED | COLLISION) {
+        if matches!(error.code, ROWS_REFUSED | Self::COLLISION) {
             return Report { code: Self::ROWS, workaround: REMOVE_CAUSE.to_owned(), ..error };
         }
 
@@ -63,9 +68,11 @@ impl Coded for Error {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::RowsUnknown { .. } => (
-                60710,
+                Self::ROWS_UNKNOWN,
                 "Run `table suspend` for all shards of the target table, in all sources. When they \
-                 are suspended, delete all its rows. Then run `table copy` for each shard.",
+                 are suspended, delete all its rows. Then run `table copy` for each shard. \
+                 In the optimistic mode with `departed-shards: delete`, DM copies the shard by \
+                 itself if only shards have written to the table.",
             ),
             Self::NotEmpty { .. } => {
                 (60711, "`table copy` deletes these rows and copies the table.")
@@ -79,6 +86,12 @@ impl Coded for Error {
                 "Drop the target table, or create it again with the new definition and \
                  your additions. Then run `table copy`. To keep its rows instead, set \
                  `auto-table-copy: false` and run `table resume`: the task then stops at the DDL.",
+            ),
+            Self::NoOrigin { .. } => (
+                Self::NO_ORIGIN,
+                "Make the shards' copies equal, and give them the target's rows and columns. \
+                 Remove those that nobody needs from the target, after `SET foreign_key_checks = \
+                 0`. DM then continues by itself.",
             ),
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
             Self::NoRepair { .. } => (
@@ -102,7 +115,7 @@ impl From<Error> for Report {
             | Error::NoRepair { .. }
             | Error::NoAutoCopy { .. } => Retry::Never,
             Error::Rows { retry, .. } => *retry,
-            Error::NotNow(_) => Retry::Backoff,
+            Error::NotNow(_) | Error::NoOrigin { .. } => Retry::Backoff,
         };
         Self::of(&error, retry)
     }

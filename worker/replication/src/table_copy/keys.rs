@@ -79,7 +79,7 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     }
 }
 
-pub(super) fn are_kept(before: &Table, after: &Table) -> bool {
+pub(crate) fn are_kept(before: &Table, after: &Table) -> bool {
     key_columns(before)
         .all(|old| after.column(&old.name).is_some_and(|(_, new)| keeps_values(old, new)))
 }

@@ -16,7 +16,7 @@ use std::{
 use dm_ddl::table::Table;
 use dm_model::{Flavor, TableName};
 use dm_row::mapping::{Mapping, Spec};
-use dm_rules::online_ddl::TableKind;
+use dm_rules::{online_ddl::TableKind, reachability::Reachability};
 use dm_schema::{
     changed_tables::{FreedNames, in_schema},
     is_schema,
@@ -404,7 +404,7 @@ pub fn is_replicated(config: &Config, source: &TableName) -> bool {
 
 /// The name by which the target's foreign keys refer to a source table. One that is not replicated
 /// keeps its name, unless it is a copy of a reference table.
-pub(crate) fn name_in_target(config: &Config, source: &TableName) -> TableName {
+pub fn name_in_target(config: &Config, source: &TableName) -> TableName {
     let is_routed = is_replicated(config, source) || config.block_allow.is_reference_copy(source);
     match config.router.route_table(source, config.source.as_str()) {
         Ok(routed) if is_routed => routed.table,
@@ -417,6 +417,19 @@ pub(crate) fn name_in_target(config: &Config, source: &TableName) -> TableName {
 pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName> {
     let routed = config.router.route_table(source, config.source.as_str()).ok()?;
     is_replicated(config, source).then_some(routed.table)
+}
+
+/// Whether the table can become a candidate. A copy would also bring the changes that a filter of
+/// rows leaves out, so a filtered shard replicates from its CREATE TABLE instead.
+pub fn may_join(config: &Config, source: &TableName) -> bool {
+    let may_be_merged = |target: TableName| {
+        config.router.reference_rule(&target).is_none()
+            && (target != *source || config.merges.others.way_to(&target) != Reachability::None)
+    };
+
+    config.merges.is_reconciled
+        && target_of(config, source).is_some_and(may_be_merged)
+        && !config.filters_rows_of(source)
 }
 
 /// Whether a DDL of the schema may change the target of `name`, which is a table or another schema.

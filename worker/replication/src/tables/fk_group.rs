@@ -30,7 +30,7 @@ impl FkGroups {
         config: &Config,
         tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
     ) -> Self {
-        Self::by_keys(config, tables, |_, key| connects(config, key))
+        Self::by_keys(config, tables, |child, key| connects(config, child, key))
     }
 
     /// Replicated tables that some of their foreign keys connect.
@@ -75,9 +75,16 @@ impl FkGroups {
     }
 }
 
-/// Whether the target checks the key, or replication applies its cascades.
-pub(crate) fn connects(config: &Config, key: &ForeignKey) -> bool {
-    config.parent_keys || (config.cascades && key.changes_rows())
+/// Whether the target checks the key, or replication applies its cascades in the parent's stream.
+pub(crate) fn connects(config: &Config, child: &TableName, key: &ForeignKey) -> bool {
+    let cascades = config.cascades && key.changes_rows();
+    config.parent_keys || (cascades && !cascades_apart(config, child, &key.parent(child)))
+}
+
+/// Whether the child's stream replays the parent's cascades, whichever stream applies the parent. A
+/// reference table serves all shards, so it neither waits for one, nor is it copied with one.
+pub(crate) fn cascades_apart(config: &Config, child: &TableName, parent: &TableName) -> bool {
+    config.router.reference_role(parent).is_some() && config.router.reference_role(child).is_none()
 }
 
 /// Whether the table goes into one of the `merged` targets, and no column identifies its rows.

@@ -5,8 +5,11 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use dm_insight::timeline::{EventKind, ReplicatedDdl};
-use dm_model::UnixMillis;
+use dm_model::{SubtaskId, TableName, UnixMillis};
 use parking_lot::Mutex;
+use tracing::info;
+
+use super::shard_news::{ShardChange, ShardNews};
 
 /// The timeline only counts the rest of a larger burst.
 const MAX_DDLS: usize = 16;
@@ -18,7 +21,10 @@ const MAX_AGE_MS: i64 = 600_000;
 
 /// Cheap to clone; all clones share the list.
 #[derive(Debug, Clone, Default)]
-pub struct RecentDdls(Arc<Mutex<VecDeque<ReplicatedDdl>>>);
+pub struct RecentDdls {
+    entries: Arc<Mutex<VecDeque<ReplicatedDdl>>>,
+    shards: Arc<Mutex<ShardNews>>,
+}
 
 impl RecentDdls {
     /// Records an executed DDL.
@@ -32,25 +38,37 @@ impl RecentDdls {
         self.add(text.chars().take(MAX_TRANSLATION_CHARS).collect(), EventKind::Translation);
     }
 
+    /// Records a committed change of a source table. It is announced with those that follow soon.
+    pub fn shard_changed(&self, change: ShardChange, shard: &TableName) {
+        self.shards.lock().add(change, shard, dm_runtime::clock::wall());
+    }
+
+    /// Logs and lists the changes of shards that are due.
+    pub(super) fn announce_shards(&self, id: &SubtaskId, now: UnixMillis) {
+        let due = self.shards.lock().take_due(now);
+        for (kind, text) in due {
+            info!(task = %id.task, source = %id.source, change = text, "shards changed");
+            self.add(text, kind);
+        }
+    }
+
     fn add(&self, text: String, kind: EventKind) {
         let now = dm_runtime::clock::wall();
-        let mut ddls = self.0.lock();
+        let mut ddls = self.entries.lock();
         let (number, time) =
             ddls.back().map_or((1, now), |last| (last.number + 1, last.time.max(now)));
-        let is_translation = kind == EventKind::Translation;
-        let limit = if is_translation { MAX_TRANSLATIONS } else { MAX_DDLS };
+        let limit = if kind == EventKind::Translation { MAX_TRANSLATIONS } else { MAX_DDLS };
 
-        let mut of_kind =
-            (0..ddls.len()).rev().filter(|at| ddls[*at].is_translation == is_translation);
+        let mut of_kind = (0..ddls.len()).rev().filter(|at| ddls[*at].kind == kind);
         if let Some(oldest) = of_kind.nth(limit - 1) {
             ddls.remove(oldest);
         }
-        ddls.push_back(ReplicatedDdl { number, time, text, is_translation });
+        ddls.push_back(ReplicatedDdl { number, time, text, kind });
     }
 
     /// Oldest first.
     pub fn list(&self, now: UnixMillis) -> Vec<ReplicatedDdl> {
-        let ddls = self.0.lock();
+        let ddls = self.entries.lock();
         ddls.iter().filter(|ddl| now.0 - ddl.time.0 < MAX_AGE_MS).cloned().collect()
     }
 }

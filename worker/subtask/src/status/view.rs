@@ -211,6 +211,29 @@ pub struct ProgressView {
     pub copy_incidents: Vec<String>,
     /// Why the last round of the full copy has failed, until the next one copies rows.
     pub round_error: Option<String>,
+    /// The source and database that are to replace a lost origin, by the index of its entry in
+    /// `reference-tables`.
+    pub new_origins: BTreeMap<u32, (String, String)>,
+    /// An error for each of the source's copies of a reference table that reassigns referenced ids.
+    pub reference_conflicts: Vec<String>,
+    pub sweeps: Vec<SweepView>,
+}
+
+/// The deletion of the rows that departed shards have left in one target table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SweepView {
+    pub target: TableName,
+    pub state: SweepState,
+}
+
+/// In the order in which they are shown.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SweepState {
+    /// It does not advance, for the reason in this clause.
+    Delayed(String),
+    Running,
+    /// The rows stay, for the reason in this clause.
+    Refused(String),
 }
 
 /// Counters that outlive a run of the subtask.

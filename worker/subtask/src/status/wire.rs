@@ -15,7 +15,7 @@ use dm_proto::{
     session,
 };
 
-use super::view::{LoadView, Pause, StatusView, SyncView, TableView, UnitView};
+use super::view::{LoadView, Pause, StatusView, SweepState, SyncView, TableView, UnitView};
 
 /// Only this many tables are named, because the report is part of every heartbeat.
 const MAX_TABLES: usize = 20;
@@ -46,6 +46,7 @@ pub(super) fn report(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> sess
             .unwrap_or_default(),
         unsettled: view.ownership.unsettled,
         recent_ddls: Vec::new(),
+        new_origins: new_origins(view),
     }
 }
 
@@ -91,12 +92,24 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         duplicate_rows: duplicate_rows(view),
         binlog_retention: view.binlog_retention.clone().map(Into::into),
         copy_restarts: copy_restarts(view),
+        reference_conflicts: reference_conflicts(view),
         source_address: view.addresses.source.clone(),
         target_address: view.addresses.target.clone(),
         copy_blocked_on: view.copy_blocked_on.as_ref().map(ToString::to_string),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
     }
+}
+
+fn new_origins(view: &StatusView) -> Vec<session::NewOrigin> {
+    let origins = view.progress.new_origins.clone().into_iter();
+    origins
+        .map(|(entry, (source, database))| session::NewOrigin { entry, source, database })
+        .collect()
+}
+
+fn reference_conflicts(view: &StatusView) -> Option<String> {
+    view.progress.reference_conflicts.chunks(MAX_TABLES).next().map(|lines| lines.join("\n"))
 }
 
 fn copy_restarts(view: &StatusView) -> Option<String> {
@@ -271,6 +284,8 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     // While polling the source fails, its last known binlog position is stale and is not shown.
     let is_asked = view.source_error.is_none();
     let groups = detached::groups(view);
+    let sweeps = sweeps(view);
+    let is_sweeping = sweeps.iter().any(|sweep| sweep.refusal.is_empty());
 
     pb::SyncStatus {
         // DM has the event counters as deprecated copies of the row counters
@@ -290,7 +305,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         unresolved_groups: groups,
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),
-        synced: moves && is_asked && sync.is_synced && sync.detached.is_empty(),
+        synced: moves && is_asked && sync.is_synced && sync.detached.is_empty() && !is_sweeping,
         binlog_type: if view.is_relayed { BinlogType::Local } else { BinlogType::Remote }.into(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         main_stream_lag_seconds: unknown(view.main_stream_lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
@@ -314,7 +329,24 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
+        sweeps,
     }
+}
+
+fn sweeps(view: &StatusView) -> Vec<pb::Sweep> {
+    let mut sweeps: Vec<_> = view.progress.sweeps.iter().collect();
+    sweeps.sort_by_key(|sweep| &sweep.state);
+
+    let messages = sweeps.into_iter().take(MAX_TABLES).map(|sweep| {
+        let table = sweep.target.to_string();
+        let running = pb::Sweep { table, ..Default::default() };
+        match sweep.state.clone() {
+            SweepState::Running => running,
+            SweepState::Delayed(delay) => pb::Sweep { delay, ..running },
+            SweepState::Refused(refusal) => pb::Sweep { refusal, ..running },
+        }
+    });
+    messages.collect()
 }
 
 pub(super) fn relay(status: dm_relay::Status) -> pb::RelayStatus {

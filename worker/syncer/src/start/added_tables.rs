@@ -13,6 +13,7 @@ use dm_model::{
 };
 use dm_mysql::Purpose;
 use dm_replication::{name_case::Spelling, tables::table_list};
+use dm_rules::route::Router;
 use dm_store::fence::{SqlWrite, selection, task_fact};
 use dm_subtask::{end::EarlyEnd, ownership::Ownership, selection::current};
 
@@ -24,6 +25,8 @@ use crate::idle_row;
 pub(crate) struct AddedTables {
     /// Spelled as in the binlog.
     pub(crate) tables: BTreeSet<TableName>,
+    /// The former rules, if they had other `reference-tables`.
+    pub(crate) former: Option<Router>,
     /// Stores the new selection.
     pub(crate) done: Vec<SqlWrite>,
 }
@@ -46,11 +49,21 @@ impl AddedTables {
             return Ok(Self::default());
         }
 
-        let tables = if has_copy { uncopied(ownership, start).await? } else { BTreeSet::new() };
+        let mut tables = if has_copy { uncopied(ownership, start).await? } else { BTreeSet::new() };
+        let mut former = None;
+        if let Some(last) = &start.selection
+            && last.rules.reference_tables() != now.rules.reference_tables()
+        {
+            let router = last.rules.router(&ownership.config.id.source);
+            let router = router.map_err(|error| Report::of(&error, Retry::Never))?;
+            tables.extend(with_other_role(ownership, start, &router));
+            former = Some(router);
+        }
+
         let done = vec![selection::put(&ownership.target, &now)];
         let Some(row) = start.rows.first_mut() else { return Ok(Self::default()) };
 
-        if tables.is_empty() {
+        if tables.is_empty() && former.is_none() {
             idle_row::write(ownership, row, &done).await?;
             return Ok(Self::default());
         }
@@ -58,8 +71,25 @@ impl AddedTables {
             start.control_rows = idle_row::create_control_rows(ownership, row).await?;
         }
 
-        Ok(Self { tables, done })
+        Ok(Self { tables, former, done })
     }
+}
+
+/// The new origins, and the shards of former reference tables. Every task copies them.
+fn with_other_role(ownership: &Ownership, start: &EngineStart, former: &Router) -> Vec<TableName> {
+    let spelling = Spelling::with_case(ownership.source.facts.lower_case_table_names == 0);
+    let has_changed = |table: &&TableName| {
+        former.reference_role(table) != ownership.rules.router.reference_role(table)
+    };
+
+    // Replication may have yet to read the rows of a table that the source has dropped.
+    let stored = table_list::newest(spelling, &start.table_defs);
+    let followed = stored.values().filter(|row| {
+        !row.existence.is_over() && ownership.rules.block_allow.allows_table(&row.table)
+    });
+
+    let tables = start.replicated.iter().chain(followed.map(|row| &row.table));
+    tables.filter(has_changed).map(|table| spelling.of_table(table)).collect()
 }
 
 async fn uncopied(

@@ -4,7 +4,7 @@
 //! An example is `ADD id INT AUTO_INCREMENT UNIQUE`. A cascade that was skipped in a merged table
 //! is another reason.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_fence::SequenceNumber;
 use dm_model::{
@@ -30,6 +30,7 @@ use tokio::{task::JoinSet, time::sleep};
 use tracing::{Instrument, info, warn};
 
 use super::{BUG, LONG_STEP, Streams};
+use crate::departures;
 
 /// How often a child table is compared and repaired in a row. One repair takes a limited number of
 /// rows, and one level of a table that references itself.
@@ -76,9 +77,12 @@ impl Streams {
 
         match step {
             Some(CheckStep::Compare(comparison)) => {
+                let mut ancestors = self.core.ancestors(&comparison.table);
+                ancestors.remove(&comparison.table);
+
                 let mut task = JoinSet::new();
                 task.spawn(
-                    Box::pin(check(Arc::clone(&self.ownership), comparison.clone()))
+                    Box::pin(check(Arc::clone(&self.ownership), comparison.clone(), ancestors))
                         .in_current_span(),
                 );
                 self.check = Some(RunningCheck { comparison, task });
@@ -86,6 +90,10 @@ impl Streams {
             Some(CheckStep::End(table, ddl)) => {
                 self.begin_control().await?;
                 self.end_check(&table, ddl).await?;
+            }
+            Some(CheckStep::CopyShard(table)) => {
+                warn!(%table, "the shard has different values from its source, and is copied again");
+                self.suspend(&[table], Vec::new(), TableStream::mark_for_converging).await?;
             }
             Some(CheckStep::Suspend(table, state)) => {
                 let error = if let TableState::Refused(report) = &state {
@@ -140,7 +148,21 @@ impl Streams {
     }
 }
 
-async fn check(ownership: Arc<Ownership>, comparison: Comparison) -> Result<CheckResult, Report> {
+async fn check(
+    ownership: Arc<Ownership>,
+    comparison: Comparison,
+    ancestors: BTreeSet<TableName>,
+) -> Result<CheckResult, Report> {
+    // A leftover parent row would hide that its children are orphans.
+    while !ancestors.is_empty() {
+        let pending = departures::pending(&ownership).await;
+        let pending = pending.map_err(|error| Report::of(&error, Retry::Backoff))?;
+        if !pending.iter().any(|it| it.mark.is_empty() && ancestors.contains(&it.shard)) {
+            break;
+        }
+        sleep(departures::POLL).await;
+    }
+
     for _ in 0..MAX_REPAIRS {
         if let Some(result) = compare(&ownership, comparison.clone()).await? {
             return Ok(result);

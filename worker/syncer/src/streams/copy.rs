@@ -18,7 +18,8 @@ use dm_replication::{
     coordinator::CopyStep,
     engine::Config,
     table_copy::CopyOrder,
-    table_stream::{TableState, TableStream, TargetRows},
+    table_stream::{Arrival, TableState, TableStream, TargetRows},
+    tables::catalog::may_join,
 };
 use dm_runtime::clock;
 use dm_store::fence::{SqlWrite, chunk, stream, table_check};
@@ -34,7 +35,7 @@ use tokio::{
 };
 use tracing::{Instrument, warn};
 
-use super::{BUG, Streams, table_defs};
+use super::{BUG, Streams, joining, table_defs};
 use crate::table_copy::{CopyEnd, CopyJob, WRITER};
 
 /// A copy that has to end gets this long to finish its transaction.
@@ -92,6 +93,20 @@ impl Streams {
         table: TableName,
         done: Vec<SqlWrite>,
     ) -> Result<(), EarlyEnd> {
+        let planner = self.core.copy_planner();
+        if self.core.is_candidate(&table) {
+            return self.control.write(&done).await;
+        }
+        if may_join(&self.config, &table) && planner.is_merged(&table) {
+            let tables = std::slice::from_ref(&table);
+            if planner.rows_of_added(&table) == TargetRows::None {
+                return self.suspend(tables, done, |row| row.nominate(Arrival::New)).await;
+            }
+            if Box::pin(joining::rejoin(self, tables, "they were excluded")).await? {
+                return self.control.write(&done).await;
+            }
+        }
+
         // The copy reports why a table definition cannot be read.
         let table_def = table_defs::TableDefReader::new(self.ownership.source.connector.clone())
             .read(&table)
@@ -177,13 +192,19 @@ impl Streams {
         Ok(())
     }
 
-    async fn start_copy(
+    pub(super) async fn start_copy(
         &mut self,
         fk_group: Vec<TableName>,
         order: CopyOrder,
     ) -> Result<(), EarlyEnd> {
-        let targets: Vec<TableName> =
-            fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
+        // A new shard has sent no DDL, and its copy disturbs none of the other shards.
+        let has_past =
+            |it: &&TableName| matches!(self.core.arrival(it), None | Some(Arrival::Rejoin));
+        let targets: Vec<TableName> = fk_group
+            .iter()
+            .filter(has_past)
+            .filter_map(|table| self.core.target_of(table))
+            .collect();
         if !targets.iter().all(|it| self.rounds.copier.indexes().build_now(it)) {
             return Ok(());
         }
@@ -256,7 +277,12 @@ impl Streams {
         let recreated =
             fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
         let recreated = Vec::from_iter(recreated.cloned());
+        let is_join = fk_group.iter().any(|table| self.core.is_candidate(table));
         self.end_copy_of(&fk_group).await?;
+        if is_join {
+            joining::on_copy_end(self, &fk_group, ended);
+            return Ok(());
+        }
 
         match ended {
             Ok(CopyEnd::Prepared) => {

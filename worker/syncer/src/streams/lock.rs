@@ -3,7 +3,11 @@
 //! One request is in flight at a time. Without an answer, tables stay suspended and everything else
 //! continues. A DDL on a merged table has an applier of its own, so no stream waits for it.
 
+mod converge;
+mod last_shards;
+mod refusals;
 mod reports;
+pub(super) mod surveys;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,6 +23,7 @@ use dm_replication::{
     source::binlog_operator::Operators,
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
+    tables::departure::sweeps,
 };
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_store::fence::{DdlPiece, intent, merged_table, stream};
@@ -28,10 +33,15 @@ use dm_subtask::{
     ownership::Ownership,
     target::writer::{WriteRefusal, Writer},
 };
+use dm_translate::Unsupported;
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, warn};
 
-use self::reports::Reports;
+use self::{
+    refusals::{Cause, Refusals},
+    reports::Reports,
+    surveys::Surveys,
+};
 use super::{BUG, Streams, control::ControlConnection};
 use crate::{applier, running_ddls::DdlStatuses};
 
@@ -45,6 +55,11 @@ pub(super) struct LockWork {
     /// When the last request completed; `None` while one is in flight.
     answered_at: Option<Instant>,
     reports: Reports,
+    surveys: Surveys,
+    refusals: Refusals,
+    /// The merged tables that may have outdated rows, according to the last answer.
+    outdated: Vec<TableName>,
+    last_shards: last_shards::LastShards,
     /// The progress rows of idle appliers.
     free: Vec<ProgressRow>,
     /// The target tables with a running DDL, and when each DDL started.
@@ -62,7 +77,10 @@ pub(super) enum LockEvent {
         execution: Box<Execution>,
         row: Box<ProgressRow>,
         outcome: Result<(), WriteRefusal>,
+        /// The refusals that the translator has foreseen.
+        foreseen: Vec<Unsupported>,
     },
+    LastShard(Box<last_shards::Event>),
     Panicked,
 }
 
@@ -72,11 +90,20 @@ impl LockWork {
             tasks: JoinSet::new(),
             answered_at: Some(Instant::now()),
             reports: Reports::default(),
+            surveys: Surveys::default(),
+            refusals: Refusals::default(),
+            outdated: Vec::new(),
+            last_shards: last_shards::LastShards::new(),
             free,
             executing: BTreeMap::new(),
             postponed: Vec::new(),
             running_ddls: Arc::default(),
         }
+    }
+
+    /// Whether the target has refused to drop this merged table after its last shard had left.
+    pub(super) fn is_drop_refused(&self, target: &TableName) -> bool {
+        self.last_shards.refused.contains(target)
     }
 
     /// What users see of the DDLs that run, and of those that wait for them.
@@ -101,14 +128,15 @@ impl LockWork {
         control: &mut ControlConnection,
         ownership: &Arc<Ownership>,
     ) -> Result<(), EarlyEnd> {
-        let is_outdated = self.reports.is_outdated(core);
+        let is_outdated = self.reports.is_outdated(core) || self.surveys.is_changed();
         let pause = if is_outdated || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE };
         if self.answered_at.is_none_or(|at| at.elapsed() < pause) {
             return Ok(());
         }
 
         if is_outdated {
-            Box::pin(self.reports.update(core, control, &ownership.target)).await?;
+            Box::pin(self.reports.update(core, &mut self.surveys, control, &ownership.target))
+                .await?;
         }
 
         let ownership = Arc::clone(ownership);
@@ -142,15 +170,17 @@ impl Streams {
         match event {
             LockEvent::Answered(answer) => {
                 self.lock.answered_at = Some(Instant::now());
+                last_shards::steer(self);
                 match answer.filter(|_| !self.stop.is_requested()) {
                     Some(answer) => self.on_answer(answer).await,
                     None => Ok(()),
                 }
             }
-            LockEvent::Executed { execution, row, outcome } => {
+            LockEvent::Executed { execution, row, outcome, foreseen } => {
                 self.lock.free.push(*row);
                 self.lock.executing.remove(&execution.target);
 
+                let cause = Cause::of(&outcome, &foreseen);
                 let refusal = match outcome {
                     Ok(()) => None,
                     // A check query before the ALTER found a row whose value the type change may
@@ -166,8 +196,9 @@ impl Streams {
                     Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 };
 
-                self.on_executed(*execution, refusal).await
+                self.on_executed(*execution, refusal.map(|text| (text, cause))).await
             }
+            LockEvent::LastShard(event) => last_shards::on_event(self, *event).await,
             LockEvent::Panicked => Err(Report::new(
                 BUG,
                 Retry::Backoff,
@@ -179,12 +210,23 @@ impl Streams {
 
     /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that
     /// need a new copy, and starts the executions.
-    async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
+    async fn on_answer(&mut self, mut answer: LockAnswer) -> Result<(), EarlyEnd> {
         if !self.lock.reports.confirm(&answer, &mut self.control, &self.ownership.target).await? {
             return Ok(());
         }
 
+        self.lock.surveys.set_requests(std::mem::take(&mut answer.surveys));
+        self.lock.outdated = std::mem::take(&mut answer.outdated);
+        if !answer.to_copy.is_empty() {
+            Box::pin(converge::stop_shards(self, &answer.to_copy)).await?;
+        }
+
+        self.lock.refusals.take_due().iter().for_each(|target| self.core.retry_execution(target));
         let mut changes = self.core.on_answer(answer);
+        changes.refused.retain(|target| !self.lock.refusals.resolves(target));
+        if !changes.changed.is_empty() {
+            self.lock.refusals.end_pauses();
+        }
 
         // Another worker may have altered these merged tables, so every stream rereads their
         // definitions.
@@ -196,6 +238,7 @@ impl Streams {
         // A running DDL finishes first. The leader repeats any decision that still applies
         // afterwards.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
+        self.hold_for_sweeps(&mut changes.passed).await?;
         self.store(changes.passed, changes.merged).await?;
 
         if !changes.require_copy.is_empty() {
@@ -244,6 +287,25 @@ impl Streams {
         Ok(())
     }
 
+    /// Keeps a new shard at its CREATE TABLE while the rows of a former one with the same mark are
+    /// being swept. The leader repeats its verdict.
+    async fn hold_for_sweeps(&mut self, passed: &mut Vec<TableStream>) -> Result<(), EarlyEnd> {
+        let is_new = |row: &TableStream| {
+            let state = self.core.row(&row.table).map(|row| &row.reason.state);
+            matches!(state, Some(TableState::AtShardDdl(ddl)) if ddl.before.is_none())
+        };
+        if !passed.iter().any(is_new) {
+            return Ok(());
+        }
+
+        let pending = crate::departures::pending(&self.ownership).await?;
+        passed.retain(|row| {
+            let route = self.config.router.route_table(&row.table, self.config.source.as_str());
+            !route.is_ok_and(|route| pending.iter().any(|departure| sweeps(departure, &route)))
+        });
+        Ok(())
+    }
+
     /// The progress row of an idle applier, created if all are busy.
     async fn free_row(&mut self) -> Result<ProgressRow, EarlyEnd> {
         if let Some(row) = self.lock.free.pop() {
@@ -275,7 +337,9 @@ impl Streams {
         let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
             Ok(translated) => translated,
             Err(error) => {
-                let refusal = Chain(&error).to_string();
+                let is_unsupported = Report::of(&error, Retry::Never).code == Unsupported::CODE;
+                let cause = if is_unsupported { Cause::Unsupported } else { Cause::Other };
+                let refusal = (Chain(&error).to_string(), cause);
                 return self.on_executed(execution, Some(refusal)).await;
             }
         };
@@ -284,6 +348,7 @@ impl Streams {
         // from the table name.
         let transaction = execution_number(&execution.target);
         let session = self.core.session_of(&execution);
+        let foreseen = steps.iter().filter_map(|step| step.if_unsupported.clone()).collect();
         let pieces: Vec<_> = steps
             .into_iter()
             .map(|step| MergedPiece {
@@ -332,6 +397,7 @@ impl Streams {
                 execution: Box::new(execution),
                 row: Box::new(writer.close().await),
                 outcome,
+                foreseen,
             }
         };
         self.lock.tasks.spawn(Box::pin(executed).in_current_span());
@@ -342,12 +408,20 @@ impl Streams {
     async fn on_executed(
         &mut self,
         execution: Execution,
-        refusal: Option<String>,
+        refusal: Option<(String, Cause)>,
     ) -> Result<(), EarlyEnd> {
+        let refusal = Box::pin(refusals::note(self, &execution, refusal)).await?;
+        if refusal.is_none() && execution.recreates_table() {
+            Box::pin(converge::note_emptiness(self, &execution.target)).await?;
+        }
+
         let number = execution_number(&execution.target);
         match &refusal {
             Some(error) => {
                 self.ddl_log.discard(number);
+                if execution.record.table_def.columns.is_empty() {
+                    self.lock.last_shards.refused.insert(execution.target.clone());
+                }
                 warn!(
                     table = %execution.target,
                     %error, "the target refused the DDL of a merged table"

@@ -51,7 +51,7 @@ use self::{
     patience::Patience,
     task::{Advance, Permit, RoundTask},
 };
-use super::{BUG, Streams, idle_row, table_defs};
+use super::{BUG, Streams, idle_row, joining::kept_rows_error, table_defs};
 
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
 /// How often a table copy is tried with rows that a merged table refuses. They may be moving
@@ -158,6 +158,13 @@ impl Rounds {
                 .or(exchanged_partition.as_deref().map(exchanged));
             self.unfinished.extend(coverage.map(|coverage| (table.clone(), coverage)));
         }
+    }
+
+    /// The table has joined. Its first round does not wait for the pause after an earlier collision.
+    pub(super) fn begin_anew(&mut self, table: &TableName) {
+        self.copier.forget_key_wait(table);
+        self.due_at = Instant::now();
+        self.pauses.reset();
     }
 
     /// Whether the main stream must stay closed. Catch-up streams depend on it.
@@ -543,9 +550,16 @@ async fn on_round_failure(
     });
     warn!(tables = log_field::list(&tables), "tables are suspended");
 
+    let is_collision = error.code == Error::COLLISION;
     let error = Error::of_round(error);
-    let states =
-        BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
+    let state_of = |table| {
+        let candidates = &streams.joining.candidates;
+        match kept_rows_error(&streams.ownership, &streams.core, candidates, table) {
+            Some(kept) if is_collision => planner.state_after_failure(table, &kept),
+            Some(_) | None => planner.state_after_failure(table, &error),
+        }
+    };
+    let states: BTreeMap<_, _> = tables.iter().map(|it| (it, state_of(it))).collect();
 
     // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
     let change = |row: &mut TableStream| {

@@ -1,10 +1,15 @@
 //! Explains for `query-status` why each table outside the main stream waits, and which command ends
 //! the wait.
 
+mod candidate;
 mod key_wait;
 
 use dm_feed::log_end::SourceEnd;
-use dm_model::{BinlogPosition, TableName, error::Retry, shell_word};
+use dm_model::{
+    BinlogPosition, TableName,
+    error::{Report, Retry},
+    shell_word,
+};
 use dm_replication::{
     coordinator::{Coordinator, CopyWait},
     engine::Status,
@@ -17,7 +22,12 @@ use dm_subtask::{
     status::{DetachedState, DetachedTable},
 };
 
-use super::{copy::RunningCopy, rounds::Rounds, running::RunningStreams};
+use super::{
+    copy::RunningCopy,
+    joining::{Joining, kept_rows_error},
+    rounds::Rounds,
+    running::RunningStreams,
+};
 
 /// A read-only view of the state that the explanations depend on.
 pub(super) struct SuspendedTables<'a> {
@@ -26,6 +36,7 @@ pub(super) struct SuspendedTables<'a> {
     pub(super) running: &'a RunningStreams,
     pub(super) copy: Option<&'a RunningCopy>,
     pub(super) rounds: &'a Rounds,
+    pub(super) joining: &'a Joining,
 }
 
 impl SuspendedTables<'_> {
@@ -136,13 +147,25 @@ impl SuspendedTables<'_> {
         };
 
         let (state, reason, command) = self.explain(row);
-        let circle = if state == DetachedState::WaitingForLock {
+        let converges = self.ownership.config.reconciles_shards();
+        let circle = if state == DetachedState::WaitingForLock && !converges {
             "If the lock waits for this table, only an unlock ends the wait. "
         } else {
             ""
         };
 
         (state, format!("{together}. {circle}{partner} is detached: {reason}"), command)
+    }
+
+    /// Whether the table has stopped at a duplicate key, in a task that expects no moving rows.
+    fn has_collided(&self, row: &TableStream) -> bool {
+        self.ownership.config.max_move_time.is_none()
+            && !row.reason.is_paused
+            && matches!(row.reason.state, TableState::DuplicateKey(_))
+    }
+
+    fn kept_rows_error(&self, table: &TableName) -> Option<Report> {
+        kept_rows_error(self.ownership, self.core, &self.joining.candidates, table)
     }
 
     fn command(&self, verb: &str, table: &TableName) -> String {
@@ -157,6 +180,14 @@ impl SuspendedTables<'_> {
 
     /// The state, the reason, and what an operator can type.
     fn explain(&self, row: &TableStream) -> (DetachedState, String, String) {
+        if let Some(explained) = self.explain_candidate(row) {
+            return explained;
+        }
+        if self.has_collided(row)
+            && let Some(error) = self.kept_rows_error(&row.table)
+        {
+            return (DetachedState::Suspended, error.to_string(), String::new());
+        }
         if let Some(explained) = self.explain_key_wait(row) {
             return explained;
         }

@@ -13,7 +13,7 @@ use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{TableName, error::Retry};
 use dm_replication::{
     apply::batch::Metadata,
-    coordinator::{Reaction, StreamFailure},
+    coordinator::{Reaction, RefusalKind, StreamFailure},
     name_case::Spelling,
     table_stream::{TableState, TableStream, TargetRows},
 };
@@ -31,7 +31,7 @@ use dm_subtask::{
 };
 use tracing::{info, warn};
 
-use super::{StreamEnd, Streams, table_defs};
+use super::{StreamEnd, Streams, joining, table_defs};
 
 impl Streams {
     /// Handles a stream that has exited. Returns its error unless a restart, or suspending some
@@ -41,7 +41,7 @@ impl Streams {
         stream: StreamId,
         end: StreamEnd,
     ) -> Result<(), EarlyEnd> {
-        let failure = match end.outcome {
+        let mut failure = match end.outcome {
             Ok(_) => return Ok(()),
             Err(EarlyEnd::End(UnitEnd::Failed(failure)))
                 if failure.report.retry == Retry::Never =>
@@ -50,6 +50,20 @@ impl Streams {
             }
             Err(early_end) => return Err(early_end),
         };
+
+        if let Some((tables, RefusalKind::DuplicateKey(_))) = &end.refused
+            && let Some(kept) = tables.first().and_then(|table| {
+                joining::kept_rows_error(
+                    &self.ownership,
+                    &self.core,
+                    &self.joining.candidates,
+                    table,
+                )
+            })
+        {
+            failure.report.message += &format!("; {}", kept.message);
+            failure.report.workaround = kept.workaround;
+        }
 
         let config = &self.ownership.config;
         let expects_moves = config.max_move_time.is_some();
@@ -135,6 +149,10 @@ impl Streams {
                 }
 
                 return self.control.write(&statements).await;
+            }
+            Reaction::Nominate(tables) => {
+                self.close_stream(stream).await?;
+                return Box::pin(joining::nominate_unlogged(self, tables)).await;
             }
             Reaction::Fail => return Err(failure.into()),
         };
@@ -249,6 +267,8 @@ impl Streams {
         suspended
             .retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
         stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
+        self.joining.is_main_outdated |=
+            stream != StreamId::MAIN && suspended.iter().any(TableStream::is_candidate);
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.tell_validator();
         self.core.add_checks(stored.to_check);

@@ -107,8 +107,11 @@ impl Streams {
             running: &self.running,
             copy: self.copy.as_ref(),
             rounds: &self.rounds,
+            joining: &self.joining,
         };
-        let detached = tables.list(&status, &source);
+        let mut detached = tables.list(&status, &source);
+        self.source.references.follow(&self.ownership, &self.core);
+        self.source.references.show(&mut detached, &status.reached.location.position);
 
         if let Some((number, location)) = self
             .running

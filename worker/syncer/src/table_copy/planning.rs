@@ -21,7 +21,7 @@ use dm_store::fence::{table_copy, table_stream};
 use dm_subtask::{end::EarlyEnd, target::triggers};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{CopyJob, TableCopyPlan, failed, table_defs::TableDefReader};
+use super::{CopyJob, TableCopyPlan, failed, reference, table_defs::TableDefReader};
 use crate::sharing;
 
 impl CopyJob {
@@ -70,7 +70,7 @@ impl CopyJob {
                 || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
             let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
-            if kind == TargetKind::Unmarked {
+            if kind == TargetKind::Unmarked && !due.row.is_candidate() {
                 self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty))
                     .await?;
             }
@@ -79,8 +79,9 @@ impl CopyJob {
                 && source.is_some()
                 && self.takes_over(&mut conn, &due).await?;
             if takes_over {
+                Box::pin(self.check_takeover(&due)).await?;
                 due.row.reason.rows = TargetRows::Partial;
-                due.stored = None;
+                due.stored = source.as_ref().zip(there.as_ref()).map(reference::with_types_of);
             }
 
             let found = CopyConditions {
@@ -100,6 +101,8 @@ impl CopyJob {
             if let Some(auto_copy) = &due.row.reason.auto_copy {
                 let used = Box::pin(self.target_use(&mut conn, &due)).await?;
                 auto_copy.check(config, &due, found, &used).map_err(failed)?;
+            }
+            if due.row.is_to_recreate() && kind == TargetKind::Own {
                 stale_children = AutoCopy::stale_children(config, &due, found);
                 // The new target table owes nothing to the earlier definition.
                 due.stored = None;

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use dm_copy::View;
-use dm_fence::ReadPoint;
+use dm_fence::{ReadPoint, departure::State};
 use dm_mysql::schema;
 use dm_replication::{
-    table_copy::{DueTable, TargetUse},
+    table_copy::{DueTable, TargetKind, TargetUse},
     table_stream::TargetRows,
 };
 use dm_store::{
-    fence::{kept_rows, table_def},
+    fence::{departure, kept_rows, table_def},
     validation::{Selection, ValidationStore},
 };
 use dm_subtask::end::EarlyEnd;
@@ -37,7 +37,10 @@ impl CopyJob {
         let fence = &self.ownership.target;
         let table = &due.row.table;
         let target = &due.target.table;
-        let has_kept_rows = kept_rows::load(conn, config).await?.contains(target);
+        let mut departures =
+            departure::load(conn, config).await?.into_iter().map(|it| it.departure);
+        let has_kept_rows = kept_rows::load(conn, config).await?.contains(target)
+            || departures.any(|it| it.target == *target && matches!(it.state, State::Kept { .. }));
 
         let mut validation = ValidationStore::connect(config).await?;
         let states = [DifferenceState::Open, DifferenceState::Ignored];
@@ -65,8 +68,10 @@ impl CopyJob {
         view: &View,
         point: &ReadPoint,
     ) -> Result<(), EarlyEnd> {
-        let plans: Vec<&TableCopyPlan> =
-            plans.iter().filter(|plan| plan.due.row.is_to_recreate()).collect();
+        let plans: Vec<&TableCopyPlan> = plans
+            .iter()
+            .filter(|it| it.due.row.is_to_recreate() && it.kind == TargetKind::Own)
+            .collect();
         for plan in &plans {
             let mut row = plan.due.row.clone();
             self.notify(format!(

@@ -48,7 +48,7 @@ impl CopyJob {
             Method::Leave | Method::Resume => {
                 warn!(
                     %table,
-                    "the table is gone from the source: the target keeps the rows that it has"
+                    "the table is gone from the source, and is not copied"
                 );
                 return Ok(());
             }
@@ -152,11 +152,11 @@ impl CopyJob {
     /// Deletes the table's old rows in chunks. `Unmarked` rows cannot be distinguished from those
     /// of other shards, so they stay. `extracted` are the marking columns, which hold the source,
     /// database or table name.
-    async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
+    pub(super) async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target;
         let condition = match plan.kind {
             TargetKind::Unmarked => return Ok(()),
-            _ if plan.method == Method::Repair => return Ok(()),
+            _ if matches!(plan.method, Method::Repair | Method::Insert) => return Ok(()),
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };
@@ -177,7 +177,12 @@ impl CopyJob {
 
     /// Alters the target table to match the source's definition. If the target rejects that during
     /// a `Refill`, a table without columns or indexes of its own is dropped, to be created again.
-    async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
+    pub(super) async fn fit(
+        &self,
+        plan: &TableCopyPlan,
+        now: &Table,
+        there: &Table,
+    ) -> Result<(), EarlyEnd> {
         let fit = Fit::new(&self.config, &plan.due, now);
         let target = &plan.due.target.table;
 
@@ -190,7 +195,7 @@ impl CopyJob {
                 Ok(()) => {}
                 Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 Err(WriteRefusal::Data { .. })
-                    if plan.method == Method::Refill && fit.is_plain(there) =>
+                    if plan.method == Method::Refill && !plan.takes_over && fit.is_plain(there) =>
                 {
                     return self.drop_target(plan).await;
                 }

@@ -27,7 +27,7 @@ use crate::{
 pub(crate) struct Window(Vec<(usize, BinlogPosition)>);
 
 /// A table whose changes can cascade to a compared one.
-struct Ancestor {
+pub(crate) struct Ancestor {
     table_def: Table,
     referenced: BTreeSet<usize>,
 }
@@ -110,7 +110,7 @@ impl Window {
 }
 
 impl Ancestor {
-    fn cascade(&self, binlog: &mut Binlog, event: &RowsEvent) -> Unlogged {
+    pub(crate) fn cascade(&self, binlog: &mut Binlog, event: &RowsEvent) -> Unlogged {
         let keeps_keys = |[before, after]: Images<'_>| {
             let before = before?;
             let after = after?;
@@ -154,7 +154,7 @@ fn pass_on(
 
 /// The tables whose changes can cascade to those of `readers`, directly or indirectly, by name in
 /// lower case.
-async fn ancestors(
+pub(crate) async fn ancestors(
     source: &mut Connection,
     readers: &[(TableName, &Reader)],
 ) -> Result<BTreeMap<TableName, Ancestor>> {

@@ -32,6 +32,7 @@ pub(crate) fn fits(bundle: &[Arc<Entry>], entry: &Entry) -> bool {
         bundle.iter().map(|it| size(it)).fold(size(entry), u64::saturating_add)
     };
     !entry.is_merged()
+        && !entry.has_leftovers()
         && entry.n_rows <= ROW_LIMIT / 2
         && bundle.len() < MAX_TABLES
         && total(|it| it.n_rows) <= CHUNK_ROWS

@@ -12,6 +12,7 @@ use dm_validation::{
     table_plan::{Server, Traversal},
 };
 
+use super::leftovers;
 use crate::{
     catalog::Comparison,
     compare::{MAX_KEYS, glance, judge},
@@ -36,18 +37,25 @@ enum Rows<'a> {
     Keys(&'a [Key]),
 }
 
-/// Returns the number of source rows.
+/// What a chunk has.
+pub(super) struct Tally {
+    /// In the source.
+    pub(super) n_rows: u64,
+    pub(super) n_leftovers: u64,
+}
+
 pub(super) async fn compare(
     job: Job,
     comparison: Arc<Comparison>,
     traversal: Traversal,
     chunk: Chunk,
-) -> Result<u64> {
+) -> Result<Tally> {
+    let mut n_leftovers = 0;
     let mut checkout = job.context.check_out_for_scan().await?;
     let [source, target] =
         read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
-        settle(&job, &mut checkout, &comparison, suspects).await?;
+        n_leftovers += settle(&job, &mut checkout, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
             let [source, target] =
@@ -56,13 +64,13 @@ pub(super) async fn compare(
             let suspects = source
                 .suspects(&target)
                 .expect("invariant: a digest of chosen buckets keeps all their keys");
-            settle(&job, &mut checkout, &comparison, suspects).await?;
+            n_leftovers += settle(&job, &mut checkout, &comparison, suspects).await?;
         }
     }
 
     checkout.release();
 
-    Ok(source.n_rows())
+    Ok(Tally { n_rows: source.n_rows(), n_leftovers })
 }
 
 async fn read(
@@ -149,16 +157,20 @@ async fn add(
 
 /// Decides each suspect, which comes with whether source and target have its key. `glance` simply
 /// reads the rows again. For those that still mismatch, `judge` rules out replication lag and
-/// reports the differences.
+/// reports the differences. Returns the number of leftover rows, if the comparison counts them.
 async fn settle(
     job: &Job,
     checkout: &mut Checkout<'_>,
     comparison: &Comparison,
     suspects: Vec<(Key, [bool; 2])>,
-) -> Result<()> {
+) -> Result<u64> {
     let plan = &comparison.plan;
     let suspects: Vec<Key> =
         suspects.into_iter().filter(|(_, sides)| plan.covers(*sides)).map(|(key, _)| key).collect();
+    if leftovers::is_counting(comparison) {
+        return Box::pin(leftovers::count(checkout, comparison, &suspects)).await;
+    }
+
     for batch in suspects.chunks(MAX_KEYS) {
         let seen = glance(checkout, comparison, batch).await?;
         let mut keys: Vec<Key> =
@@ -186,5 +198,5 @@ async fn settle(
         }
     }
 
-    Ok(())
+    Ok(0)
 }

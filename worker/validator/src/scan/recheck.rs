@@ -14,12 +14,16 @@ use dm_validation::{
 };
 
 use crate::{
-    catalog::{Comparison, Entry},
+    catalog::{Comparison, Entry, membership},
     compare::{MAX_KEYS, count_detachments, glance},
     context::Checkout,
     error::{Error, Result},
+    handle::covers,
     job::{Event, Job},
+    subtask::OWN,
 };
+
+pub(crate) const TABLE_GONE: &str = "the task no longer has this table";
 
 /// Compares the rows of open differences of any tables.
 pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()> {
@@ -32,8 +36,27 @@ pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()>
     for (table, open) in by_table {
         if let Some(entry) = catalog.find(&table) {
             resolve_equal(&job, entry, &open).await?;
+        } else {
+            Box::pin(resolve_departed(&job, &open)).await?;
         }
     }
+
+    Ok(())
+}
+
+/// Resolves the differences of a table that the task no longer has, once its sweep has ended. The
+/// extra rows of a merged table are filed under its first shard, and they must stop that sweep.
+async fn resolve_departed(job: &Job, open: &[StoredDifference]) -> Result<()> {
+    let mut checkout = job.context.check_out_for_scan().await?;
+    checkout.await_replication(OWN).await?;
+    let membership = membership(&job.context.subtask, &mut checkout.servers.target).await?;
+    checkout.release();
+
+    let obsolete = open.iter().filter(|StoredDifference { difference, .. }| {
+        !membership.detached.iter().any(|(_, name)| covers(name, &difference.source))
+            && membership.omissions_of(&difference.target).is_none_or(|it| !it.is_pending)
+    });
+    job.send(Event::Resolved(obsolete.map(|it| it.id).collect(), TABLE_GONE)).await;
 
     Ok(())
 }
@@ -85,6 +108,12 @@ async fn resolve_equal(
             let seen = glance(&mut checkout, &comparison, &keys).await?;
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
 
+            // A row that was extra before a shard left must stop the sweep. Afterwards it is counted
+            // with the leftover rows.
+            if entry.omissions.as_ref().is_some_and(|it| it.is_pending) {
+                ids.retain(|key, _| seen[key].source == seen[key].target);
+            }
+
             // If a source now has the key of an extra row, that row may be blocking the source's
             // INSERT.
             let may_block = |key: &Key, id: u64| {
@@ -104,6 +133,13 @@ async fn resolve_equal(
             }
 
             checkout.release();
+
+            let (counted, ids): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                ids.into_iter().partition(|(key, _)| {
+                    entry.has_leftovers() && seen[key].source != seen[key].target
+                });
+            let counted = counted.into_values().collect();
+            job.send(Event::Resolved(counted, "it is counted with the leftover rows now")).await;
             job.send(Event::Resolved(
                 ids.into_values().collect(),
                 "a later comparison found the rows equal",

@@ -85,9 +85,10 @@ impl Session<'_> {
                     )
                     .await?;
             }
-            Event::Scanned { table, cursor, n_rows } => {
+            Event::Scanned { table, cursor, n_rows, n_leftovers } => {
+                self.ledger.count_leftovers(&table, n_leftovers);
                 self.ledger.advance(&table, cursor, n_rows);
-                self.status.n_rows_compared += n_rows;
+                self.status.n_rows_compared += n_rows + n_leftovers;
             }
             Event::Finished { table, state, notes } => self.finish(&table, state, notes),
             Event::Equal(equal) => {

@@ -9,6 +9,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use dm_config::task::DepartedShards;
 use dm_model::{Location, TableName};
 use dm_runtime::clock;
 use dm_store::validation::{Selection, configured_mode};
@@ -19,7 +20,7 @@ use dm_validation::{
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{JobKind, Session};
+use super::{JobKind, Session, leftovers};
 use crate::{
     catalog::{Catalog, Entry},
     compare::MAX_KEYS,
@@ -41,6 +42,7 @@ const MIN_SKIPPED_BYTES: u64 = 1 << 20;
 impl Session<'_> {
     /// The follower comes first: a scan only counts if all changes after its start are followed.
     pub(super) async fn start_jobs(&mut self) -> Result<()> {
+        leftovers::poll(self).await?;
         self.start_follower().await?;
         self.advance_pass().await?;
         self.list().await?;
@@ -201,12 +203,7 @@ impl Session<'_> {
 
         self.context.pool.put_back(Servers { sources: self.context.pool.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
-            (Some(old), Some(new)) => {
-                // Of merged tables, only the first (`leads_group`) also compares the group as a
-                // whole.
-                (old.leads_group() || new.leads_group() || !new.is_merged())
-                    && old.group != new.group
-            }
+            (Some(old), Some(new)) => old.is_merged() && !new.is_merged(),
             (_, new) => new.is_none(),
         });
 
@@ -216,12 +213,17 @@ impl Session<'_> {
             .map(|(name, entry)| (name.clone(), entry.shard.target.clone()))
             .collect();
         for table in self.ledger.set_tables(routes) {
-            let selection = Selection { table: Some(&table), ..Selection::default() };
-            self.store
-                .resolve(self.subtask.epoch, selection, "the task no longer has this table")
-                .await?;
+            // Where a sweep may follow, the open ones are left to the next recheck.
+            let may_sweep = self.subtask.is_replicating()
+                && self.subtask.config.departed_shards == DepartedShards::Delete;
+            let states = may_sweep
+                .then_some(&[DifferenceState::RepairRequested, DifferenceState::Ignored][..]);
+            let selection = Selection { table: Some(&table), states, ..Selection::default() };
+            self.store.resolve(self.subtask.epoch, selection, scan::TABLE_GONE).await?;
             self.store.remove_table(self.subtask.epoch, &table).await?;
         }
+
+        leftovers::adopt(self, &catalog).await?;
 
         for (table, replies) in std::mem::take(&mut self.inbox.unanswered) {
             match catalog.find(&table) {

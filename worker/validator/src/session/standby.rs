@@ -48,6 +48,15 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
     }
 }
 
+/// Waits until the subtask's task has a pending departure. Returns false if the poll fails.
+pub async fn wait_for_departures(config: &SubtaskConfig) -> bool {
+    let key = (config.target.clone(), config.meta_schema.clone());
+    let mut overviews = OVERVIEWS.subscribe(key, |publisher| poll(config.clone(), publisher));
+    let has_work = |overview: &Overview| overview.has_pending_departure(&config.id);
+
+    overviews.values.wait_for(|found| found.as_ref().is_some_and(has_work)).await.is_ok()
+}
+
 async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
     loop {
         let mut store = match background::run(ValidationStore::connect(&config)).await {

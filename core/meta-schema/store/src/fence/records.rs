@@ -4,6 +4,7 @@ pub mod chunk;
 pub mod copy_incident;
 pub mod current_table_def;
 pub mod deferred_index;
+pub mod departure;
 pub mod kept_rows;
 pub mod merged_table;
 pub mod prepared_xa;

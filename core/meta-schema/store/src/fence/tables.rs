@@ -28,6 +28,8 @@ pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
 pub const COPY_INCIDENT: &str = "dm_copy_incident";
 pub const KEPT_ROWS: &str = "dm_kept_rows";
+pub const DEPARTURE: &str = "dm_departure";
+pub const CREATED_TABLE: &str = "dm_created_table";
 pub const ROW_OWNER: &str = "dm_row_owner";
 pub const VALIDATION: &str = "dm_validation";
 pub const VALIDATION_TABLE: &str = "dm_validation_table";
@@ -36,7 +38,7 @@ pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
 /// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target
 /// tables, and [`SHARD_REPORT`], whose rows the remaining sources of the task still check.
-pub const ALL: [&str; 20] = [
+pub const ALL: [&str; 22] = [
     MARKER,
     PROGRESS,
     SESSION,
@@ -53,13 +55,15 @@ pub const ALL: [&str; 20] = [
     TABLE_CHECK,
     COPY_INCIDENT,
     KEPT_ROWS,
+    DEPARTURE,
+    CREATED_TABLE,
     ROW_OWNER,
     VALIDATION,
     VALIDATION_TABLE,
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 22] = [
+const COLUMNS: [(&str, &str); 24] = [
     (
         MARKER,
         "task VARCHAR(128), source VARCHAR(64), id CHAR(36),
@@ -198,6 +202,22 @@ const COLUMNS: [(&str, &str); 22] = [
     (
         KEPT_ROWS,
         "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  version BIGINT NOT NULL DEFAULT 0,
+  PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        DEPARTURE,
+        "id BIGINT UNSIGNED AUTO_INCREMENT,
+  task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  target_schema VARCHAR(64) NOT NULL, target_table VARCHAR(64) NOT NULL,
+  cause VARCHAR(16) NOT NULL, mark TEXT NOT NULL, create_sql MEDIUMTEXT,
+  state VARCHAR(16) NOT NULL, reason TEXT NOT NULL, n_batches BIGINT UNSIGNED NOT NULL DEFAULT 0,
+  has_consent BOOL NOT NULL DEFAULT 0,
+  PRIMARY KEY (id), KEY by_shard (task, source, src_schema, src_table)",
+    ),
+    (
+        CREATED_TABLE,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
   PRIMARY KEY (task, source, target_schema, target_table)",
     ),
     (
@@ -240,8 +260,11 @@ const COLUMNS: [(&str, &str); 22] = [
 ];
 
 /// Columns that the tables of an earlier release lack: the table, the column and its type.
-const ADDED_COLUMNS: [(&str, &str, &str); 2] =
-    [(CHUNK, "src_partitions", "TEXT NULL"), (FACT, "selection", "LONGTEXT")];
+const ADDED_COLUMNS: [(&str, &str, &str); 3] = [
+    (CHUNK, "src_partitions", "TEXT NULL"),
+    (FACT, "selection", "LONGTEXT"),
+    (KEPT_ROWS, "version", "BIGINT NOT NULL DEFAULT 0"),
+];
 
 /// Creates the schema, and missing tables and columns.
 ///

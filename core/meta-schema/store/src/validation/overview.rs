@@ -8,7 +8,7 @@ use dm_mysql::Result;
 use dm_validation::record::{DifferenceCounts, Settings};
 
 use super::{SETTINGS, ValidationStore, decode_settings, differences::parse_state};
-use crate::fence::tables::{DIFFERENCE, VALIDATION};
+use crate::fence::tables::{DEPARTURE, DIFFERENCE, VALIDATION};
 
 /// The settings and the numbers of differences of all subtasks.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -17,9 +17,16 @@ pub struct Overview {
     /// overview.
     settings: BTreeMap<(String, String), Settings>,
     differences: BTreeMap<(String, String), DifferenceCounts>,
+    /// The tasks that have a pending departure.
+    sweeping: Vec<String>,
 }
 
 impl Overview {
+    /// Whether any source of the subtask's task has one.
+    pub fn has_pending_departure(&self, subtask: &SubtaskId) -> bool {
+        self.sweeping.iter().any(|task| task == subtask.task.as_str())
+    }
+
     /// As [`ValidationStore::settings`].
     pub fn settings(&self, subtask: &SubtaskId) -> Settings {
         self.settings.get(&key(subtask)).cloned().unwrap_or_default()
@@ -73,6 +80,10 @@ impl ValidationStore {
                 .or_default()
                 .count(parse_state(state)?, count);
         }
+
+        let table = self.scope.table(DEPARTURE);
+        let sql = format!("SELECT DISTINCT task FROM {table} WHERE state = 'pending' ORDER BY 1");
+        overview.sweeping = self.rows(&sql).await?;
 
         Ok(overview)
     }

@@ -1,6 +1,7 @@
 //! Decides which keys of a table get the shard column, and which foreign keys the target cannot
 //! have.
 
+mod key_indexes;
 mod rewrite;
 
 use std::borrow::Cow;
@@ -64,6 +65,7 @@ impl<'a> ShardKeys<'a> {
         for index in table.indexes.iter_mut().filter(|index| self.extends(index, Some(source))) {
             index.parts.extend(part.clone());
         }
+        key_indexes::add_to(*self, source, &mut table);
 
         let parse =
             |column| parse_create(&format!("CREATE TABLE t ({column})"), SqlMode::default()).ok();
@@ -88,7 +90,24 @@ impl<'a> ShardKeys<'a> {
         if !self.router.has_shard_columns() {
             return Ok((Some(piece.clone()), Vec::new()));
         }
-        rewrite::statement(*self, piece, before)
+
+        match (rewrite::statement(*self, piece, before)?, before) {
+            ((Some(rewritten), warnings), Some(before)) => {
+                Ok((Some(key_indexes::complete(*self, piece, before, rewritten)?), warnings))
+            }
+            (result, _) => Ok(result),
+        }
+    }
+
+    /// The statements that follow [`statement`](Self::statement), and drop the indexes that only
+    /// the target's foreign keys have needed. They are separate, because a table that the user has
+    /// created lacks these indexes.
+    ///
+    /// # Errors
+    /// The result cannot be parsed.
+    pub fn cleanup(&self, piece: &Piece, before: Option<&Table>) -> Result<Vec<Piece>, Error> {
+        let (Some(before), Some(_)) = (before, self.name()) else { return Ok(Vec::new()) };
+        key_indexes::drops(*self, piece, before).iter().map(|sql| piece.sibling(sql)).collect()
     }
 
     /// As [`statement`](Self::statement), for the output of SHOW CREATE TABLE.

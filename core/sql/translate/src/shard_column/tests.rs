@@ -1,10 +1,16 @@
 //! A rewritten statement must lead from the extended old definition to the extended new one.
 
-use dm_ddl::{ParseContext, pieces, table::Table};
+use std::collections::BTreeSet;
+
+use dm_ddl::{
+    ParseContext, Piece, pieces,
+    statement::Body,
+    table::{Table, print},
+};
 use dm_model::TableName;
 use dm_rules::route::{Router, Rule};
 
-use crate::shard_column::ShardKeys;
+use crate::{index::begins_with, shard_column::ShardKeys};
 
 /// The databases `s*` are shards of `all`, and within them the tables `part*` are shards of
 /// `parts`.
@@ -112,5 +118,41 @@ fn the_value_names_the_table_only_if_the_route_renames_it() {
         let routed = router.route_table(&table, "db1").unwrap();
         assert_eq!(routed.extracted, [("shard".to_owned(), value.to_owned())]);
         assert_eq!(router.shard_column_of_target(&routed.table), router.shard_column(&table));
+    }
+}
+
+/// The cases run the same history on real servers.
+#[test]
+fn every_foreign_key_keeps_an_index() {
+    let router = router();
+    let name = TableName::new("s1", "c");
+    let keys = ShardKeys::of_source(&router, &name);
+    let apply = |piece: &Piece, table: &mut Option<Table>| {
+        let alter = match &piece.statement().body {
+            Body::DropIndex { name, .. } => {
+                piece.sibling(&format!("ALTER TABLE c DROP INDEX {name}")).unwrap()
+            }
+            _ => piece.index_as_alter().unwrap_or_else(|| piece.clone()),
+        };
+        *table = Some(alter.table_def_after(table.as_ref(), None).expect(piece.text()).0);
+    };
+    let indexes = |table: &Table| table.indexes.iter().map(print::index).collect::<BTreeSet<_>>();
+
+    let mut source = None;
+    let mut target = None;
+    for line in include_str!("../../testdata/shard_column_indexes.sql").lines() {
+        for sql in line.split(';') {
+            let piece = pieces(sql, &ParseContext::default(), "s1").unwrap().remove(0);
+            let (rewritten, _) = keys.statement(&piece, source.as_ref()).unwrap();
+            let cleanup = keys.cleanup(&piece, source.as_ref()).unwrap();
+            apply(&piece, &mut source);
+            rewritten.iter().chain(&cleanup).for_each(|step| apply(step, &mut target));
+        }
+
+        let target = target.as_ref().unwrap();
+        assert_eq!(indexes(target), indexes(&keys.table(source.as_ref().unwrap())), "{line}");
+        for key in &target.foreign_keys {
+            assert!(target.indexes.iter().any(|index| begins_with(index, &key.columns)), "{line}");
+        }
     }
 }

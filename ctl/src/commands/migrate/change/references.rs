@@ -1,18 +1,19 @@
-//! A reference table that is declared late, or gets another origin, is dropped in the target and
-//! copied again (ADR 136). This module refuses that if the target would lose a key. It also
+//! A reference table that is declared late, or gets another origin, gets that origin's rows
+//! (ADR 136). This module refuses that if the target would lose a key or its meaning. It also
 //! compares the copies on a server that leaves, because the cutover no longer will.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 use dm_config::{SourceConfig, TaskConfig, db::DbConfig};
+use dm_copies::obstacle_between;
 use dm_migration::{
     Migration, Passwords,
     change::{Checkpoint, Known, Observed},
     code::{NO_CONSENT, refusal},
 };
-use dm_model::{TableName, human};
-use dm_preflight::{Server, count_lost_keys};
+use dm_model::TableName;
+use dm_preflight::Server;
 
 use crate::files::inline_tls;
 
@@ -69,22 +70,18 @@ impl Replacement {
         let source_db = SourceConfig::parse(&file)?.0.database(None)?;
         let target_db = target_db(migration)?;
 
-        let n_lost = Box::pin(count_lost_keys((&target_db, target), (&source_db, origin)))
+        let found = obstacle_between((&target_db, target), (&source_db, origin))
             .await
             .with_context(|| format!("cannot compare {target} with its new origin"))?;
-        if n_lost == 0 {
-            return Ok(());
-        }
+        let Some(obstacle) = found else { return Ok(()) };
 
         let address = migration.sources[*source_idx].url.address();
-        let rows = human::plural(n_lost, "row");
         let text = format!(
-            "the reference table {target} would lose {rows} that its new origin lacks; \
-             nothing was changed"
+            "the new origin of the reference table {target} {obstacle}; nothing was changed"
         );
         let fix = format!(
-            "Insert the missing rows into {origin} on {address}, and repeat the command. To \
-             discard them, delete them in the target after `SET foreign_key_checks = 0`."
+            "Give {origin} on {address} the target's rows, and repeat the command. To discard \
+             them, delete them in the target after `SET foreign_key_checks = 0`."
         );
         bail!(refusal(NO_CONSENT, text).with_workaround(fix))
     }
@@ -100,12 +97,11 @@ pub(super) async fn check_copies(migration: &Migration, source: &Known, file: &s
         let target = source.target_of(&copy).filter(|target| migration.is_reference(target));
         let Some(target) = target else { continue };
 
-        let n_lost = Box::pin(count_lost_keys((&source_db, &copy), (&target_db, &target))).await?;
-        if n_lost > 0 {
-            let rows = human::plural(n_lost, "row");
+        let found = obstacle_between((&source_db, &copy), (&target_db, &target)).await?;
+        if let Some(obstacle) = found {
             let text = format!(
-                "the reference table {copy} of source {source} has {rows} that the target lacks; \
-                 nothing was changed"
+                "compared with the reference table {copy} of source {source}, the target \
+                 {obstacle}; nothing was changed"
             );
             let fix = "Insert these rows on the shards that stay, or delete them on this one. \
                        Then repeat the command.";

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use dm_config::task::throttle;
 use dm_migration::{
-    Passwords,
+    Passwords, departed_shards,
     files::{
-        with_address_of, with_login_of, with_read_replica_of, with_reference_tables_of,
+        with_address_of, with_login_of, with_read_replica_of, with_reference_tables,
         with_table_ids_of,
     },
 };
@@ -100,6 +100,7 @@ impl MigrationRun {
         let migration = &self.migration;
         let (mut task, _) = throttle::edit_file(former, |throttle| self.limits.apply(throttle))?;
         task = with_table_ids_of(&task, migration).unwrap_or(task);
+        task = departed_shards::updated_file(&task, migration).unwrap_or(task);
         task = migration.with_row_by_row(&task)?;
 
         if self.local.is_some() {
@@ -108,7 +109,7 @@ impl MigrationRun {
         }
 
         // Last, because the file is not valid while an origin is not among its sources.
-        task = with_reference_tables_of(&task, migration).unwrap_or(task);
+        task = with_reference_tables(&task, &migration.reference_tables);
         if difference.change.replaces_rules {
             task = migration.changed_task(&task)?;
         } else if !difference.change.moved.is_empty() {
@@ -211,7 +212,7 @@ impl MigrationRun {
         let offered = view::precheck::choices(&response.msg);
         if !offered.is_empty() && !response.result {
             self.screen.print("Checks", &text);
-            choices::print(&offered, Attempt::Refused, &self.screen);
+            choices::print(&self.migration, &offered, Attempt::Refused, &self.screen);
             bail!("the precheck has refused the change\nRun the command of your choice.");
         }
 

@@ -61,6 +61,8 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
             refusal: Some(fill.text.clone()),
         }],
         provenance: None,
+        reconciliations: Vec::new(),
+        unused: Vec::new(),
     }
 }
 

@@ -189,8 +189,9 @@ fn notes(subtask: &Subtask) -> Vec<String> {
             .status
             .copy_restarts
             .iter()
+            .chain(&subtask.status.reference_conflicts)
             .flat_map(|it| it.lines())
-            .map(|line| format!("{line}.")),
+            .map(|line| format!("{}.", line.trim_end_matches('.'))),
     );
 
     let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());

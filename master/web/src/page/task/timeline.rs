@@ -40,7 +40,7 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
             Some(
                 EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::InSync,
             ) => Tone::Good,
-            Some(EventKind::Ddl) => Tone::Busy,
+            Some(EventKind::Ddl | EventKind::ShardJoined | EventKind::ShardLeft) => Tone::Busy,
             Some(EventKind::Started | EventKind::Paused | EventKind::Removed) | None => {
                 Tone::Neutral
             }

@@ -52,6 +52,11 @@ pub(super) enum ColumnFate {
 }
 
 impl Lineage {
+    /// Whether the table keeps its name and its definition until it is dropped.
+    pub fn is_dropped_unaltered(&self) -> bool {
+        self.is_dropped && self.pieces.is_empty()
+    }
+
     /// Traces `table` through `later`, the DDL logged since the position. `now` is the table that
     /// the source currently has under that name. Called when replication needs a definition that it
     /// has not stored.

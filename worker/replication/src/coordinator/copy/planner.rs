@@ -291,8 +291,9 @@ impl<'a> CopyPlanner<'a> {
 
     /// The foreign-key group of the table that has waited longest for its copy.
     fn due_fk_group(&self, now: UnixMillis) -> Option<Vec<TableName>> {
-        let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
+        let is_due = |it: &Attempts| !it.needs_operator() && it.is_due(now);
         let rows = self.coordinator.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
+        let rows = rows.filter(|row| !row.is_candidate());
         let rows = rows.filter(|row| !(self.defers_automatic_copies && row.is_to_recreate()));
         let due = rows
             .map(|row| &row.table)
@@ -308,7 +309,7 @@ impl<'a> CopyPlanner<'a> {
 
     /// The tables to copy together with `table`: its foreign-key group, and tables that wait for it
     /// at a multi-table DDL, which they could never pass after the copy.
-    pub(super) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
+    pub(crate) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
         // An unmarked child cannot be copied over its rows. It is compared afterwards instead.
         let by_keys = self.coordinator.fk_groups_with(|_| false);
         let by_all_keys = self.coordinator.fk_groups();
@@ -324,6 +325,10 @@ impl<'a> CopyPlanner<'a> {
         let pairs = self.coordinator.rows().filter(binds).flat_map(|row| {
             let bound = row.reason.partners.iter().filter(move |partner| !only_waits(row, partner));
             bound.map(move |partner| (row.table.clone(), partner.clone()))
+        });
+
+        let pairs = pairs.filter(|(table, partner)| {
+            !self.coordinator.is_candidate(table) && !self.coordinator.is_candidate(partner)
         });
 
         let partners = FkGroups::new(
@@ -378,7 +383,10 @@ impl<'a> CopyPlanner<'a> {
         let known = known.cloned().collect();
         let waiting = self.waiting_beside(fk_group);
         let whole_group = fk_group.first().into_iter().flat_map(|table| self.copy_fk_group(table));
-        let complete = whole_group.filter(|table| !fk_group.contains(table)).collect();
+        let complete = whole_group
+            .chain(self.coordinator.candidates().cloned())
+            .filter(|table| !fk_group.contains(table))
+            .collect();
         let mut order = CopyOrder {
             tables: Vec::new(),
             complete,
@@ -437,7 +445,12 @@ impl<'a> CopyPlanner<'a> {
     /// If the group is copied automatically, the other tables whose automatic copy could begin now.
     fn waiting_beside(&self, fk_group: &[TableName]) -> Vec<TableName> {
         let can_begin = |row: &&TableStream| {
+            // Another tenant's shard does not refer to the group, and there may be thousands.
+            let is_near = !self.coordinator.config.merges.is_sharded
+                || fk_group.iter().any(|member| member.schema == row.table.schema);
+
             row.is_to_recreate()
+                && is_near
                 && !row.reason.is_paused
                 && self.coordinator.target_of(&row.table).is_some()
                 && self

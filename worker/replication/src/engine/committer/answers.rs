@@ -133,7 +133,8 @@ impl Committer {
         self.finish(applier);
 
         if is_last {
-            self.ddls.remove(&transaction);
+            let ddl = self.ddls.remove(&transaction);
+            self.committed.suspended.extend(ddl.into_iter().flat_map(|ddl| ddl.candidates));
             self.watermark.commit(transaction);
             self.graph.commit(transaction);
         } else {

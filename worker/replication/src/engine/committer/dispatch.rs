@@ -137,6 +137,7 @@ impl Committer {
 
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let warnings = if piece == 0 { ddl.warnings.clone() } else { Vec::new() };
+        let candidates = if is_last { ddl.candidates.clone() } else { Vec::new() };
         let command = match ddl.pieces.get(piece as usize) {
             Some(part) => Command::Ddl(Box::new(DdlCommand {
                 applier,
@@ -157,6 +158,7 @@ impl Committer {
                 warnings,
                 done,
                 table_defs,
+                candidates,
                 obsolete,
                 start: ddl.span.start.position.clone(),
                 end: ddl.span.end.position.clone(),
@@ -173,6 +175,7 @@ impl Committer {
                 warnings,
                 done,
                 table_defs,
+                candidates,
                 obsolete,
             })),
         };

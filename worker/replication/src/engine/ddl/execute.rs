@@ -4,6 +4,7 @@
 //! The source table definitions change at once, in binlog order; the target changes when the
 //! committer runs the work. Nothing here waits, because these effects cannot be repeated.
 
+mod departures;
 mod exchange;
 mod kept_rows;
 mod new_numbers;
@@ -92,6 +93,8 @@ impl DdlExecutor<'_> {
             }
         }
 
+        let candidates = self.nominate(std::mem::take(&mut plan.candidates), src_ts);
+
         // Whether tables may move between streams, now or at a shard's DDL.
         let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
 
@@ -114,7 +117,8 @@ impl DdlExecutor<'_> {
         if self.cursor.numbering.was_committed(transaction)
             || (runs_nothing && (has_streams || table_defs.is_empty()))
         {
-            let suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
+            let mut suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
+            suspended.extend(candidates);
             return Ok(self.metadata_only(Metadata { table_defs, suspended }, src_ts));
         }
 
@@ -141,6 +145,7 @@ impl DdlExecutor<'_> {
             gtid: self.cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone()),
             src_ts,
             table_defs,
+            candidates,
         };
 
         let mut uses = resources(self.schemas, &ddl);
@@ -154,10 +159,18 @@ impl DdlExecutor<'_> {
             );
         }
 
-        // A restart marker says what the target holds after the table's earlier changes, even if no
-        // statement runs.
-        for entry in ddl.table_defs.iter().filter(|entry| entry.restarts_copy.is_some()) {
+        // A restart marker or a departure says what the target holds after the table's earlier
+        // changes, even if no statement runs.
+        let describes_rows =
+            |entry: &&StoredTableDef| entry.restarts_copy.is_some() || entry.departure.is_some();
+        for entry in ddl.table_defs.iter().filter(describes_rows) {
             let exclusive = (self.schemas.resource_of(&entry.table), Access::Exclusive);
+            uses.extend((!uses.contains(&exclusive)).then_some(exclusive));
+        }
+
+        // Transactions that skip a candidate's rows wait for this resource.
+        for row in &ddl.candidates {
+            let exclusive = (self.schemas.resource_of(&row.table), Access::Exclusive);
             uses.extend((!uses.contains(&exclusive)).then_some(exclusive));
         }
 
@@ -211,6 +224,7 @@ impl DdlExecutor<'_> {
                 transaction,
                 &mut table_defs,
             );
+            departures::record(self, plan, online.living_on(), &mut restarts, &mut table_defs);
         }
 
         self.add_restarts(restarts, &mut table_defs);
@@ -295,6 +309,28 @@ impl DdlExecutor<'_> {
         };
 
         Work::Rows { transaction, uses: uses.into_iter().collect() }
+    }
+
+    /// Makes candidates of these tables after this DDL.
+    fn nominate(&mut self, tables: Vec<TableName>, src_ts: Option<UnixMillis>) -> Vec<TableStream> {
+        let number = self.cursor.number();
+        let mut rows = Vec::new();
+        for table in tables {
+            if self.cursor.numbering.was_committed(number) || !self.detached.applies(&table, number)
+            {
+                continue;
+            }
+
+            // Foreign keys no longer tie the table to others.
+            self.foreign_keys.look_up_again(table.clone());
+
+            let since = number.next();
+            let state = TableState::Ready;
+            let row = self.detached.suspend(self.cursor, self.schemas, table, since, state, src_ts);
+            rows.push(self.detached.nominate(self.config, row));
+        }
+
+        rows
     }
 
     /// Suspends `leaving` after this DDL. Shards wait for the shard-DDL lock, and the other tables

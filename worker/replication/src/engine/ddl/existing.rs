@@ -244,6 +244,11 @@ impl TableCensus<'_> {
             existing.tables(target).insert(row.table.clone(), presence);
         }
 
+        // A candidate has no rows in the target.
+        for tables in existing.by_target.values_mut() {
+            tables.retain(|table, _| !self.detached.is_candidate(table));
+        }
+
         existing
     }
 

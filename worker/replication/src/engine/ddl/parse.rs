@@ -279,7 +279,7 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
 
             // `connects`: the target checks the key or DM replays its cascades, so both tables'
             // rows must stay in order.
-            if connects(config, key) {
+            if connects(config, &child, key) {
                 named.parents.push(parent);
             } else if is_replicated(config, &child) {
                 named.loose_parents.push(parent);

@@ -7,9 +7,11 @@
 //! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or
 //! `replace`.
 
+mod departures;
 mod dropped_schema;
 mod merged;
 mod missing_schemas;
+mod origins;
 mod projection;
 mod renames;
 mod rules;
@@ -20,6 +22,7 @@ use std::collections::BTreeMap;
 use dm_ddl::{
     ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table,
 };
+use dm_fence::departure::Departure;
 use dm_model::TableName;
 use dm_schema::{changed_tables::changed_tables, table_defs::Trial, views::Views};
 
@@ -48,6 +51,12 @@ pub(super) struct DdlPlan {
     pub(super) followed: Vec<Piece>,
     /// What the shard-DDL lock has to decide, by source table.
     pub(super) shards: BTreeMap<TableName, ShardChange>,
+    /// The source tables that are candidates after this DDL.
+    pub(super) candidates: Vec<TableName>,
+    /// The shards whose DROP, TRUNCATE or RENAME is omitted. `None` for one that leaves no rows.
+    pub(super) departures: BTreeMap<TableName, Option<Departure>>,
+    /// With a `shard-mode`: the tables whose CREATE TABLE creates their target.
+    pub(super) first_shards: Vec<TableName>,
 }
 
 /// A shard's routed statements, and its definition before and after them. `before` is `None` for a
@@ -220,15 +229,17 @@ impl DdlPlanner<'_> {
                 // The text for the filters' SQL patterns. For an online schema change, it is the
                 // DDL on the real table, not the tool's RENAME.
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
-                let parts = match self.kept(&written_out, sql)? {
-                    Some(kept) => {
-                        let parts = self.parts_of(&kept, &named, plan)?;
-                        renames.extend(
-                            Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()),
-                        );
-                        parts
+                let moved = departures::rename(self, &written_out, sql, &named, plan)?;
+                let parts = if let Some(parts) = moved {
+                    parts
+                } else if let Some(kept) = self.kept(&written_out, sql)? {
+                    let parts = self.parts_of(&kept, &named, plan)?;
+                    if kept.renamed_to().is_some() && !parts.is_empty() {
+                        renames.push(kept);
                     }
-                    None => self.rename_shard(&written_out)?,
+                    parts
+                } else {
+                    self.rename_shard(&written_out)?
                 };
 
                 // Text that is invalid in its charset is an error only if some of it would reach

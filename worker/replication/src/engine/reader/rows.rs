@@ -15,11 +15,11 @@ mod cascades;
 mod mapper;
 mod reference_copy;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
 use dm_copy_plan::coverage::{Locator, Placement};
-use dm_fence::SequenceNumber;
+use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, UnixMillis};
 use dm_original_checkpoint::replay::Written;
 use dm_row::{
@@ -216,6 +216,7 @@ impl RowsHandler<'_> {
             self.detached.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {
+            self.refuse_unlogged(source)?;
             return self.kept_rows(RowsEvent { rows, table, routed: &routed, src_ts });
         } else {
             self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
@@ -224,6 +225,23 @@ impl RowsHandler<'_> {
             }
         }
 
+        Ok(())
+    }
+
+    /// Stops at a shard whose earlier rows are not in the binlog. The coordinator then makes it a
+    /// candidate.
+    fn refuse_unlogged(&mut self, table: &TableName) -> Result<(), RunError> {
+        let is_in_question = self.schemas.is_unlogged(table)
+            && self.detached.stream() == StreamId::MAIN
+            && !self.cursor.numbering.is_known(self.cursor.number());
+        if !is_in_question {
+            return Ok(());
+        }
+
+        self.schemas.take_stored_table_defs(self.cursor);
+        if self.schemas.is_unlogged(table) {
+            return Err(self.cursor.error(&Error::Unlogged { table: table.clone() }));
+        }
         Ok(())
     }
 
@@ -337,6 +355,7 @@ impl RowsHandler<'_> {
         }
 
         let is_complete = admitted.held == HeldRows::All
+            && self.config.router.reference_rule(&routed.target).is_none()
             && parent.as_ref().is_none_or(|parent| self.cascades().holds_all_below(parent));
         let lineage = (self.config.cascades && is_complete && is_checked(event.rows))
             .then(|| self.foreign_keys.lineage(self.schemas, routed))
@@ -383,6 +402,10 @@ impl RowsHandler<'_> {
             self.count_one(n_bytes as u64, src_ts)?;
 
             if self.is_done(&routed.source, self.cursor.number()) {
+                if let Some(parent) = &plan.parent {
+                    let new = (rows.kind == RowsKind::Update).then_some(after.as_slice());
+                    self.cascade_without_row(&routed.source, parent, &before, new)?;
+                }
                 continue;
             }
 
@@ -428,7 +451,8 @@ impl RowsHandler<'_> {
         // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => {
-                self.cascades().walk(parent, old, new, &BTreeSet::new())?
+                let elsewhere = self.children_elsewhere(&routed.source);
+                self.cascades().walk(parent, old, new, &elsewhere)?
             }
             (None, _) | (_, None) => None,
         };

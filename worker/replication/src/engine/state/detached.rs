@@ -20,8 +20,8 @@ use super::{cursor::Cursor, schemas::Schemas};
 use crate::{
     apply::graph::{Access, Resource},
     config::StreamRole,
-    engine::{BeforeCopy, Error, Reached, RunError},
-    table_stream::{Owner, TableState, TableStream},
+    engine::{BeforeCopy, Config, Error, Reached, RunError},
+    table_stream::{Arrival, Owner, TableState, TableStream},
     tables::table_list::History,
 };
 
@@ -135,6 +135,10 @@ impl DetachedTables {
         self.owner(table, transaction) == Owner::This
     }
 
+    pub(in crate::engine) fn is_candidate(&self, table: &TableName) -> bool {
+        self.rows.get(table).is_some_and(TableStream::is_candidate)
+    }
+
     /// The tables with a row.
     pub(in crate::engine) fn tables(&self) -> impl Iterator<Item = &TableName> {
         self.rows.keys()
@@ -225,7 +229,7 @@ impl DetachedTables {
     pub(in crate::engine) fn is_behind_ddl(&self, cursor: &Cursor, table: &TableName) -> bool {
         let is_elsewhere =
             |row: &&TableStream| row.is_detached() && row.stream() != Some(self.stream);
-        let row = self.rows.get(table).filter(is_elsewhere);
+        let row = self.rows.get(table).filter(is_elsewhere).filter(|row| !row.is_candidate());
         row.is_some_and(|row| {
             row.progress.since <= cursor.number() || self.check_passed(cursor, table).is_err()
         })
@@ -370,6 +374,23 @@ impl DetachedTables {
 
         let row = TableStream::new(table.clone(), progress, state, src_ts.unwrap_or_default());
         self.rows.insert(table, row.clone());
+        row
+    }
+
+    /// Makes a candidate of a table that was just suspended. Returns the row to commit.
+    pub(in crate::engine) fn nominate(
+        &mut self,
+        config: &Config,
+        mut row: TableStream,
+    ) -> TableStream {
+        row.nominate(Arrival::New);
+
+        // The origin of a reference table is no shard, and is copied like an added table.
+        if config.router.reference_role(&row.table).is_some() {
+            row.reason.candidate = None;
+        }
+
+        self.rows.insert(row.table.clone(), row.clone());
         row
     }
 

@@ -14,6 +14,7 @@ use dm_ddl::{
     Piece, StatementKind,
     table::{ForeignKey, IndexOn, Table},
 };
+use dm_fence::Existence;
 use dm_model::TableName;
 use dm_row::{
     cascade::{Cascades, ChildRows, Link},
@@ -43,7 +44,7 @@ use crate::{
     name_case::Spelling,
     tables::{
         catalog::{Routed, TargetKnowledge, is_replicated, spec},
-        fk_group::FkGroups,
+        fk_group::{FkGroups, cascades_apart},
         sharing::TargetObject,
     },
 };
@@ -217,6 +218,12 @@ impl ForeignKeys {
         }
 
         self.version = None;
+        if piece.kind() == StatementKind::DropDatabase {
+            let stays = |table: &TableName| piece.database() != Some(table.schema.as_str());
+            self.children.retain(stays);
+            self.dropped.retain(stays);
+        }
+
         let Some(table) = piece.target() else { return };
 
         if piece.renamed_to().is_some() || piece.renamed_columns().next().is_some() {
@@ -506,11 +513,10 @@ impl ForeignKeyResolver<'_> {
             }
         }
 
-        // Nothing cascades from a reference table into an unmarked shard.
         let acting = links.iter().filter(|link| {
             is_replicated(self.config, &link.parent)
-                && !(link.is_unmarked()
-                    && self.config.router.reference_role(&link.parent).is_some())
+                && !self.detached.is_candidate(&link.parent)
+                && !cascades_apart(self.config, &link.child, &link.parent)
         });
         self.foreign_keys.fk_groups =
             FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
@@ -523,6 +529,11 @@ impl ForeignKeyResolver<'_> {
     /// Derives the foreign keys of one possible child table. Returns `Wait` while a query or a DDL
     /// on its target is outstanding; the event is then handled again.
     fn look_up(&mut self, table: &TableName) -> Result<(), Interrupt> {
+        // A stored definition would make a member of the table.
+        if self.detached.is_candidate(table) || self.schemas.is_unlogged(table) {
+            return Ok(());
+        }
+
         let Some(routed) = self.schemas.replicated(self.cursor, table)? else { return Ok(()) };
         let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {
             return Err(self.schemas.ask_source(self.cursor, table).into());
@@ -537,9 +548,17 @@ impl ForeignKeyResolver<'_> {
                 || !self.detached.applies(table, self.cursor.number())
         };
 
-        // A table that does not exist yet gets no keys. Otherwise it would already count as feeding
-        // its target.
-        if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist())
+        // The children were listed earlier, and this stream may have started after a DROP.
+        let is_gone = answer.now.is_none()
+            && matches!(answer.since, Since::Unchanged)
+            && self.schemas.table_defs.existence_without_def(table).is_none_or(Existence::is_over)
+            && self.config.merges.is_listed;
+
+        // A table that does not exist here gets no keys. Otherwise it would count as feeding its
+        // target.
+        if is_gone
+            || answer.lineage.is_created_later
+            || (answer.lineage.may_be_created_later && !may_exist())
         {
             self.keep_looked_up(table, Arc::default());
             return Ok(());
@@ -602,6 +621,7 @@ impl ForeignKeyResolver<'_> {
         let tables =
             self.schemas.table_defs.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
         let all: Vec<Link> = tables
+            .filter(|(name, _)| !self.detached.is_candidate(name))
             .flat_map(|(name, table)| {
                 Link::all(name, &self.config.ignored_columns.of(name).masked(table))
             })
@@ -720,6 +740,7 @@ impl ForeignKeyResolver<'_> {
             }
 
             link.rows = match Vec::from_iter(&parents[&foreign_key(link)])[..] {
+                _ if self.detached.is_candidate(&link.parent) => ChildRows::OfAnyShard,
                 [(Some(parent), shards)] if is_merged_alike(self.config, link, parent, shards) => {
                     ChildRows::OfParentShard
                 }

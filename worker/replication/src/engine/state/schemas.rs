@@ -22,7 +22,7 @@ use crate::{
     engine::{Blocked, Command, Config, Error, RunError, read::Part},
     table_check::Unchecked,
     tables::{
-        catalog::{Catalog, Route, Routed, TargetKnowledge},
+        catalog::{Catalog, Route, Routed, TargetKnowledge, may_join},
         sharing::{Sharing, TargetObject},
     },
 };
@@ -96,6 +96,20 @@ impl Schemas {
         table: &TableName,
     ) -> Result<Option<TableName>, Error> {
         self.catalog.target_of(&self.config, table)
+    }
+
+    /// Whether the full copy, the stored list of tables or the binlog has shown the table.
+    pub(in crate::engine) fn may_exist(&self, table: &TableName) -> bool {
+        self.table_defs.table(table).is_some()
+            || self.table_defs.existence_without_def(table).is_some()
+    }
+
+    /// Whether a table of this name would be a shard that was created with `sql_log_bin = 0`.
+    pub(in crate::engine) fn is_unlogged(&self, table: &TableName) -> bool {
+        self.config.merges.is_reconciled
+            && self.config.merges.is_listed
+            && !self.may_exist(table)
+            && may_join(&self.config, table)
     }
 
     /// Asks once whether other sources write to this object.

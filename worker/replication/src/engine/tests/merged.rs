@@ -17,7 +17,7 @@ fn other_source(routes: &[route::Rule]) -> OtherSources {
     OtherSources::compile([(&id, &allowed, routes)], Some(CaseSensitivity::Sensitive)).unwrap()
 }
 
-fn route(schema: &str, table: &str, to: (&str, &str)) -> route::Rule {
+pub(super) fn route(schema: &str, table: &str, to: (&str, &str)) -> route::Rule {
     route::Rule {
         schema_pattern: schema.to_owned(),
         table_pattern: table.to_owned(),
@@ -157,7 +157,11 @@ fn a_table_that_is_gone_shares_nothing() {
 
 /// A run that has just begun. It knows `stored` from their definitions, and `unseen` from the
 /// source's list.
-fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Config, Start) {
+pub(super) fn restarted(
+    routes: &[route::Rule],
+    stored: &[&str],
+    unseen: &[&str],
+) -> (Config, Start) {
     let name = |text: &&str| {
         text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap()
     };
@@ -174,7 +178,7 @@ fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Confi
     (config, start)
 }
 
-fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
+pub(super) fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
     let mut binlog = Binlog::new(Shape::MariaDb);
     statements.iter().for_each(|sql| binlog.statement("s", sql));
 
@@ -188,7 +192,7 @@ fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
 }
 
 /// What the target has executed, without quotes.
-fn executed(script: &Script) -> Vec<String> {
+pub(super) fn executed(script: &Script) -> Vec<String> {
     let text = |line: &str| {
         Some(
             line.split_once(" ddl ")?

@@ -10,12 +10,14 @@ use std::{
     time::SystemTime,
 };
 
+use dm_model::TableName;
 use dm_replication::coordinator::Coordinator;
 use dm_shard::{Lineage, LockAnswer, Reporter, ShardReport};
 use dm_store::fence::{FenceTarget, merged_table};
 use dm_subtask::end::EarlyEnd;
 use tracing::info;
 
+use super::surveys::Surveys;
 use crate::streams::control::ControlConnection;
 
 /// The reports of one ownership.
@@ -28,6 +30,8 @@ pub(super) struct Reports {
     revision: u64,
     /// The leader repeats its answer, so an idle task does not query the target again.
     confirmed: Option<LockAnswer>,
+    /// [`ShardReport::unused`] for the next report.
+    unused: Vec<(TableName, u64)>,
 }
 
 impl Reports {
@@ -35,14 +39,23 @@ impl Reports {
         &self.last
     }
 
+    /// Only one report carries the request, because it is true only for a moment.
+    pub(super) fn request_drops(&mut self, unused: Vec<(TableName, u64)>) {
+        self.unused = unused;
+    }
+
     pub(super) fn is_outdated(&self, core: &Coordinator) -> bool {
-        self.revision != core.revision() || self.reporter.as_ref().is_none_or(Reporter::owes_report)
+        self.revision != core.revision()
+            || !self.unused.is_empty()
+            || !self.last.unused.is_empty()
+            || self.reporter.as_ref().is_none_or(Reporter::owes_report)
     }
 
     /// Builds a new report and commits its id, unless the last one still serves.
     pub(super) async fn update(
         &mut self,
         core: &Coordinator,
+        surveys: &mut Surveys,
         control: &mut ControlConnection,
         target: &FenceTarget,
     ) -> Result<(), EarlyEnd> {
@@ -56,7 +69,12 @@ impl Reports {
         };
 
         self.revision = core.revision();
-        let report = ShardReport { provenance: self.last.provenance.clone(), ..core.report() };
+        let mut report = ShardReport {
+            provenance: self.last.provenance.clone(),
+            unused: std::mem::take(&mut self.unused),
+            ..core.report()
+        };
+        surveys.add_to(&mut report, core);
         if report == *self.last && !reporter.owes_report() {
             return Ok(());
         }

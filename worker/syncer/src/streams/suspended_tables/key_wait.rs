@@ -72,7 +72,8 @@ impl SuspendedTables<'_> {
         let age_ms = wait.map_or(0, |wait| clock::wall().0 - wait.since.0);
         let age = Duration::from_millis(age_ms.try_into().unwrap_or_default());
         let (state, reason) = self.judge_key_wait(table, report, age);
-        let steps = (state == DetachedState::Suspended).then(|| self.steps_to_refill(table));
+        let steps = (state == DetachedState::Suspended && self.kept_rows_error(table).is_none())
+            .then(|| self.steps_to_refill(table));
 
         Some((state, reason, steps.unwrap_or_default()))
     }
@@ -98,7 +99,14 @@ impl SuspendedTables<'_> {
             shell_word(&table.table)
         );
 
-        if self.ownership.config.max_move_time.is_some_and(|limit| age < limit) {
+        let is_in_time = self.ownership.config.max_move_time.is_some_and(|limit| age < limit);
+        if let Some(error) = self.kept_rows_error(table) {
+            let state =
+                if is_in_time { DetachedState::CatchingUp } else { DetachedState::Suspended };
+            return (state, format!("{error} A row that is only moving needs no action."));
+        }
+
+        if is_in_time {
             return (DetachedState::CatchingUp, format!("{message}. {workaround}"));
         }
 

@@ -25,27 +25,32 @@ pub enum Incident {
     UnfilteredUpdates,
     /// A foreign-key cascade has restarted the table's copy.
     CascadeRestart,
+    /// The shard has appeared without a logged CREATE TABLE, so its load may have outlasted the
+    /// copy.
+    UnloggedLoad,
 }
 
 /// How often each incident has happened to each source table.
 pub type Incidents = BTreeMap<(TableName, Incident), u32>;
 
 impl Incident {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::RemovedRows,
         Self::UnfilteredDeletes,
         Self::UnfilteredInserts,
         Self::UnfilteredUpdates,
         Self::CascadeRestart,
+        Self::UnloggedLoad,
     ];
 
-    fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::RemovedRows => "removed rows",
             Self::UnfilteredDeletes => "unfiltered deletes",
             Self::UnfilteredInserts => "unfiltered inserts",
             Self::UnfilteredUpdates => "unfiltered updates",
             Self::CascadeRestart => "cascade restart",
+            Self::UnloggedLoad => "unlogged load",
         }
     }
 }

@@ -1,9 +1,7 @@
 //! The target tables that keep rows which a DDL has removed from the source (`dm_kept_rows`).
 //!
-//! Replication writes an entry in the transaction that completes the DDL, and never removes it.
-//! Validation reads the entries of all sources, so that it neither reports nor deletes those rows.
-//!
-//! Validation would otherwise take such rows for surplus ones.
+//! Replication writes an entry in the transaction that completes a DDL which the user has filtered
+//! or skipped. Validation counts the rows, and removes the entry if there are none.
 
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, quoting::literal};
@@ -47,21 +45,11 @@ pub async fn load(conn: &mut Conn, config: &SubtaskConfig) -> Result<Vec<TableNa
         .map_err(Error::query("read the tables with kept rows"))
 }
 
-/// The statement with which an operator makes validation report the kept rows of the target table
-/// `table`.
-pub fn delete_sql(config: &SubtaskConfig, table: &TableName) -> String {
-    format!(
-        "DELETE FROM {} WHERE task = {} AND target_schema = {} AND target_table = {};",
-        TableName::new(&config.meta_schema, KEPT_ROWS),
-        literal(config.id.task.as_str()),
-        literal(&table.schema),
-        literal(&table.table)
-    )
-}
-
+/// The random `version` tells a repeated DDL from the one whose rows were counted.
 fn insert(target: &FenceTarget, table: &TableName) -> String {
     format!(
-        "REPLACE INTO {} (task, source, target_schema, target_table) SELECT {}, {}, {}",
+        "REPLACE INTO {} (task, source, target_schema, target_table, version) \
+         SELECT {}, {}, {}, FLOOR(RAND() * 1e15)",
         target.table(KEPT_ROWS),
         target.key(),
         literal(&table.schema),

@@ -2,6 +2,7 @@
 //!
 //! The stored state lets a restarted worker continue an ALTER that the shard-DDL lock has ordered.
 //! `dm_shard_report` has the subtask's *lineage*, which identifies its reports to that lock.
+//! `dm_created_table` lists the target tables that a task with `shard-mode` has created.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::fence::{
     FenceTarget, SqlWrite,
     row::{column, json_column, json_literal},
-    tables::{MERGED_TABLE, SHARD_REPORT},
+    tables::{CREATED_TABLE, MERGED_TABLE, SHARD_REPORT},
 };
 
 pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize) -> SqlWrite {
@@ -66,4 +67,33 @@ pub async fn lineages<L: DeserializeOwned>(
         Ok((column(row, SHARD_REPORT, 0, "source")?, json_column(row, SHARD_REPORT, 1, "lineage")?))
     };
     rows.iter().map(read).collect()
+}
+
+/// The statement that records that DM has created these target tables, of which there must be one.
+pub fn put_created_sql(target: &FenceTarget, tables: &[&TableName]) -> String {
+    let row = |table: &&TableName| {
+        format!("({}, {}, {})", target.key(), literal(&table.schema), literal(&table.table))
+    };
+    let rows: Vec<String> = tables.iter().map(row).collect();
+
+    format!(
+        "REPLACE INTO {} (task, source, target_schema, target_table) VALUES {}",
+        target.table(CREATED_TABLE),
+        rows.join(", ")
+    )
+}
+
+/// Whether any source of the task has created the target table `table`.
+pub async fn is_created(conn: &mut Conn, target: &FenceTarget, table: &TableName) -> Result<bool> {
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE task = {} AND target_schema = {} AND target_table = {}",
+        target.table(CREATED_TABLE),
+        literal(target.subtask.task.as_str()),
+        literal(&table.schema),
+        literal(&table.table)
+    );
+
+    let found: Option<u8> =
+        conn.query_first(sql).await.map_err(Error::query("read which tables DM has created"))?;
+    Ok(found.is_some())
 }

@@ -73,6 +73,17 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Select
     Ok(read(conn, target, &target.condition()).await?.into_values().next())
 }
 
+/// The selections of all sources of the task, by their ids.
+///
+/// # Errors
+/// As [`load`].
+pub async fn load_of_task(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<String, Selection>> {
+    read(conn, target, &format!("task = {}", literal(target.subtask.task.as_str()))).await
+}
+
 /// The shards of the subtask's task that are not among `present`.
 ///
 /// # Errors
@@ -120,8 +131,7 @@ pub async fn excluded_shards(
     references: &[reference::Rule],
     is_excluded: impl Fn(&SourceId, &TableName) -> bool,
 ) -> Result<BTreeSet<ExcludedShard>> {
-    let condition = format!("task = {}", literal(target.subtask.task.as_str()));
-    let mut selections = read(conn, target, &condition).await?;
+    let mut selections = load_of_task(conn, target).await?;
     selections.retain(|_, selection| selection.is_shard);
     let mut shards = BTreeSet::new();
     if selections.is_empty() {

@@ -17,6 +17,10 @@ use crate::fence::{
     tables::TABLE_STREAM,
 };
 
+/// The condition for the row of a *candidate*: a shard that has no rows in its merged table yet.
+/// The transaction that makes it a member rewrites the row, before any of its rows is copied.
+pub const IS_CANDIDATE: &str = "(stream IS NULL AND reason LIKE '%\"candidate\":\"%')";
+
 /// Writes the row of a table. `stream` is `None` while it is suspended. `reason` is stored as JSON.
 pub fn put(
     target: &FenceTarget,

@@ -17,7 +17,7 @@ use dm_ddl::{
 };
 use dm_model::quoting::quote_identifier;
 
-use super::{Fate, ShardKeys, is_index_of};
+use super::{Fate, ShardKeys, is_index_of, key_indexes};
 
 struct Rewrite<'a> {
     keys: ShardKeys<'a>,
@@ -45,7 +45,10 @@ pub(super) fn statement<'a>(
             let mut elements = create.elements.iter().zip(&create.element_runs);
             elements.clone().for_each(|(element, run)| rewrite.element(element, run));
             if let Some(((_, last), column)) = elements.next_back().zip(keys.column_sql()) {
-                rewrite.token(last.end).insert_str(0, &format!(", {column}"));
+                let indexes = rewrite.after.iter().flat_map(|table| key_indexes::of(keys, table));
+                let mut added = vec![column];
+                added.extend(indexes.map(|index| print::index(&index)));
+                rewrite.token(last.end).insert_str(0, &format!(", {}", added.join(", ")));
             }
         }
         Body::AlterTable(alter) => {

@@ -28,18 +28,21 @@ impl DdlAssigner<'_> {
     ) -> Result<Option<TableName>, Blocked> {
         // Only a parent in another stream can be renamed out of order, and only if it is not a
         // shard: a merged target table is never renamed.
-        let can_be_renamed = |parent: &&TableName| {
-            let is_merged = |target| {
-                self.config
-                    .merges
-                    .is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target))
-            };
-            !self.detached.has_table(parent)
-                && !self.schemas.target_name(parent).is_some_and(is_merged)
+        let merges = &self.config.merges;
+        let is_shard = |table: &TableName| {
+            self.schemas.target_name(table).is_some_and(|target| {
+                merges.is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target))
+            })
         };
+        let can_be_renamed =
+            |parent: &&TableName| !self.detached.has_table(parent) && !is_shard(parent);
+
+        // A shard's RENAME must not wait: the lagging table may wait for this tenant in its lock.
+        let renames_shard = merges.is_reconciled && named.tables.iter().any(is_shard);
+        let is_rename = named.is_rename && !renames_shard;
 
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
-        if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
+        if !merges.is_sharded || (parents.is_empty() && !is_rename) {
             return Ok(None);
         }
 
@@ -55,7 +58,7 @@ impl DdlAssigner<'_> {
         // A new key waits for its lagging parent. A RENAME waits for any lagging table if the
         // source uses foreign keys, because this stream cannot see whether that table has yet to
         // add a key that references the old name.
-        let may_add_key = named.is_rename && self.detached.has_foreign_keys();
+        let may_add_key = is_rename && self.detached.has_foreign_keys();
         let mut behind = self
             .detached
             .behind(self.cursor.number())

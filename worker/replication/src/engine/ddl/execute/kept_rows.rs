@@ -1,6 +1,5 @@
 //! Finds the target tables that keep rows which a DDL removes from the source: because of an event
-//! filter, a `binlog skip`, or other shards in the same table. Validation must not take those rows
-//! for damage.
+//! filter or a `binlog skip`. Validation must not take those rows for damage.
 //!
 //! For example, a filtered `TRUNCATE t` yields `KeptRows::In` for the target of `t`. An executed
 //! rename yields `Moved`, so that any such mark follows the rows to the new name. `RowsLeft` marks
@@ -82,6 +81,10 @@ fn find(
         }
 
         for table in tables.iter().filter(|table| Some(*table) != piece.renamed_to().as_ref()) {
+            if plan.departures.contains_key(table) {
+                continue;
+            }
+
             // RENAME and EXCHANGE PARTITION move the rows to their other table.
             let receiver = changed_tables(piece).into_iter().find(|other| other != table);
             let to = receiver.as_ref().and_then(|it| schemas.target_name(it));
@@ -96,7 +99,9 @@ fn find(
             // TRUNCATE and RENAME.
             if !schemas.is_dropped(table, &plan.parts) && !plan.shards.contains_key(table) {
                 found.insert(table.clone(), KeptRows::In(from));
-            } else if let Some((receiver, to)) = receiver.zip(to) {
+            } else if let Some((receiver, to)) = receiver.zip(to)
+                && !plan.candidates.contains(&receiver)
+            {
                 // In `RENAME TABLE a TO tmp, b TO a, tmp TO b`, the rows that reach `b` come from
                 // `a`, not `tmp`.
                 if let (Some(KeptRows::Moved { from: origin, .. }), false) =

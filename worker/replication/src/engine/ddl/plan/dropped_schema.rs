@@ -9,9 +9,9 @@
 //! the task's filters, and `plan.left_out` collects warnings about what is not dropped.
 
 use dm_ddl::{ParseContext, Piece};
-use dm_fence::DdlEffect;
+use dm_fence::{DdlEffect, departure::Cause};
 
-use super::{DdlPlan, DdlPlanner, merged::stays};
+use super::{DdlPlan, DdlPlanner, departures};
 use crate::engine::{Error, ddl::existing::Presence, read::Part};
 
 impl DdlPlanner<'_> {
@@ -32,10 +32,7 @@ impl DdlPlanner<'_> {
             // The other shards still need the reference table. One of them can take it over.
             if self.config.router.reference_rule(target).is_some() {
                 schema_stays |= target.schema == target_schema;
-                plan.warnings.push(format!(
-                    "{target} stays, but has lost its origin: name another shard in \
-                     `reference-tables`"
-                ));
+                super::origins::lose(table, plan);
                 continue;
             }
 
@@ -63,7 +60,10 @@ impl DdlPlanner<'_> {
             drops.iter().filter(|(_, target, _)| schema_stays || target.schema != target_schema)
         {
             if self.is_shared(table, target, &[])? {
-                plan.left_out.push(stays("DROP", table, target));
+                // A filter of DROP TABLE keeps a shard's rows, as it keeps any other table.
+                if matches!(self.filtered(drop, drop.text()), Ok(Some(_))) {
+                    departures::add(self, table, (*target).clone(), Cause::Drop, plan);
+                }
             } else if let Some(drop) = self.kept(drop, drop.text())? {
                 // Progress is recorded by statement number. After a restart, DM may know different
                 // tables and number the DROPs differently, so each must be safe to run again.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker};
-use dm_fence::DdlEffect;
+use dm_fence::{DdlEffect, departure::Cause};
 use dm_model::{TableName, quoting::quote_identifier};
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_schema::changed_tables::changed_tables;
@@ -15,7 +15,7 @@ use dm_shard::Execution;
 use dm_translate::{Subject, shard_column::ShardKeys};
 
 use super::{
-    DdlPlan, DdlPlanner, ShardChange,
+    DdlPlan, DdlPlanner, ShardChange, departures,
     rules::table_part,
     translation::{REPAIRABLE, translate},
 };
@@ -51,6 +51,8 @@ pub struct MergedStep {
     /// The number of following steps that run only if the target rejects this one.
     pub n_fallbacks: u32,
     pub converts_charset: bool,
+    /// Explains the errors which mean that the target has no equivalent of the step.
+    pub if_unsupported: Option<dm_translate::Unsupported>,
 }
 
 impl MergedStep {
@@ -65,6 +67,7 @@ impl MergedStep {
             ignorable,
             n_fallbacks: 0,
             converts_charset: piece.converts_charset(),
+            if_unsupported: None,
         }
     }
 }
@@ -131,7 +134,12 @@ pub fn merged_steps(
                 let merged = MergedStep::new(number, &step.piece, &TableName::clone);
                 let ignorable =
                     if step.is_repairable && is_compared { REPAIRABLE } else { merged.ignorable };
-                steps.push(MergedStep { n_fallbacks: step.n_fallbacks, ignorable, ..merged });
+                steps.push(MergedStep {
+                    n_fallbacks: step.n_fallbacks,
+                    if_unsupported: step.if_unsupported.clone(),
+                    ignorable,
+                    ..merged
+                });
             }
 
             tracker.apply(&piece);
@@ -163,11 +171,19 @@ impl DdlPlanner<'_> {
             (_, Some(_)) => {}
         }
 
+        if self.spares_reference_table(piece, plan) {
+            return Ok(Vec::new());
+        }
+
         // The first changed table with a shared target decides. Without one, the piece is
         // translated as usual.
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
             let is_sharded = self.config.merges.is_sharded;
+            let is_missing = matches!(self.catalog.target(&target), TargetKnowledge::Known(None));
+            if is_sharded && is_missing && piece.kind() == StatementKind::CreateTable {
+                plan.first_shards.push(table.clone());
+            }
 
             // Without a shard-DDL lock, every shard sends its CREATE TABLE, and only the first
             // takes effect.
@@ -185,9 +201,11 @@ impl DdlPlanner<'_> {
                 StatementKind::TruncateTable if is_sharded => {
                     return Ok(self.truncate_shard(&table, target, plan));
                 }
-                StatementKind::DropTable => plan.left_out.push(stays("DROP", &table, &target)),
+                StatementKind::DropTable => {
+                    departures::add(self, &table, target, Cause::Drop, plan)
+                }
                 StatementKind::TruncateTable => {
-                    plan.left_out.push(stays("TRUNCATE", &table, &target))
+                    departures::add(self, &table, target, Cause::Truncate, plan)
                 }
                 _ if is_sharded => self.for_lock(piece, table, plan)?,
                 _ => return Err(Error::Merged { table, target }),
@@ -275,8 +293,8 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Turns TRUNCATE of a shard into a DELETE of its rows. Skips it with a warning unless
-    /// extracted columns identify them.
+    /// Turns TRUNCATE of a shard into a DELETE of its rows. It is a departure unless extracted
+    /// columns identify them.
     fn truncate_shard(
         &self,
         table: &TableName,
@@ -284,9 +302,13 @@ impl DdlPlanner<'_> {
         plan: &mut DdlPlan,
     ) -> Vec<Part> {
         let Some(own) = self.own_mark(table, &target) else {
-            plan.warnings.push(format!(
-                "TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"
-            ));
+            if !self.config.merges.deletes_departed {
+                plan.warnings.push(format!(
+                    "TRUNCATE of {table} is left out: no extracted column marks its rows in \
+                     {target}"
+                ));
+            }
+            departures::add(self, table, target, Cause::Truncate, plan);
             return Vec::new();
         };
         vec![repeatable_dml(
@@ -333,7 +355,11 @@ impl DdlPlanner<'_> {
     }
 
     /// The shard's mark, if no other shard, of this source or another, can have the same.
-    fn own_mark(&self, table: &TableName, target: &TableName) -> Option<Vec<(String, String)>> {
+    pub(super) fn own_mark(
+        &self,
+        table: &TableName,
+        target: &TableName,
+    ) -> Option<Vec<(String, String)>> {
         let Config { router, merges, .. } = self.config;
         let mut marks = ShardMarks::default();
         let known = self.existing.of_target(target).map(|(shard, _)| shard);
@@ -420,9 +446,4 @@ fn repeatable_dml(sql: &str, target: TableName) -> Part {
         n_fallbacks: 0,
         converts_charset: false,
     }
-}
-
-/// The warning for a statement that is left out.
-pub(super) fn stays(verb: &str, table: &TableName, target: &TableName) -> String {
-    format!("{verb} of {table}: its rows stay in {target}, which other tables share")
 }

@@ -92,7 +92,7 @@ impl DdlPlanner<'_> {
     }
 
     /// The parts of the piece that the event filter keeps.
-    fn filtered(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
+    pub(super) fn filtered(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         let table = piece.target();
         let before = table.as_ref().and_then(|table| self.table_defs.table(table));
         let (schema, name) = match &table {

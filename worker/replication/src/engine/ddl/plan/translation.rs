@@ -119,11 +119,13 @@ pub(super) fn translate(
     piece: &Piece,
     subject: Subject<'_>,
 ) -> Result<Translation, Error> {
+    let cleanup = keys.cleanup(piece, subject.before)?;
     let (piece, warnings) = keys.statement(piece, subject.before)?;
     let before = subject.before.map(|table| keys.table(table));
     let subject = Subject { before: before.as_deref(), ..subject };
     let mut translation =
         piece.map(|it| config.translator.translate(&it, subject)).transpose()?.unwrap_or_default();
+    translation.steps.extend(cleanup.into_iter().map(Step::of));
     translation.warnings.extend(warnings);
 
     Ok(translation)

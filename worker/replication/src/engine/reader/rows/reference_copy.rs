@@ -2,7 +2,9 @@
 //!
 //! The copy belongs to no stream, so each stream runs the cascades into the children that it
 //! applies. The copy's DDL is not tracked either. If its rows cannot be decoded, the children are
-//! compared instead.
+//! compared instead. The origin is such a copy for each stream that does not apply it.
+//!
+//! The same holds for a candidate whose children are members.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,9 +19,9 @@ use dm_row::{
     change::Children,
     mapping::{Mapping, Spec},
 };
-use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_rules::{EventName, event_filter::FilterDecision, reference::Role};
 
-use super::{RowsHandler, is_checked, slices_of};
+use super::{RowsHandler, cascades::Parent, is_checked, slices_of};
 use crate::{
     engine::{Blocked, Error, RunError, interrupt::Interrupt},
     tables::catalog::spec,
@@ -42,6 +44,7 @@ impl RowsHandler<'_> {
         let cascades = Arc::clone(self.foreign_keys.cascades());
         let links = cascades.below(copy);
         links.iter().for_each(|link| self.detached.pass(&link.child));
+        self.detached.pass(copy);
         let Some(first) = links.iter().find(|link| self.detached.has_table(&link.child)) else {
             return Ok(false);
         };
@@ -73,16 +76,56 @@ impl RowsHandler<'_> {
             self.counters.n_rows_filtered += 1;
             n_left = reader.remaining_bytes();
 
-            let children = links.iter().map(|link| &link.child);
-            let done = children.filter(|child| self.is_done(child, self.cursor.number()));
-            let done = BTreeSet::from_iter(done.cloned());
             let new = (rows.kind == RowsKind::Update).then_some(after.as_slice());
-            if let Some(walk) = self.cascades().walk(parent, &before, new, &done)? {
-                self.push_walk(first, walk)?;
-            }
+            self.cascade_without_row(copy, parent, &before, new)?;
         }
 
         Ok(true)
+    }
+
+    /// Replays the cascades of a row that this stream does not write, if it is a reference table's.
+    pub(super) fn cascade_without_row(
+        &mut self,
+        table: &TableName,
+        parent: &Parent,
+        old: &[Value<'_>],
+        new: Option<&[Value<'_>]>,
+    ) -> Result<(), RunError> {
+        if !self.cascades_apart(table) {
+            return Ok(());
+        }
+
+        let elsewhere = self.children_elsewhere(table);
+        let cascades = Arc::clone(self.foreign_keys.cascades());
+        let first = cascades.below(table).into_iter().find(|it| !elsewhere.contains(&it.child));
+        let Some(first) = first else { return Ok(()) };
+
+        match self.cascades().walk(parent, old, new, &elsewhere)? {
+            Some(walk) => self.push_walk(first, walk),
+            None => Ok(()),
+        }
+    }
+
+    /// The tables below a reference table that do not get this transaction from this stream.
+    pub(super) fn children_elsewhere(&mut self, table: &TableName) -> BTreeSet<TableName> {
+        let mut elsewhere = BTreeSet::new();
+        if !self.cascades_apart(table) {
+            return elsewhere;
+        }
+
+        for link in self.foreign_keys.cascades().below(table) {
+            self.detached.pass(&link.child);
+            if self.is_done(&link.child, self.cursor.number()) {
+                elsewhere.insert(link.child.clone());
+            }
+        }
+
+        elsewhere
+    }
+
+    /// Whether the streams of the table's children replay its cascades.
+    fn cascades_apart(&self, table: &TableName) -> bool {
+        self.config.router.reference_role(table).is_some() || self.detached.is_candidate(table)
     }
 
     fn is_cascading_copy(
@@ -97,10 +140,17 @@ impl RowsHandler<'_> {
             RowsKind::Delete => EventName::Delete,
         };
         let is_known = |number| self.cursor.numbering.is_known(number);
+        let applies = |number| self.detached.applies(table, number);
 
         self.config.cascades
             && is_checked(rows)
-            && self.config.block_allow.is_reference_copy(table)
+            && match self.config.router.reference_role(table) {
+                Some(Role::Copy) => true,
+                Some(Role::Origin) => {
+                    !slices_of(self.cursor, rows, map).chain([self.cursor.number()]).any(applies)
+                }
+                None => self.detached.is_candidate(table),
+            }
             && self.config.event_filter.evaluate_dml(table, event) != FilterDecision::Drop
             && !(is_known(self.cursor.number()) && slices_of(self.cursor, rows, map).all(is_known))
     }

@@ -1,0 +1,100 @@
+//! The transactions of a sweep. Unlike an applier's, they stay open while the caller reads the
+//! sources' binlogs, and they may be repeated. So they need no progress row of their own, and an
+//! unanswered COMMIT needs no resolution.
+//!
+//! The fence comes last: a transaction commits only while it holds the lock of a progress row that
+//! has its epoch. The session has an applier's timeouts, which free the locks of a frozen worker,
+//! and checks no foreign keys, so nothing cascades.
+
+use dm_config::SubtaskConfig;
+use dm_fence::StreamId;
+use dm_model::quoting::literal;
+use dm_mysql::{Connector, Error, Purpose, Result};
+use mysql_async::{Conn, Row, Value, prelude::Queryable};
+
+use super::{execute, limited, pending, rows};
+use crate::fence::{
+    FenceTarget,
+    tables::{DEPARTURE, PROGRESS, VALIDATION},
+};
+
+/// Dropping it rolls its transaction back. After an error it must be dropped.
+#[derive(Debug)]
+pub struct Deleter<'a> {
+    conn: Conn,
+    target: &'a FenceTarget,
+    /// The stream whose first progress row is the fence.
+    stream: StreamId,
+}
+
+impl<'a> Deleter<'a> {
+    pub async fn connect(config: &SubtaskConfig, target: &'a FenceTarget) -> Result<Self> {
+        let mut conn = Connector::new(&config.target, Purpose::Applier).connect().await?;
+
+        // A DELETE then keeps no locks on the members' rows that it has examined. A server that
+        // logs statements refuses writes at this level.
+        let format: Vec<String> = rows(&mut conn, "SELECT @@binlog_format").await?;
+        if format != ["STATEMENT"] {
+            execute(&mut conn, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+        }
+
+        // The control stream is rarely busy, but only a sharded task is certain to have it.
+        let stream = if config.is_sharded() { StreamId::CONTROL } else { StreamId::MAIN };
+        Ok(Self { conn, target, stream })
+    }
+
+    /// Begins a transaction, and locks the departures `ids`. Returns whether all are pending.
+    /// Otherwise the caller must delete nothing, because a new shard may be using their marks.
+    ///
+    /// The change of a meta table also shows readers of the target's binlog that DM is the writer.
+    pub async fn begin(&mut self, ids: &[u64]) -> Result<bool> {
+        let table = self.target.table(DEPARTURE);
+        let lock = format!("UPDATE {table} SET n_batches = n_batches + 1 WHERE {}", pending(ids));
+
+        self.execute("BEGIN").await?;
+        Ok(self.execute(&lock).await? == ids.len() as u64)
+    }
+
+    /// Returns the number of changed rows.
+    pub async fn execute(&mut self, sql: &str) -> Result<u64> {
+        execute(&mut self.conn, sql).await
+    }
+
+    /// Passes the values of each row to `take`.
+    pub async fn query(
+        &mut self,
+        sql: &str,
+        mut take: impl FnMut(&[Option<&[u8]>]) + Send,
+    ) -> Result<()> {
+        let read = self.conn.query_fold(sql, (), |(), row: Row| {
+            let value = |at| match row.as_ref(at) {
+                Some(Value::Bytes(bytes)) => Some(bytes.as_slice()),
+                Some(_) | None => None,
+            };
+            take(&(0..row.len()).map(value).collect::<Vec<_>>());
+        });
+
+        limited(read).await?.map_err(Error::transaction("count the leftover rows"))
+    }
+
+    /// Rolls back and returns false if another worker has taken over, or a cutover has committed.
+    pub async fn commit(&mut self) -> Result<bool> {
+        let Self { target, stream, .. } = *self;
+        let own = target.condition();
+        let is_owner = format!(
+            "SELECT epoch = {} AND cluster_id = {} FROM {} WHERE {own} AND stream = {stream} \
+             AND applier = 0 FOR UPDATE",
+            target.epoch,
+            literal(target.cluster_id.as_str()),
+            target.table(PROGRESS)
+        );
+        let is_cut_over =
+            format!("SELECT is_cut_over FROM {} WHERE {own} FOR UPDATE", target.table(VALIDATION));
+
+        let may_commit = rows::<bool>(&mut self.conn, &is_owner).await? == [true]
+            && rows::<bool>(&mut self.conn, &is_cut_over).await? != [true];
+        self.execute(if may_commit { "COMMIT" } else { "ROLLBACK" }).await?;
+
+        Ok(may_commit)
+    }
+}

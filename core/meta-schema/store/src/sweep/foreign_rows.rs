@@ -1,0 +1,104 @@
+//! What the meta tables know about rows that did not come from a task's shards.
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_model::{SourceId, TableName, quoting::literal};
+use dm_mysql::{Error, Result};
+use dm_validation::{
+    record::{Difference, OtherWriter, TableState, TableStatus},
+    sweep::Obstacle,
+};
+
+use super::{SweepStore, rows};
+use crate::{
+    error::StoreError,
+    fence::tables::{DIFFERENCE, FACT, TABLE_CHECK, TABLE_DEF, VALIDATION_TABLE},
+    validation::decode,
+};
+
+#[derive(Debug)]
+pub struct ForeignRows {
+    /// Each with its target table.
+    pub obstacles: Vec<(TableName, Obstacle)>,
+    /// The sources and their tables that replication has yet to compare and repair. That may
+    /// explain an extra row.
+    pub unchecked: Vec<(String, TableName)>,
+}
+
+impl SweepStore<'_> {
+    pub async fn foreign_rows(&mut self) -> Result<ForeignRows> {
+        let checks = self.select("source, src_schema, src_table", TABLE_CHECK, "").await?;
+        let unchecked = checks
+            .into_iter()
+            .map(|(id, schema, table)| (id, TableName { schema, table }))
+            .collect();
+        let mut obstacles = self.other_tasks().await?;
+
+        for text in self.select::<String>("status", VALIDATION_TABLE, "").await? {
+            let status: TableStatus = decode(VALIDATION_TABLE, "status", &text)?;
+            if status.other_writer == Some(OtherWriter::Seen) {
+                obstacles.push((status.target, Obstacle::OtherWriter));
+            } else if matches!(status.state, TableState::Different(_)) {
+                obstacles.push((status.target, Obstacle::UnexplainedRows));
+            }
+        }
+
+        let extra = "AND state IN ('open', 'ignored') AND detail LIKE '%\"kind\":\"Extra\"%' \
+                     GROUP BY source, src_schema, src_table";
+        for text in self.select::<String>("MIN(detail)", DIFFERENCE, extra).await? {
+            let difference: Difference = decode(DIFFERENCE, "detail", &text)?;
+            obstacles.push((difference.target, Obstacle::UnexplainedRows));
+        }
+
+        Ok(ForeignRows { obstacles, unchecked })
+    }
+
+    /// The target tables of all other tasks, in each meta schema that DM's user can see. A stopped
+    /// task counts too, because its rows stay.
+    async fn other_tasks(&mut self) -> Result<Vec<(TableName, Obstacle)>> {
+        let schemas = format!(
+            "SELECT table_schema FROM information_schema.columns \
+             WHERE table_name = '{FACT}' AND column_name = 'selection'"
+        );
+        let mut obstacles = Vec::new();
+
+        for schema in rows::<String>(&mut self.conn, &schemas).await? {
+            let is_own_schema = schema.eq_ignore_ascii_case(&self.config.meta_schema);
+            let own = literal(if is_own_schema { self.config.id.task.as_str() } else { "" });
+            let facts = TableName::new(&schema, FACT);
+            let sql = format!(
+                "SELECT task, source, COALESCE(JSON_EXTRACT(selection, '$.rules'), listed_rules) \
+                 FROM {facts} WHERE task <> {own}"
+            );
+
+            let subtasks: Vec<(String, String, Option<String>)> =
+                rows(&mut self.conn, &sql).await?;
+            for (task, source, rules) in subtasks {
+                let sql = format!(
+                    "SELECT DISTINCT src_schema, src_table FROM {} \
+                     WHERE task = {} AND source = {} AND src_table <> ''",
+                    TableName::new(&schema, TABLE_DEF),
+                    literal(&task),
+                    literal(&source)
+                );
+                let tables = rows(&mut self.conn, &sql).await?;
+                let tables = tables.into_iter().map(|(schema, table)| TableName { schema, table });
+
+                // Only a task without routes stores no rules.
+                let targets = match rules {
+                    Some(text) => decode::<CopyRules>(FACT, "selection", &text)?
+                        .targets_of(&SourceId::parse(source).map_err(corrupt)?, tables)
+                        .map_err(corrupt)?,
+                    None => tables.collect(),
+                };
+                obstacles
+                    .extend(targets.into_iter().map(|it| (it, Obstacle::OtherTask(task.clone()))));
+            }
+        }
+
+        Ok(obstacles)
+    }
+}
+
+fn corrupt(cause: impl ToString) -> Error {
+    StoreError::CorruptMeta { table: FACT, column: "selection", text: cause.to_string() }.into()
+}

@@ -1,0 +1,442 @@
+//! Chooses the next step of converging for one merged table, from the surveys of all its sources.
+//! Nothing is changed here.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::{DefaultValue, Table};
+use dm_model::{SourceId, TableName};
+
+use super::{agreement, is_busy, is_pending, release_expansions};
+use crate::cohort::Cohort;
+use crate::draft::{Draft, Narrowing};
+use crate::element::ElementKey;
+use crate::group::{Group, RunningExecution, TaskSettings};
+use crate::operator::Shard;
+use crate::protocol::{Inspection, Standing, Survey, SurveyedShard};
+
+pub(super) enum Outlook {
+    /// There is nothing to converge.
+    Idle,
+    /// The lock or its shards make progress, or a survey is missing.
+    Unsettled,
+    /// The present definitions differ, so the deployment is not over.
+    Differs,
+    /// An operator has to decide, for this reason.
+    Refused(String),
+    Due(Step),
+    /// The progress of another lock may make the step unnecessary. `holders` are the tables whose
+    /// shards hold back those of this one.
+    LastResort {
+        step: Step,
+        holders: BTreeSet<TableName>,
+    },
+}
+
+pub(super) enum Step {
+    /// Lets the remaining shards drop and convert columns.
+    NoteRestorable,
+    Stop {
+        shards: BTreeSet<Shard>,
+        is_restorable: bool,
+        stops_all: bool,
+    },
+    /// Lets the stopped shards join.
+    Admit,
+    /// Drops the merged table, and creates it in the dialect of this shard's source.
+    Recreate {
+        shard: Shard,
+        table_def: Box<Table>,
+        create_sql: String,
+    },
+    /// Ends converging, with the contraction that has waited for it.
+    End(Option<Box<RunningExecution>>),
+}
+
+/// A lock whose sources have all sent a survey.
+struct Surveyed<'a> {
+    group: &'a Group,
+    task: &'a TaskSettings,
+    draft: Draft<'a>,
+    /// Without the joining shards.
+    cohorts: Vec<Cohort<'a>>,
+    has_joiners: bool,
+    surveys: Vec<(&'a SourceId, &'a Survey)>,
+    /// Each shard with its present definition.
+    shards: BTreeMap<Shard, (&'a SurveyedShard, Option<&'a Table>)>,
+}
+
+impl Step {
+    /// Orders the steps by how much they cause to be copied.
+    pub(super) fn cost(&self) -> (bool, usize) {
+        match self {
+            Self::NoteRestorable | Self::Admit | Self::Recreate { .. } | Self::End(_) => (false, 0),
+            Self::Stop { shards, stops_all, .. } => (*stops_all, shards.len()),
+        }
+    }
+}
+
+pub(super) fn outlook(group: &Group, task: &TaskSettings) -> Outlook {
+    if !is_pending(group, task) {
+        return Outlook::Idle;
+    }
+    if is_busy(group, task) {
+        return Outlook::Unsettled;
+    }
+
+    // No survey is requested without a record or a member.
+    if group.record.is_none() || group.members.is_empty() {
+        let awaits_copy = group.convergence.reported.values().any(|it| it.pending_copy.is_some());
+        let is_over = group.convergence.has_begun() && (group.record.is_none() || !awaits_copy);
+        return if is_over { Outlook::Due(Step::End(None)) } else { Outlook::Idle };
+    }
+
+    Surveyed::new(group, task).map_or(Outlook::Unsettled, |surveyed| surveyed.outlook())
+}
+
+pub(super) fn is_agreed(group: &Group, task: &TaskSettings) -> bool {
+    Surveyed::new(group, task).is_some_and(|surveyed| surveyed.is_agreed())
+}
+
+/// Why the cohort's DDL must not run while other shards have stopped.
+pub(super) fn obstacle_to_continuing(
+    cohort: &Cohort<'_>,
+    is_restorable: bool,
+) -> Option<&'static str> {
+    cohort.classes.iter().find_map(|class| {
+        let ddl = &class.ddl;
+        let (_, before) = class.waiters[0].before?;
+        let (_, after) = class.waiters[0].after;
+
+        // The target computes other values for such a column, so they identify no row.
+        let is_computed = |column_idx: &usize| {
+            let column = &after.columns[*column_idx];
+            column.auto_increment
+                || matches!(column.default_value(), Some(DefaultValue::Expression(_)))
+        };
+        let key_names = |table: &Table| {
+            let key = table.identity()?.into_iter();
+            Some(key.map(|at| table.columns[at].name.clone()).collect::<Vec<_>>())
+        };
+        let has_computed_key = match after.identity() {
+            None => ddl.danger.is_some(),
+            Some(key) => {
+                ddl.renames.is_empty()
+                    && key_names(before) != key_names(after)
+                    && key.iter().any(is_computed)
+            }
+        };
+
+        let mut added = ddl.changes.iter().filter(|change| change.before.is_absent());
+        let numbers_rows = ddl.danger.is_some()
+            && added.any(|change| change.after.as_column().is_some_and(|it| it.auto_increment));
+
+        if ddl.removes_rows {
+            Some("it would remove rows of other shards")
+        } else if has_computed_key || numbers_rows {
+            Some("the target would give the rows other keys than their sources")
+        } else if !is_restorable && ddl.may_lose_values() {
+            Some("it would convert rows that no shard can give back")
+        } else {
+            None
+        }
+    })
+}
+
+impl<'a> Surveyed<'a> {
+    fn new(group: &'a Group, task: &'a TaskSettings) -> Option<Self> {
+        let mut surveys = Vec::new();
+        let mut shards = BTreeMap::new();
+        for source in group.members.keys().filter(|source| !task.gone.contains(source)) {
+            let survey = group.convergence.reported.get(source)?.survey.as_ref();
+            let survey = survey.filter(|survey| survey.version == group.version())?;
+            surveys.push((source, survey));
+
+            for surveyed in &survey.shards {
+                let shard = Shard { source: source.clone(), table: surveyed.table.clone() };
+                let present = match surveyed.definition_idx {
+                    Some(at) => Some(&survey.definitions.get(at)?.table_def),
+                    None => None,
+                };
+                shards.insert(shard, (surveyed, present));
+            }
+        }
+
+        let is_complete = group.present(task).all(|entry| {
+            shards.contains_key(&entry.shard)
+                && !entry.ticket().is_some_and(|ticket| group.has_passed(task, ticket))
+        });
+        if surveys.is_empty() || !is_complete {
+            return None;
+        }
+
+        let draft = group.draft(task)?;
+        let (joiners, cohorts): (Vec<_>, Vec<_>) =
+            draft.cohorts(group.waiters(task)).into_iter().partition(Cohort::is_joining);
+        let has_joiners = !joiners.is_empty();
+
+        Some(Self { group, task, draft, cohorts, has_joiners, surveys, shards })
+    }
+
+    fn outlook(&self) -> Outlook {
+        let convergence = &self.group.convergence;
+        if !convergence.has_begun() && !self.is_agreed() {
+            return Outlook::Differs;
+        }
+        if self.surveys.iter().any(|(_, survey)| survey.inspection.is_none()) {
+            return Outlook::Unsettled;
+        }
+        if convergence.has_begun() && !convergence.is_restorable && self.other_rows().is_none() {
+            return Outlook::Due(Step::NoteRestorable);
+        }
+
+        let writers = &self.draft.writers;
+        let is_blocked = !self.cohorts.is_empty() || self.group.running.is_some();
+        let is_altered = !writers.is_empty() && writers.keys().all(|it| self.is_up_to_date(it));
+        let has_failed_copy = self
+            .shards
+            .iter()
+            .any(|(shard, (surveyed, _))| !surveyed.can_be_copied && !writers.contains_key(shard));
+
+        if !is_blocked && is_altered && convergence.is_altering() {
+            return self.propose(Step::Admit);
+        }
+        if !is_blocked && !has_failed_copy {
+            if is_altered {
+                return self.end();
+            }
+            if !self.has_joiners && !convergence.is_altering() {
+                return Outlook::Idle;
+            }
+        }
+
+        if !self.is_agreed() {
+            return Outlook::Differs;
+        }
+        if let Some(why) = self.first_obstacle(|inspection| &inspection.copy_obstacle) {
+            return Outlook::Refused(why);
+        }
+
+        match self.shards_in_the_way() {
+            Some(shards) if !has_failed_copy => self.stop(shards),
+            Some(_) | None => self.recreate(),
+        }
+    }
+
+    /// The fewest shards without which the others can continue, if they can all be copied.
+    fn shards_in_the_way(&self) -> Option<BTreeSet<Shard>> {
+        let writers = || self.draft.writers.keys().copied().cloned();
+        let dropped: BTreeSet<Shard> = writers().filter(|it| self.present(it).is_none()).collect();
+        if !dropped.is_empty() {
+            return Some(dropped);
+        }
+
+        let merged = &self.draft.record.table_def;
+        let present = self.present(&writers().next()?)?;
+        let needs_switch =
+            self.cohorts.iter().any(|it| agreement::needs_switch(it.ddl(), merged, present));
+        let running = self.group.running.as_ref();
+
+        // A shard that replicates has brought the target to the present definition already.
+        let replicating: Vec<Shard> = writers().filter(|it| self.is_replicating(it)).collect();
+        let continuing = if !replicating.is_empty() && !needs_switch {
+            replicating
+        } else if running.is_none() {
+            self.largest_cohort()?
+        } else {
+            return None;
+        };
+
+        let others: BTreeSet<Shard> = writers().filter(|it| !continuing.contains(it)).collect();
+        let can_be_copied = others.iter().all(|shard| self.shards[shard].0.can_be_copied);
+
+        // The only shard may run a DDL that waits for an operator, once converging has begun.
+        let has_effect =
+            !others.is_empty() || (running.is_none() && !self.group.convergence.is_altering());
+
+        (can_be_copied && has_effect).then_some(others)
+    }
+
+    fn largest_cohort(&self) -> Option<Vec<Shard>> {
+        let is_restorable = self.other_rows().is_none();
+        let allowed = self.cohorts.iter();
+        let allowed = allowed.filter(|it| obstacle_to_continuing(it, is_restorable).is_none());
+        let choices = allowed.map(|cohort| {
+            let mut shards = cohort.shards();
+
+            // Shards that all wait at one DDL differ in what it gives their rows.
+            if cohort.ddl().danger.is_some() || shards.len() == self.draft.writers.len() {
+                shards.truncate(1);
+            }
+            shards
+        });
+
+        // Ties go to the first shard, so that the locks of one foreign-key group choose alike.
+        choices.min_by_key(|shards| (Reverse(shards.len()), shards.first().cloned()))
+    }
+
+    fn stop(&self, shards: BTreeSet<Shard>) -> Outlook {
+        let stops_all = shards.len() == self.draft.writers.len();
+        self.propose(Step::Stop { shards, is_restorable: self.other_rows().is_none(), stops_all })
+    }
+
+    /// Stops all shards. Once they have stopped and a new inspection allows it, drops the table.
+    fn recreate(&self) -> Outlook {
+        let Draft { writers, record, .. } = &self.draft;
+
+        // The target has refused the new table, as it does until its foreign keys fit.
+        if writers.is_empty() && self.group.running.is_some() {
+            return Outlook::Idle;
+        }
+
+        let Some((shard, table_def, create_sql)) = self.model() else {
+            return Outlook::Idle;
+        };
+
+        if let Some(why) = self.drop_obstacle() {
+            let fits = writers.is_empty() && agreement::is_same(&record.table_def, table_def);
+            if fits && self.group.convergence.is_altering() {
+                return Outlook::Due(Step::Admit);
+            }
+            return Outlook::Refused(format!("it would have to create the table again, and {why}"));
+        }
+
+        if !writers.is_empty() {
+            return self.stop(writers.keys().copied().cloned().collect());
+        }
+
+        let table_def = Box::new(table_def.clone());
+        Outlook::Due(Step::Recreate { shard, table_def, create_sql })
+    }
+
+    /// A shard that the new table is created from.
+    fn model(&self) -> Option<(Shard, &'a Table, String)> {
+        self.surveys.iter().find_map(|(source, survey)| {
+            let table = survey.shards.first()?.table.clone();
+            let create_sql = survey.inspection.as_ref()?.create_sql.clone()?;
+            let table_def = &survey.definitions.first()?.table_def;
+            Some((Shard { source: (*source).clone(), table }, table_def, create_sql))
+        })
+    }
+
+    fn drop_obstacle(&self) -> Option<String> {
+        if let Some(entry) = self.group.entries().find(|it| !self.shards.contains_key(&it.shard)) {
+            return Some(format!("{} is not replicated", entry.shard));
+        }
+        if !self.has_same_details() {
+            return Some("the shards differ in their checks, options or partitions".to_owned());
+        }
+
+        self.other_rows().or_else(|| self.first_obstacle(|inspection| &inspection.drop_obstacle))
+    }
+
+    /// Runs the pending contraction, once the target has no outdated rows.
+    fn end(&self) -> Outlook {
+        let convergence = &self.group.convergence;
+        let is_outdated = self.inspections().any(|inspection| inspection.is_sweeping)
+            || convergence.reported.values().any(|it| it.pending_copy.is_some())
+            || !self.draft.writers.keys().all(|shard| self.is_replicating(shard));
+        if is_outdated {
+            return Outlook::Idle;
+        }
+
+        let obstacle = self.first_obstacle(|it| &it.copy_obstacle).or_else(|| self.other_rows());
+        let mut draft = self.draft.clone();
+        draft.narrowing = if obstacle.is_some() { Narrowing::Never } else { Narrowing::Allowed };
+
+        if obstacle.is_none() && self.is_agreed() {
+            release_expansions(&mut draft);
+        }
+
+        draft.contract(&BTreeSet::new());
+        if draft.run.is_some() {
+            return Outlook::Due(Step::End(self.group.start(self.task, draft, None).map(Box::new)));
+        }
+
+        match obstacle {
+            _ if convergence.has_begun() => Outlook::Due(Step::End(None)),
+            Some(why) if !self.has_joiners => Outlook::Refused(why),
+            Some(_) | None => Outlook::Idle,
+        }
+    }
+
+    fn propose(&self, step: Step) -> Outlook {
+        let mut holders = BTreeSet::new();
+        for shard in self.draft.writers.keys() {
+            if let Standing::HeldBy(table) = &self.shards[*shard].0.standing {
+                holders.insert(table.clone());
+            }
+        }
+
+        let (stops_all, _) = step.cost();
+        if holders.is_empty() && !stops_all && self.group.running.is_none() {
+            return Outlook::Due(step);
+        }
+        Outlook::LastResort { step, holders }
+    }
+
+    fn is_agreed(&self) -> bool {
+        let is_opaque = self.cohorts.iter().any(|cohort| cohort.ddl().is_opaque);
+        if !self.draft.undefined.is_empty() || (is_opaque && !self.has_same_details()) {
+            return false;
+        }
+
+        let mut definitions = self.surveys.iter().flat_map(|(_, survey)| &survey.definitions);
+        let Some(first) = definitions.next().map(|it| &it.table_def) else { return true };
+
+        let mut differences = BTreeSet::new();
+        for other in definitions {
+            if !agreement::is_same(first, &other.table_def) {
+                return false;
+            }
+            differences.extend(agreement::differences(first, &other.table_def));
+        }
+
+        differences.is_empty()
+            || self.draft.writers.keys().all(|it| self.changes_ahead(it).is_disjoint(&differences))
+    }
+
+    fn has_same_details(&self) -> bool {
+        let mut definitions = self.surveys.iter().flat_map(|(_, survey)| &survey.definitions);
+        definitions.next().is_none_or(|first| definitions.all(|it| it.details == first.details))
+    }
+
+    /// What the source has changed since the writer's binlog position.
+    fn changes_ahead(&self, writer: &Shard) -> BTreeSet<ElementKey> {
+        match self.present(writer) {
+            Some(present) if !self.is_replicating(writer) => {
+                agreement::differences(self.draft.writers[writer].1, present)
+            }
+            Some(_) | None => BTreeSet::new(),
+        }
+    }
+
+    fn is_up_to_date(&self, writer: &Shard) -> bool {
+        let (_, tracked) = self.draft.writers[writer];
+        self.is_replicating(writer)
+            || (self.present(writer).is_some_and(|present| agreement::is_same(tracked, present))
+                && self.changes_ahead(writer).is_empty())
+    }
+
+    fn is_replicating(&self, shard: &Shard) -> bool {
+        self.shards[shard].0.standing == Standing::Replicating
+    }
+
+    fn present(&self, shard: &Shard) -> Option<&'a Table> {
+        self.shards[shard].1
+    }
+
+    fn other_rows(&self) -> Option<String> {
+        let gone = self.task.gone.first();
+        gone.map(|source| format!("the table may have rows of source `{source}`, which is gone"))
+            .or_else(|| self.first_obstacle(|inspection| &inspection.other_rows))
+    }
+
+    fn first_obstacle(&self, of: fn(&Inspection) -> &Option<String>) -> Option<String> {
+        self.inspections().find_map(|inspection| of(inspection).clone())
+    }
+
+    fn inspections(&self) -> impl Iterator<Item = &'a Inspection> {
+        self.surveys.iter().filter_map(|(_, survey)| survey.inspection.as_ref())
+    }
+}

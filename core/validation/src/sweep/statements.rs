@@ -1,0 +1,127 @@
+//! The DELETE statements of a sweep, and what a table's key lets it conclude from its reads.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::table::ReferentialAction;
+use dm_model::quoting::{literal, quote_identifier};
+
+use super::Evidence;
+use crate::{
+    normal_form::is_integer,
+    reader::{Chunk, Reader},
+    row::Key,
+    rule::Unlogged,
+    table_plan::TablePlan,
+};
+
+/// TiDB takes up to a second to plan a thousand OR terms.
+const MAX_TERMS: usize = 100;
+
+/// The rows to delete under one key.
+pub struct Surplus {
+    pub key: Key,
+    /// The target's [hashes](Reader::key_hash) of the key.
+    pub hashes: BTreeSet<String>,
+    /// `None` for all of its rows.
+    pub limit: Option<u64>,
+}
+
+/// Deletes at most `limit` rows of a chunk that have one of the `marks`, none of which is empty.
+pub fn delete_marked(
+    target: &Reader,
+    chunk: &Chunk,
+    marks: &[&[(String, String)]],
+    limit: u64,
+) -> String {
+    let equals = |(column, value): &(String, String)| {
+        format!("{} = {}", quote_identifier(column), literal(value))
+    };
+    let marks: Vec<String> = marks
+        .iter()
+        .map(|mark| mark.iter().map(equals).collect::<Vec<_>>().join(" AND "))
+        .collect();
+
+    let table = &target.side.name;
+    let range = target.chunk_condition(chunk);
+    format!("DELETE FROM {table} WHERE {range} AND ({}) LIMIT {limit}", marks.join(" OR "))
+}
+
+/// Deletes exactly these rows, in few statements, because each may have to scan the table.
+pub fn delete_surplus(target: &Reader, rows: &[Surplus]) -> Vec<String> {
+    let exact = |row: &Surplus| target.exact_condition(&row.key, &row.hashes);
+    let mut conditions: Vec<String> = rows
+        .iter()
+        .filter_map(|row| Some(format!("{1} LIMIT {0}", row.limit?, exact(row)?)))
+        .collect();
+
+    let whole = rows.iter().filter(|row| row.limit.is_none());
+    if target.side.is_tidb && !(0..target.n_key_fields).all(|at| has_integer(target, at)) {
+        let terms: Vec<String> = whole.filter_map(exact).collect();
+        conditions.extend(terms.chunks(MAX_TERMS).map(|terms| terms.join(" OR ")));
+    } else {
+        let keys: Vec<Key> = whole.clone().map(|row| row.key.clone()).collect();
+        let hashes = whole.flat_map(|row| row.hashes.iter().cloned()).collect();
+        conditions.extend(target.exact_condition_of_all(&keys, &hashes));
+    }
+
+    let table = &target.side.name;
+    conditions.iter().map(|condition| format!("DELETE FROM {table} WHERE {condition}")).collect()
+}
+
+/// What a read of `chunk`, which is cut by the fields `order`, proves. Only integers are certain
+/// to sort alike on all servers.
+pub fn evidence_of_range(plan: &TablePlan, order: &[usize], chunk: &Chunk) -> Evidence {
+    let is_whole_table = chunk.lower.is_none() && chunk.upper.is_none();
+    let mut readers = plan.sources.iter().chain([&plan.target]);
+
+    if is_whole_table || readers.all(|reader| order.iter().all(|at| has_integer(reader, *at))) {
+        Evidence::Absence
+    } else {
+        Evidence::Presence
+    }
+}
+
+/// Whether a member's row may have another key in the target, because the target has converted or
+/// computed one of its values. It would then look like a leftover row.
+pub fn may_alter_keys(plan: &TablePlan) -> bool {
+    let is_converted = |reader: &Reader| {
+        reader.fields[..reader.n_key_fields].iter().any(|field| {
+            let own = reader.data_type(field);
+            *own != field.target_type && !(is_integer(own) && is_integer(&field.target_type))
+        })
+    };
+
+    !plan.has_unique_key || plan.sources.iter().any(is_converted)
+}
+
+/// The least change of an ancestor whose cascade can give a member's row another key, if any can.
+pub fn rekeying_cascade(member: &Reader) -> Option<Unlogged> {
+    let key = &member.fields[..member.n_key_fields];
+    let is_in_key = |column: &String| key.iter().any(|it| it.name.eq_ignore_ascii_case(column));
+    let foreign_keys = member.side.table_def.foreign_keys.iter();
+
+    foreign_keys
+        .filter(|foreign_key| foreign_key.columns.iter().any(is_in_key))
+        .filter_map(|foreign_key| match foreign_key.on_delete {
+            ReferentialAction::SetNull | ReferentialAction::SetDefault => {
+                Some(Unlogged::ParentDelete)
+            }
+            ReferentialAction::Restrict | ReferentialAction::Cascade => {
+                let follows_parent = foreign_key.on_update != ReferentialAction::Restrict;
+                // A DELETE further up can set the parent's key to NULL.
+                let is_nullable =
+                    |name: &String| member.side.column(name).is_some_and(|it| it.nullable);
+                follows_parent.then_some(if foreign_key.columns.iter().any(is_nullable) {
+                    Unlogged::ParentDelete
+                } else {
+                    Unlogged::ParentKeyUpdate
+                })
+            }
+        })
+        .min()
+}
+
+fn has_integer(reader: &Reader, field_idx: usize) -> bool {
+    let field = &reader.fields[field_idx];
+    field.column_idx.is_some() && is_integer(reader.data_type(field))
+}

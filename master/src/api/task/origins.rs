@@ -1,0 +1,103 @@
+//! Writes the origins that workers have chosen for reference tables into the task file (ADR 136).
+//!
+//! A worker repeats its choice in every heartbeat until it gets the new file, and one command
+//! changes the file. So a new leader has nothing to complete.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_config::TaskConfig;
+use dm_migration::files::with_reference_tables;
+use dm_model::{Stage, SubtaskId, error::Chain};
+use dm_state::{Command, command::UpdateTask, record::ConfigText};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::{start_task, update_task};
+use crate::{
+    context::Context,
+    error::Error,
+    leader::fence::rules,
+    leader_state::{LeaderState, statuses::Reported},
+};
+
+const POLL: Duration = Duration::from_secs(1);
+
+/// Runs on every master until `stop`, and acts while it leads.
+pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
+    let mut last_errors = BTreeMap::new();
+    let poll = async {
+        loop {
+            sleep(POLL).await;
+            let leading = context.leading.borrow().clone();
+            let Some(leading) = leading else { continue };
+
+            let ids = leading.statuses.with_new_origins();
+            last_errors.retain(|id, _| ids.contains(id));
+            for id in ids {
+                let Err(error) = Box::pin(change(&context, &leading, &id)).await else { continue };
+                let error = Chain(&error).to_string();
+                if last_errors.insert(id.clone(), error.clone()).as_ref() != Some(&error) {
+                    warn!(subtask = %id, %error, "cannot change the origin of a reference table");
+                }
+            }
+        }
+    };
+
+    stop.run_until_cancelled(poll).await;
+}
+
+async fn change(context: &Context, leading: &LeaderState, id: &SubtaskId) -> Result<(), Error> {
+    let state = leading.read().await?;
+    let Some(Reported { session, report, .. }) = leading.statuses.latest(id) else { return Ok(()) };
+    let Some(task) = state.task(&id.task) else { return Ok(()) };
+
+    // Every update grants new epochs, so the owner's choice is about the present file.
+    let is_current = state.subtask_owned_by(id, session, report.epoch).is_some()
+        && report.stage == Some(Stage::Running)
+        && !report.new_origins.is_empty();
+    let is_cut_over = state.cutover_in_force(&id.task).is_some()
+        || state.cutover(&id.task).is_some_and(|record| !record.cutover.is_settled());
+    if !is_current || is_cut_over || !rules::are_dated(&state) {
+        return Ok(());
+    }
+
+    let mut entries = TaskConfig::parse(task.config.as_str())?.0.reference_tables;
+    for origin in report.new_origins {
+        if let Some(entry) = entries.get_mut(origin.entry as usize) {
+            entry.source_id = origin.source;
+            entry.source_schema = origin.database;
+        }
+    }
+
+    let text = with_reference_tables(task.config.as_str(), &entries);
+    let new = start_task::parse(context, &state, text, "")?;
+    let ids: Vec<SubtaskId> = state.subtasks_of_task(&id.task).map(|it| it.id.clone()).collect();
+    let pairs = Box::pin(update_task::evaluate(context, leading, &state, &new, &ids)).await?;
+
+    // After `start-task -s`, a subtask may run with another file, which only a user may replace.
+    for (mut expected, new) in pairs {
+        expected.reference_tables.clone_from(&entries);
+        if expected != new {
+            let workaround = "give all sources the same file with `config task update`";
+            return Err(Error::Unchangeable { key: "reference-tables", workaround });
+        }
+    }
+
+    let _latch = context.latches.take(&id.task)?;
+    let update = UpdateTask {
+        task: id.task.clone(),
+        config: ConfigText::new(new.text.as_str()),
+        expect: Some(task.config_revision),
+        sharding: start_task::sharding(&new.task),
+        // The new origin's worker finds its tables (ADR 142).
+        added: BTreeMap::new(),
+        // No user has submitted this file. Masters from an older backup may therefore run with the
+        // lost origin, and their workers choose again.
+        keeps_rules: true,
+    };
+    leading.propose(Command::UpdateTask(update)).await?;
+    info!(task = %id.task, "reference tables have a new origin");
+
+    Ok(())
+}

@@ -1,0 +1,18 @@
+//! An application with one database for each tenant, which `dmctl migrate` merges while tenants
+//! sign up, are upgraded, move and leave.
+
+mod choices;
+mod converging;
+mod django;
+mod fixture;
+mod joining;
+mod key_indexes;
+mod leaving;
+mod lives;
+mod outcome;
+mod reference_tables;
+mod shards;
+mod sweep;
+mod union;
+mod unlogged_gtids;
+mod verdicts;

@@ -1,0 +1,203 @@
+//! Single decisions about candidates. `t_1` is a member, and the other databases are new.
+
+use dm_fence::{ReadPoint, TableProgress, departure::Cause};
+use dm_rules::{CaseSensitivity, route};
+use dm_shard::{LockAnswer, MemberState, Verdict};
+
+use super::*;
+use crate::{
+    apply::batch::Metadata,
+    engine::{
+        Config,
+        testbed::{Shape, config, table_def},
+    },
+    table_stream::{TableState, TableStream},
+};
+
+const PLAIN: &str = "CREATE TABLE t (id INT PRIMARY KEY)";
+const WIDE: &str = "CREATE TABLE t (id INT PRIMARY KEY, note TEXT)";
+const CHILD: &str = "CREATE TABLE t (id INT PRIMARY KEY, \
+                     FOREIGN KEY (id) REFERENCES orders (id) ON DELETE CASCADE)";
+const MEMBERS: [(&str, &str); 3] = [("orders", PLAIN), ("items", CHILD), ("logs", PLAIN)];
+
+fn name(text: &str) -> TableName {
+    let (schema, table) = text.split_once('.').unwrap();
+    TableName::new(schema, table)
+}
+
+fn row(table: &str, state: TableState) -> TableStream {
+    TableStream::new(name(table), TableProgress::at(ReadPoint::default()), state, UnixMillis(0))
+}
+
+struct Source {
+    core: Coordinator,
+    candidates: Candidates,
+    tables: BTreeMap<TableName, Table>,
+    departures: Vec<Departure>,
+    now_ms: u64,
+    lags: bool,
+}
+
+impl Source {
+    fn new(candidates: &[(&str, &str)]) -> Self {
+        let rule = route::Rule {
+            schema_pattern: "t_*".into(),
+            target_schema: "app".into(),
+            ..route::Rule::default()
+        };
+        let mut config = Config { cascades: true, ..config(Shape::MariaDb) };
+        config.router = route::Router::compile(&[rule], CaseSensitivity::Sensitive).unwrap();
+        config.merges.targets = MEMBERS.map(|(table, _)| TableName::new("app", table)).into();
+        config.merges.is_sharded = true;
+        config.merges.is_reconciled = true;
+        config.merges.is_listed = true;
+
+        let table_defs = MEMBERS.map(|(table, sql)| {
+            let table = TableName::new("t_1", table);
+            StoredTableDef::new(table, SequenceNumber(0), Some(table_def(sql).into()))
+        });
+        let mut suspended: Vec<_> =
+            candidates.iter().map(|(table, _)| row(table, TableState::Ready)).collect();
+        suspended.iter_mut().for_each(|row| row.nominate(Arrival::New));
+
+        let stored = Metadata { table_defs: table_defs.into(), suspended };
+        Self {
+            core: Coordinator::new(Arc::new(config), stored, Vec::new()),
+            candidates: Candidates::default(),
+            tables: candidates.iter().map(|(table, sql)| (name(table), table_def(sql))).collect(),
+            departures: Vec::new(),
+            now_ms: 0,
+            lags: false,
+        }
+    }
+
+    /// Returns the unlogged tables.
+    fn inspect(&mut self) -> Vec<TableName> {
+        let members = MEMBERS.map(|(table, sql)| {
+            let table_def = table_def(sql).into();
+            let member =
+                MemberDef { table: TableName::new("t_1", table), table_def, is_at_ddl: false };
+            (TableName::new("app", table), vec![member])
+        });
+        let present = self.core.candidates().map(|it| (it.clone(), self.tables.get(it).cloned()));
+        let inspection = Inspection {
+            tables: self.tables.keys().cloned().collect(),
+            candidates: present.collect(),
+            end: Location::default(),
+            members: members.into(),
+            departures: self.departures.clone(),
+            vacated: Vec::new(),
+        };
+
+        self.candidates.on_inspection(&mut self.core, inspection, (self.now_ms, UnixMillis(0)));
+        self.candidates.on_progress(&self.core, |_| !self.lags, SequenceNumber(9))
+    }
+
+    /// The candidates that the lock knows after the source has not changed for this long.
+    fn reported_after(&mut self, n_seconds: u64) -> Vec<String> {
+        self.inspect();
+        self.now_ms += 1_000 * n_seconds;
+        self.inspect();
+
+        let tables = self.core.report().members.into_iter().map(|member| member.table);
+        tables.filter(|it| self.core.is_candidate(it)).map(|it| it.table).collect()
+    }
+
+    fn admit(&mut self) -> Option<Join> {
+        let mut answer = LockAnswer::default();
+        for member in self.core.report().members {
+            if let MemberState::Waiting(asked) = member.state {
+                answer.verdicts.push((member.table, Verdict::Skip { number: asked.number }));
+            }
+        }
+
+        self.core.on_answer(answer);
+        self.candidates.take_admitted(&self.core, UnixMillis(0))
+    }
+}
+
+#[test]
+fn the_lock_knows_a_candidate_only_while_it_fits_and_its_database_is_quiet() {
+    let mut source = Source::new(&[("t_4.orders", PLAIN), ("t_4.logs", WIDE)]);
+    assert!(source.reported_after(10).is_empty());
+
+    source.tables.insert(name("t_4.logs"), table_def(PLAIN));
+    assert!(source.reported_after(4).is_empty());
+    assert_eq!(source.reported_after(1), ["logs", "orders"]);
+
+    source.tables.insert(name("t_4.logs"), table_def(WIDE));
+    assert!(source.reported_after(0).is_empty());
+    assert_eq!(source.core.copy_planner().copy_step(None, UnixMillis(0)), None);
+}
+
+#[test]
+fn a_misfit_holds_back_only_its_group_and_tables_without_members_for_good() {
+    let mut source = Source::new(&[
+        ("t_4.orders", WIDE),
+        ("t_4.items", CHILD),
+        ("t_4.logs", PLAIN),
+        ("t_4.scratch", PLAIN),
+    ]);
+    assert_eq!(source.reported_after(60), ["logs"]);
+
+    source.tables.insert(name("t_4.orders"), table_def(PLAIN));
+    assert_eq!(source.reported_after(5), ["items", "logs", "orders", "scratch"]);
+    assert_eq!(source.admit().unwrap().candidates.len(), 4);
+}
+
+#[test]
+fn a_candidate_waits_for_replication_and_for_the_sweep() {
+    let mut source = Source::new(&[("t_4.logs", PLAIN)]);
+    source.lags = true;
+    assert!(source.reported_after(99).is_empty());
+
+    source.lags = false;
+    source.departures = source.core.rejoin_planner().departures(&[name("t_1.logs")]).unwrap();
+    assert!(source.reported_after(99).is_empty());
+
+    source.departures[0].state = State::Swept;
+    assert_eq!(source.reported_after(0), ["logs"]);
+}
+
+#[test]
+fn a_member_never_waits_for_its_candidate_parent_and_is_compared_when_that_joins() {
+    let mut source = Source::new(&[("t_1.orders", PLAIN)]);
+    let mut child = row("t_1.items", TableState::Ready);
+    child.reason.partners.push(name("t_1.orders"));
+    source.core.committed(Metadata { table_defs: Vec::new(), suspended: vec![child] });
+    assert!(source.core.catch_up_planner().held_back(UnixMillis(0)).is_empty());
+    assert!(source.reported_after(5).is_empty());
+
+    let returned = row("t_1.items", TableState::Applied(StreamId::MAIN));
+    source.core.committed(Metadata { table_defs: Vec::new(), suspended: vec![returned] });
+    assert_eq!(source.reported_after(0), ["orders"]);
+    assert_eq!(source.admit().unwrap().descendants, [name("t_1.items")]);
+}
+
+#[test]
+fn the_catalog_counts_only_when_replication_has_passed_it() {
+    let mut source = Source::new(&[("t_4.logs", PLAIN)]);
+    source.tables = ["t_1.logs", "t_5.logs"].map(|it| (name(it), table_def(PLAIN))).into();
+    source.lags = true;
+    assert!(source.inspect().is_empty());
+    assert!(source.candidates.gone(&source.core, SequenceNumber(9)).is_empty());
+
+    source.lags = false;
+    assert_eq!(source.inspect(), [name("t_5.logs")]);
+    assert!(source.candidates.gone(&source.core, SequenceNumber(8)).is_empty());
+    assert_eq!(source.candidates.gone(&source.core, SequenceNumber(9)), [name("t_4.logs")]);
+}
+
+#[test]
+fn children_rejoin_with_their_parent_but_not_the_reverse() {
+    let source = Source::new(&[]);
+    let leaving = |table| -> Vec<_> {
+        let departures = source.core.rejoin_planner().departures(&[name(table)]).unwrap();
+        assert!(departures.iter().all(|it| it.cause == Cause::Rejoin && it.mark.is_empty()));
+        departures.into_iter().map(|it| it.shard.table).collect()
+    };
+
+    assert_eq!(leaving("t_1.orders"), ["items", "orders"]);
+    assert_eq!(leaving("t_1.items"), ["items"]);
+    assert_eq!(source.core.rejoin_planner().departures(&[name("other.own")]), None);
+}

@@ -1,0 +1,58 @@
+//! Reports the state of this source's origins of reference tables (ADR 136).
+
+use std::collections::BTreeMap;
+
+use dm_fence::Existence;
+use dm_model::TableName;
+
+use super::{Coordinator, CopyWait};
+use crate::{table_copy::Error, table_stream::TableStream};
+
+/// The source table that the task file names as an origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    pub table: TableName,
+    pub state: OriginState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OriginState {
+    /// The table is replicated, or about to be copied.
+    Present,
+    /// Replication has passed its DROP.
+    Dropped,
+    /// The table is new or restored, and cannot take over the target's rows.
+    Unfit,
+}
+
+impl Coordinator {
+    /// The origins that replication has met, by their target tables.
+    pub fn origins(&self) -> BTreeMap<TableName, Origin> {
+        let mut origins = BTreeMap::new();
+        for table in self.table_defs.keys().chain(self.rows.keys()) {
+            if self.config.router.reference_role(table).is_some()
+                && let Some(target) = self.target_of(table)
+                && let Some(state) = self.origin_state(table)
+            {
+                origins.insert(target, Origin { table: table.clone(), state });
+            }
+        }
+
+        origins
+    }
+
+    fn origin_state(&self, table: &TableName) -> Option<OriginState> {
+        if self.row(table).is_some_and(TableStream::is_to_copy) {
+            let wait = self.copy_planner().copy_wait(table);
+            let is_unfit =
+                matches!(wait, Some(CopyWait::Failed(it)) if it.code == Error::NO_ORIGIN);
+            return Some(if is_unfit { OriginState::Unfit } else { OriginState::Present });
+        }
+
+        match self.table_defs.get(table)?.existence {
+            Existence::Exists | Existence::MayExist => Some(OriginState::Present),
+            Existence::RowsLeft => Some(OriginState::Dropped),
+            Existence::Gone => None,
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Keeps the DDL of new shards away from the target (internals/shard-merge.md, "Joining").
+//!
+//! The CREATE TABLE of a new shard makes it a candidate. From then on, every piece about it is
+//! removed from its statement, so the later stages see only members. A stream never writes the row
+//! of a table that is a candidate already, because that row belongs to the coordinator.
+
+use dm_ddl::{ParseContext, Piece, StatementKind, statement::TableRole};
+use dm_model::TableName;
+use dm_schema::changed_tables::changed_tables;
+
+use super::{
+    existing::TableCensus,
+    parse::{DdlEvent, DdlObjects, named_tables},
+};
+use crate::{
+    engine::{
+        Blocked, Config,
+        state::{Cursor, DetachedTables, Schemas},
+    },
+    tables::{
+        catalog::{is_replicated, may_join},
+        sharing::TargetObject,
+    },
+};
+
+/// Separates what a DDL does to candidates from what it does to members.
+pub(super) struct CandidateFilter<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) detached: &'a mut DetachedTables,
+    pub(super) schemas: &'a mut Schemas,
+}
+
+impl CandidateFilter<'_> {
+    /// Removes the pieces about candidates from the event. Returns the objects that are left, and
+    /// the tables that become candidates because they get the rows or the definition of one.
+    pub(super) fn reduce(&mut self, event: &mut DdlEvent<'_>) -> (DdlObjects, Vec<TableName>) {
+        let all = named_tables(self.config, event);
+        if !self.config.merges.is_sharded || event.instead.is_some() || all.tables.is_empty() {
+            return (all, Vec::new());
+        }
+
+        // Only a table's own stream knows whether its CREATE TABLE was logged. If the statement
+        // has tables of several streams, they meet in one stream first.
+        let number = self.cursor.number();
+        let is_here = |it| self.detached.applies(it, number) || self.detached.is_candidate(it);
+        let mut unlogged = Vec::new();
+        if all.tables.iter().all(is_here) && !self.cursor.numbering.was_committed(number) {
+            unlogged.extend(all.tables.iter().filter(|it| self.schemas.is_unlogged(it)).cloned());
+        }
+
+        let (kept, heirs) = self.split(event.ddl_pieces(), unlogged);
+        event.split = Ok(kept);
+        for table in all.tables.iter().chain(&all.loose_parents) {
+            if self.detached.is_candidate(table) {
+                self.detached.pass(table);
+            }
+        }
+
+        let mut named = named_tables(self.config, event);
+        named.tables.extend(heirs.iter().cloned());
+        named.tables.sort();
+        named.tables.dedup();
+        for tables in [&mut named.tables, &mut named.parents, &mut named.loose_parents] {
+            tables.retain(|table| !self.detached.is_candidate(table));
+        }
+
+        (named, heirs)
+    }
+
+    /// The pieces about members, and the tables that become candidates. `unlogged` are the names
+    /// that no logged statement has created. The coordinator finds such tables in the catalog.
+    fn split(
+        &self,
+        pieces: &[Piece],
+        mut unlogged: Vec<TableName>,
+    ) -> (Vec<Piece>, Vec<TableName>) {
+        let mut kept = Vec::new();
+        let mut heirs: Vec<TableName> = Vec::new();
+
+        for piece in pieces {
+            let new_name = created(piece).or_else(|| piece.renamed_to());
+            unlogged.retain(|table| Some(table) != new_name.as_ref());
+
+            let is_outside = |table: &TableName| {
+                self.detached.is_candidate(table)
+                    || heirs.contains(table)
+                    || unlogged.contains(table)
+            };
+            let mut tables = piece.tables().filter(|it| it.0 != TableRole::ForeignKeyParent);
+            if !tables.any(|(_, table)| is_outside(&table)) {
+                kept.push(piece.clone());
+                continue;
+            }
+
+            // A member that takes a candidate's name, or exchanges a partition with one, leaves.
+            let mut members = changed_tables(piece);
+            members.retain(|table| !is_outside(table));
+            for table in members {
+                let is_new_name = Some(&table) == new_name.as_ref();
+                if !is_new_name {
+                    kept.extend(drop_table(&table));
+                }
+
+                // CREATE TABLE IF NOT EXISTS … LIKE leaves an existing member as it is.
+                let is_unchanged = pieces.len() == 1 && created(piece).is_some();
+                let is_unchanged = is_unchanged && self.schemas.may_exist(&table);
+                let exists = is_new_name || new_name.is_none();
+                if exists && !is_unchanged && is_replicated(self.config, &table) {
+                    heirs.push(table);
+                }
+            }
+        }
+
+        (kept, heirs)
+    }
+
+    /// Removes the CREATE TABLE of a candidate from the event, and returns the table. The lookups
+    /// of the DDL must be complete.
+    pub(super) fn take_new_shard(
+        &mut self,
+        event: &mut DdlEvent<'_>,
+    ) -> Result<Option<TableName>, Blocked> {
+        let pieces = event.ddl_pieces();
+        let Some(table) = pieces.last().and_then(created) else { return Ok(None) };
+        let Some(target) = self.schemas.target_name(&table) else { return Ok(None) };
+
+        // The first piece of a CREATE OR REPLACE drops the member.
+        let is_member = pieces.len() == 1 && self.schemas.may_exist(&table);
+        if is_member
+            || event.instead.is_some()
+            || event.rewritten.is_some()
+            || self.cursor.numbering.was_committed(self.cursor.number())
+            || !may_join(self.config, &table)
+        {
+            return Ok(None);
+        }
+
+        let is_candidate = self.is_in_new_database(&table, &target)
+            || (self.has_merged_table(&table, &target)? && !self.is_only_in_binlog(&table)?);
+        if is_candidate && let Ok(pieces) = &mut event.split {
+            pieces.pop();
+        }
+
+        Ok(is_candidate.then_some(table))
+    }
+
+    /// Whether the table belongs to a database that is still joining a merged one. Its migrations
+    /// may create tables that no member has, and rename or drop them later.
+    fn is_in_new_database(&self, table: &TableName, target: &TableName) -> bool {
+        let catalog = &self.schemas.catalog;
+        let mut merged = self.config.merges.targets.iter().chain(catalog.known_to_lock());
+        let mut candidates = self.detached.elsewhere().filter(|row| row.is_candidate());
+        let mut siblings = catalog.tables_of(&table.schema);
+
+        merged.any(|merged| merged.schema == target.schema)
+            && (candidates.any(|row| row.table.schema == table.schema)
+                || !siblings.any(|routed| self.schemas.may_exist(&routed.source)))
+    }
+
+    /// False for the first shard, which creates the merged table.
+    fn has_merged_table(&mut self, table: &TableName, target: &TableName) -> Result<bool, Blocked> {
+        let Self { config, cursor, .. } = *self;
+        let census = TableCensus { config, cursor, detached: self.detached, schemas: self.schemas };
+        let existing = census.of_targets(&[target.clone()].into());
+        let is_member = |shard| shard != table && self.schemas.may_exist(shard);
+        if existing.of_target(target).any(|(shard, _)| is_member(shard)) {
+            return Ok(true);
+        }
+
+        let object = TargetObject::Table(target.clone());
+        let is_shared = existing.stays_merged(target)
+            || self.schemas.sharing.with_others(&config.merges.others, &object);
+        Ok(is_shared && self.schemas.target_table_def(target)?.is_some())
+    }
+
+    /// Whether the target is to keep the rows of a shard that the source has dropped by now, and
+    /// has never altered. No copy could bring them, so it replicates from its CREATE TABLE.
+    fn is_only_in_binlog(&mut self, table: &TableName) -> Result<bool, Blocked> {
+        if self.config.merges.deletes_departed && !self.config.event_filter.applies_to(table) {
+            return Ok(false);
+        }
+
+        let answer = self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?;
+        self.schemas.table_defs.forget_answer(table);
+        Ok(answer.lineage.is_dropped_unaltered())
+    }
+}
+
+fn created(piece: &Piece) -> Option<TableName> {
+    if piece.kind() == StatementKind::CreateTable { piece.target() } else { None }
+}
+
+fn drop_table(table: &TableName) -> Vec<Piece> {
+    dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), &table.schema)
+        .expect("invariant: the name is quoted")
+}

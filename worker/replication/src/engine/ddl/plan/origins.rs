@@ -1,0 +1,42 @@
+//! Plans the DDL that drops the origin of a reference table, or creates it again (ADR 136).
+//!
+//! Neither is executed, because the other shards still need the target's rows.
+
+use dm_ddl::{Piece, StatementKind};
+use dm_model::TableName;
+
+use super::{DdlPlan, DdlPlanner};
+
+impl DdlPlanner<'_> {
+    /// Whether the piece is such a DDL. An origin that returns has to take the table over again.
+    pub(super) fn spares_reference_table(&self, piece: &Piece, plan: &mut DdlPlan) -> bool {
+        let Some(table) = piece.renamed_to().or_else(|| piece.target()) else { return false };
+        let is_reference = |name: &TableName| self.config.router.reference_role(name).is_some();
+        if !is_reference(&table) || !piece.target().is_some_and(|name| is_reference(&name)) {
+            return false;
+        }
+
+        if piece.kind() == StatementKind::DropTable {
+            lose(&table, plan);
+            return true;
+        }
+
+        let is_new = piece.kind() == StatementKind::CreateTable || piece.renamed_to().is_some();
+        let returns = is_new && self.table_defs.has_left_rows(&table);
+        if returns {
+            if let Some(former) = piece.target().filter(|name| *name != table) {
+                lose(&former, plan);
+            }
+            plan.candidates.push(table);
+        }
+
+        returns
+    }
+}
+
+/// The rows are no leftovers: they are neither swept, nor does validation excuse them.
+pub(super) fn lose(origin: &TableName, plan: &mut DdlPlan) {
+    plan.left_out
+        .push(format!("DROP of {origin}: its target stays while other shards have copies"));
+    plan.departures.insert(origin.clone(), None);
+}

@@ -1,0 +1,89 @@
+//! The DDL of new shards. `s` and `z` have the members `a` and `b`.
+
+use super::{
+    departures::tenants,
+    merged::{executed, read},
+    *,
+};
+use crate::engine::testbed::{Binlog, Shape};
+
+/// What the target executes, and which tables leave, go to the lock or become candidates.
+fn effects(run: (Config, Start), statements: &[&str]) -> Vec<String> {
+    let mut script = read(run, statements);
+    let committed = script.engine.take_committed();
+
+    let departures = committed.table_defs.iter().filter(|entry| entry.departure.is_some());
+    let mut effects = executed(&script);
+    effects.extend(departures.map(|entry| format!("leave {}", entry.table.table)));
+    effects.extend(committed.suspended.iter().map(|row| {
+        format!("{} {}", if row.is_candidate() { "join" } else { "wait" }, row.table.table)
+    }));
+
+    effects.sort();
+    effects
+}
+
+/// As [`tenants`], but `s` lacks `a`, or both tables.
+fn without_first(n_tables: usize) -> (Config, Start) {
+    let (mut config, mut start) = tenants(None);
+    config.cascades = true;
+    start.table_defs.drain(..n_tables);
+    (config, start)
+}
+
+#[test]
+fn the_history_of_a_new_database_reaches_neither_the_target_nor_the_lock() {
+    let history = [
+        "CREATE TABLE first (id INT PRIMARY KEY)",
+        "RENAME TABLE first TO a",
+        "CREATE TABLE b LIKE a",
+        "ALTER TABLE b ADD FOREIGN KEY (id) REFERENCES z.a (id) ON DELETE CASCADE",
+        "TRUNCATE b",
+        "DROP TABLE a",
+        "CREATE TABLE a (id INT)",
+        "DROP DATABASE s",
+    ];
+    assert_eq!(effects(without_first(2), &history), ["join a", "join b", "join first"]);
+}
+
+#[test]
+fn a_statement_about_a_candidate_and_a_member_keeps_the_part_of_the_member() {
+    for (sql, expected) in [
+        ("DROP TABLE a, b", &["join a", "leave b"][..]),
+        ("RENAME TABLE a TO old.a, b TO a", &["join a", "leave b"]),
+        ("RENAME TABLE b TO old.b, a TO b", &["join a", "join b", "leave b"]),
+        ("ALTER TABLE b EXCHANGE PARTITION p WITH TABLE a", &["join a", "join b", "leave b"]),
+        ("CREATE TABLE IF NOT EXISTS b LIKE a", &["join a"]),
+        ("CREATE OR REPLACE TABLE b (id INT)", &["join a", "join b", "leave b"]),
+        (
+            "ALTER TABLE b ADD FOREIGN KEY (id) REFERENCES a (id) ON DELETE CASCADE",
+            &["join a", "wait b"],
+        ),
+    ] {
+        let statements = ["CREATE TABLE a (id INT PRIMARY KEY)", sql];
+        assert_eq!(effects(without_first(1), &statements), expected, "{sql}");
+    }
+}
+
+#[test]
+fn the_first_shard_in_an_older_database_creates_its_target() {
+    assert_eq!(
+        effects(tenants(None), &["CREATE TABLE c (id INT)", "CREATE TABLE z.c (id INT)"]),
+        ["CREATE TABLE IF NOT EXISTS app.c (id INT)", "join c"]
+    );
+}
+
+#[test]
+fn nothing_is_applied_for_a_shard_that_the_binlog_has_not_created() {
+    assert!(effects(without_first(1), &["ALTER TABLE a ADD w INT", "TRUNCATE a"]).is_empty());
+
+    let mut binlog = Binlog::new(Shape::MariaDb);
+    binlog.begin();
+    binlog.table_map(1, &TableName::new("s", "a"), 2);
+    binlog.insert(1, &[vec![Some(1), Some(1)]]);
+    binlog.commit();
+
+    let (config, start) = without_first(1);
+    let stop = Script::new(config, start, CREATE).run(&binlog).unwrap_err();
+    assert_eq!((stop.report.code, stop.tables), (63242, vec![TableName::new("s", "a")]));
+}

@@ -1,0 +1,13 @@
+//! Decides which rows must wait for the sweep of a departed shard. A sweep by mark deletes every
+//! row that has the mark, so nobody may write such a row until it has ended.
+
+use dm_fence::departure::{Departure, State};
+use dm_rules::{route::RouteTarget, shard_marks::may_select};
+
+/// Whether the departure's sweep would delete rows that are written with `route` now.
+pub fn sweeps(departure: &Departure, route: &RouteTarget) -> bool {
+    departure.state == State::Pending
+        && departure.target == route.table
+        && !departure.mark.is_empty()
+        && may_select(&departure.mark, &route.extracted)
+}

@@ -1,0 +1,110 @@
+//! Collects the shards that join or leave, so that a tenant with 50 tables is one message.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_insight::timeline::EventKind;
+use dm_model::{TableName, UnixMillis, human, quoting::quote_identifier};
+
+/// A message is complete after this time without another shard.
+const QUIET_MS: i64 = 5_000;
+/// Shards that keep arriving do not delay it for longer than this.
+const MAX_DELAY_MS: i64 = 60_000;
+
+/// What has happened to a shard of a merged table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShardChange {
+    Joined,
+    Left,
+}
+
+/// The changes that are not announced yet, in the order in which each kind began.
+#[derive(Debug, Default)]
+pub(super) struct ShardNews {
+    changes: Vec<(ShardChange, BTreeSet<TableName>)>,
+    /// The times of the first and of the last change.
+    span: Option<(UnixMillis, UnixMillis)>,
+}
+
+impl ShardNews {
+    pub(super) fn add(&mut self, change: ShardChange, shard: &TableName, now: UnixMillis) {
+        self.span.get_or_insert((now, now)).1 = now;
+
+        // The last message about a shard must be the one that holds.
+        let last = self.changes.iter().rposition(|(_, shards)| shards.contains(shard));
+        match self.changes[last.unwrap_or(0)..].iter_mut().find(|(kind, _)| *kind == change) {
+            Some((_, shards)) => shards.extend([shard.clone()]),
+            None => self.changes.push((change, [shard.clone()].into())),
+        }
+    }
+
+    /// Removes and returns the messages that are complete, as clauses.
+    pub(super) fn take_due(&mut self, now: UnixMillis) -> Vec<(EventKind, String)> {
+        let due = self
+            .span
+            .take_if(|(first, last)| now.0 - last.0 >= QUIET_MS || now.0 - first.0 >= MAX_DELAY_MS);
+        if due.is_none() {
+            return Vec::new();
+        }
+
+        self.changes.drain(..).map(|(change, shards)| message(change, &shards)).collect()
+    }
+}
+
+fn message(change: ShardChange, shards: &BTreeSet<TableName>) -> (EventKind, String) {
+    let mut by_database: BTreeMap<&str, Vec<&TableName>> = BTreeMap::new();
+    for shard in shards {
+        by_database.entry(&shard.schema).or_default().push(shard);
+    }
+
+    let names = human::short_list(by_database.iter().map(|(database, tables)| match &tables[..] {
+        [only] => only.to_string(),
+        _ => format!("{} tables of {}", tables.len(), quote_identifier(database)),
+    }));
+
+    match change {
+        ShardChange::Joined => (EventKind::ShardJoined, format!("{names} joined the merge")),
+        ShardChange::Left => (EventKind::ShardLeft, format!("{names} left the merge")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        ShardChange::{Joined, Left},
+        *,
+    };
+
+    /// One change of a numbered table in each second.
+    fn messages(changes: impl IntoIterator<Item = (ShardChange, u32)>) -> Vec<String> {
+        let mut changes = changes.into_iter();
+        let mut news = ShardNews::default();
+        let mut texts = Vec::new();
+        for now in (0..200).map(|second| UnixMillis(second * 1_000)) {
+            if let Some((change, table)) = changes.next() {
+                news.add(change, &TableName::new("t", table.to_string()), now);
+            }
+            texts.extend(news.take_due(now).into_iter().map(|(_, text)| text));
+        }
+
+        texts
+    }
+
+    #[test]
+    fn a_restored_tenant_is_two_messages() {
+        assert_eq!(
+            messages((0..25).flat_map(|table| [(Left, table), (Joined, table)])),
+            ["25 tables of `t` left the merge", "25 tables of `t` joined the merge"]
+        );
+    }
+
+    #[test]
+    fn the_last_message_about_a_shard_holds() {
+        let texts = messages([(Joined, 1), (Left, 2), (Joined, 2)]);
+        assert_eq!(texts[1..], ["`t`.`2` left the merge", "`t`.`2` joined the merge"]);
+    }
+
+    #[test]
+    fn steady_arrivals_are_announced_every_minute() {
+        assert_eq!(messages((0..).map(|table| (Joined, table))).len(), 3);
+    }
+}

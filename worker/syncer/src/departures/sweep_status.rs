@@ -1,0 +1,88 @@
+//! Shows the sweeps of this source's departures in its status. Any source may run them, so their
+//! state is read from the target. A failed read leaves the status as it is.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use dm_config::{SubtaskConfig, task::DepartedShards};
+use dm_fence::departure::{Departure, State, StoredDeparture};
+use dm_subtask::{
+    ownership::Ownership,
+    status::{StatusCell, SweepState, SweepView},
+};
+use tokio::time::sleep;
+
+use super::{POLL, load};
+
+/// A refusal also ends without a sweep, if validation finds that no row is left.
+const REFUSAL_POLL: Duration = Duration::from_secs(5);
+
+/// Shows a stored departure at once, so that the status never has its DDL as applied without it.
+pub(crate) fn add(cell: &StatusCell, departure: &Departure) {
+    if departure.state != State::Pending {
+        return;
+    }
+
+    let sweep = SweepView { target: departure.target.clone(), state: SweepState::Running };
+    cell.update(|view| {
+        view.progress.sweeps.retain(|shown| shown.target != sweep.target);
+        view.progress.sweeps.push(sweep);
+        cell.departed().send_replace(());
+    });
+}
+
+/// Keeps the status current until the future is dropped.
+pub async fn show_sweeps(ownership: &Ownership) -> Infallible {
+    let cell = &ownership.context.cell;
+    let mut departed = cell.departed().subscribe();
+    let mut is_due = ownership.config.is_sharded() || !cell.read().progress.sweeps.is_empty();
+
+    loop {
+        if !is_due {
+            let shows_any = !cell.read().progress.sweeps.is_empty();
+            tokio::select! {
+                biased;
+                _ = departed.changed() => {}
+                _ = dm_validator::wait_for_departures(&ownership.config) => {}
+                () = sleep(REFUSAL_POLL), if shows_any => {}
+            }
+        }
+
+        departed.mark_unchanged();
+        is_due = true;
+        if let Ok(stored) = Box::pin(load(ownership)).await {
+            let sweeps = views(&ownership.config, stored);
+            is_due = sweeps.iter().any(|it| !matches!(it.state, SweepState::Refused(_)));
+
+            // The read may have missed a departure that was added meanwhile.
+            cell.update(|view| {
+                if matches!(departed.has_changed(), Ok(false)) {
+                    view.progress.sweeps = sweeps;
+                }
+            });
+        }
+
+        sleep(POLL).await;
+    }
+}
+
+/// One for each target table. Kept rows are a refusal only if somebody has asked to delete them.
+fn views(config: &SubtaskConfig, stored: Vec<StoredDeparture>) -> Vec<SweepView> {
+    let deletes = config.departed_shards == DepartedShards::Delete;
+
+    let mut states = BTreeMap::new();
+    for own in stored.into_iter().filter(|it| it.source == config.id.source.as_str()) {
+        let state = match own.departure.state {
+            State::Pending if own.delay.is_empty() => SweepState::Running,
+            State::Pending => SweepState::Delayed(own.delay),
+            State::Kept { reason } if deletes || own.has_consent => SweepState::Refused(reason),
+            State::Kept { .. } | State::Swept => continue,
+        };
+
+        let target = own.departure.target;
+        if states.get(&target).is_none_or(|shown| state < *shown) {
+            states.insert(target, state);
+        }
+    }
+
+    states.into_iter().map(|(target, state)| SweepView { target, state }).collect()
+}

@@ -1,0 +1,233 @@
+//! Inspects the merged tables that are *vacated*: shards have left them, and no source has one
+//! now. Such a table may be dropped, and foreign keys to it may belong to its successor.
+//!
+//! This module only reads. Its results may be outdated, so the shard-DDL lock decides about a DROP.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::{ForeignKey, Table};
+use dm_fence::departure::{Cause, State, StoredDeparture};
+use dm_model::TableName;
+use dm_mysql::{
+    Purpose,
+    foreign_keys::{self, Reference},
+    schema,
+};
+use dm_replication::{
+    engine::Config,
+    table_copy::{TargetUse, obstacle_to_drop},
+    table_stream::TableStream,
+    tables::renamed_parent::Child,
+};
+use dm_store::{
+    fence::{departure, merged_table, table_def, table_stream},
+    validation::ValidationStore,
+};
+use dm_subtask::{end::EarlyEnd, ownership::Ownership, target::triggers};
+use dm_translate::{TEMPORARY_FOREIGN_KEY, shard_column::ShardKeys};
+use mysql_async::Conn;
+use tracing::debug;
+
+use crate::table_defs::{self, TableDefReader};
+
+/// The shards of a task, as its meta tables have them.
+pub(crate) struct Census<'a> {
+    ownership: &'a Ownership,
+    config: &'a Config,
+    conn: Conn,
+    departures: Vec<StoredDeparture>,
+    /// For each target table, its first member: the source's id and the table.
+    members: BTreeMap<TableName, (String, TableName)>,
+    /// The targets of the candidates.
+    awaited: BTreeSet<TableName>,
+}
+
+impl<'a> Census<'a> {
+    pub(crate) async fn read(
+        ownership: &'a Ownership,
+        config: &'a Config,
+    ) -> Result<Self, EarlyEnd> {
+        let fence = &ownership.target;
+        let mut conn = Box::pin(fence.connector().for_purpose(Purpose::Check).connect()).await?;
+        let stored = table_def::tables_of_task(&mut conn, fence).await?;
+
+        let mut candidates = BTreeSet::new();
+        for (source, table, progress, reason) in
+            table_stream::load_of_task(&mut conn, fence).await?
+        {
+            let row = TableStream { table, progress, reason };
+            if row.is_candidate() {
+                candidates.insert((source, row.table));
+            }
+        }
+
+        // A shard that is no member above has committed its departure by now.
+        let departures = departure::load(&mut conn, &ownership.config).await?;
+
+        let target_of = |(source, table): &(String, TableName)| {
+            let other = ownership.others.rules().iter().find(|it| it.source.as_str() == source);
+            let router = other.map_or(&config.router, |other| &other.router);
+            router.route_table(table, source).ok().map(|route| route.table)
+        };
+
+        let mut members = BTreeMap::new();
+        for (source, stored) in stored {
+            for (table, _) in stored.tables.into_iter().filter(|(_, it)| !it.is_over()) {
+                let shard = (source.clone(), table);
+                if !candidates.contains(&shard)
+                    && let Some(target) = target_of(&shard)
+                {
+                    members.entry(target).or_insert(shard);
+                }
+            }
+        }
+
+        let awaited = candidates.iter().filter_map(target_of).collect();
+        Ok(Self { ownership, config, conn, departures, members, awaited })
+    }
+
+    pub(crate) async fn close(self) {
+        let _closed = self.conn.disconnect().await;
+    }
+
+    /// The vacated tables. One whose shards are all just being copied again is not among them.
+    pub(crate) fn vacated(&self) -> BTreeSet<TableName> {
+        let departures = self.departures.iter().map(|stored| &stored.departure);
+        let left = departures.filter(|departure| {
+            matches!(departure.cause, Cause::Drop | Cause::Rename)
+                || !self.awaited.contains(&departure.target)
+        });
+
+        left.map(|it| &it.target).filter(|it| !self.members.contains_key(it)).cloned().collect()
+    }
+
+    pub(crate) fn is_being_swept(&self, target: &TableName) -> bool {
+        let mut departures = self.departures.iter().map(|stored| &stored.departure);
+        departures.any(|it| it.state == State::Pending && it.target == *target)
+    }
+
+    /// If the vacated table exists and may be dropped: a number that identifies its departures.
+    pub(crate) async fn unused(&mut self, target: &TableName) -> Result<Option<u64>, EarlyEnd> {
+        let departures: Vec<&StoredDeparture> =
+            self.departures.iter().filter(|it| it.departure.target == *target).collect();
+        let Some(first) = departures.first() else { return Ok(None) };
+
+        let is_swept = departures.iter().all(|it| it.departure.state == State::Swept);
+        if !self.config.merges.deletes_departed || !is_swept {
+            return Ok(None);
+        }
+
+        let shard = first.departure.shard.clone();
+        let number = departures.iter().fold(0, |sum: u64, it| sum.wrapping_add(it.id));
+        let Some(create_sql) = schema::create_table(&mut self.conn, target).await? else {
+            return Ok(None);
+        };
+
+        let Some(reason) = Box::pin(self.obstacle(target, &shard, create_sql)).await? else {
+            return Ok(Some(number));
+        };
+        debug!(table = %target, %reason, "a merged table stays although its last shard has left");
+        Ok(None)
+    }
+
+    /// The ALTER statements by which foreign keys follow a renamed table, for each target table.
+    /// Only the source of a table's first member gets them, so that no two sources alter it.
+    pub(crate) async fn outdated_keys(
+        &mut self,
+    ) -> Result<Vec<(TableName, Vec<String>)>, EarlyEnd> {
+        let vacated = self.vacated();
+        if vacated.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let references = foreign_keys::references(&mut self.conn).await?;
+        let is_suspect = |key: &&Reference| {
+            vacated.contains(&key.parent) || key.name.starts_with(TEMPORARY_FOREIGN_KEY)
+        };
+        let children: BTreeSet<&TableName> =
+            references.iter().filter(is_suspect).map(|key| &key.child).collect();
+
+        let mut from = TableDefReader::new(self.ownership.source.connector.clone());
+        let mut to = TableDefReader::new(self.ownership.target.connector().clone());
+        let mut outdated = Vec::new();
+
+        for name in children {
+            let Some((source, shard)) = self.members.get(name) else { continue };
+            if source != self.config.source.as_str() {
+                continue;
+            }
+            let Some(now) = from.read(shard).await? else { continue };
+            let Some(there) = to.read(name).await? else { continue };
+
+            let is_taken = |wanted: &str| {
+                let mut others = references.iter().filter(|key| key.child != *name);
+                others.any(|key| key.child.schema == name.schema && key.name == wanted)
+            };
+            let wanted = self.routed_keys(shard, &now, name);
+            let child = Child { name, present: &there.foreign_keys, wanted: &wanted };
+
+            let clauses = child.clauses(|parent| vacated.contains(parent), is_taken);
+            if !clauses.is_empty() {
+                let statements = clauses.iter().map(|it| format!("ALTER TABLE {name} {it}"));
+                outdated.push((name.clone(), statements.collect()));
+            }
+        }
+        Ok(outdated)
+    }
+
+    /// The shard's foreign keys in the terms of `target`, as far as their parents have joined.
+    fn routed_keys(&self, shard: &TableName, now: &Table, target: &TableName) -> Vec<ForeignKey> {
+        let Config { router, source, .. } = self.config;
+        let routed = |key: &ForeignKey| {
+            let parent = router.route_table(&key.parent(shard), source.as_str()).ok()?.table;
+            let mut key = key.clone();
+            key.set_parent(target, &parent);
+            self.members.contains_key(&parent).then_some(key)
+        };
+
+        let extended = ShardKeys::of_source(router, shard).table(now);
+        extended.foreign_keys.iter().filter_map(routed).collect()
+    }
+
+    /// Why the table must stay. `shard` is one that has left it.
+    async fn obstacle(
+        &mut self,
+        target: &TableName,
+        shard: &TableName,
+        create_sql: String,
+    ) -> Result<Option<String>, EarlyEnd> {
+        let Ownership { target: fence, config, takeover, .. } = self.ownership;
+        let conn = &mut self.conn;
+
+        if !merged_table::is_created(conn, fence, target).await? {
+            return Ok(Some("DM has not created it".to_owned()));
+        }
+        if triggers::find(conn, &[target.clone()].into(), &takeover.facts).await?.is_some() {
+            return Ok(Some("it has a trigger".to_owned()));
+        }
+
+        let is_migrated = |table: &TableName| {
+            self.members.contains_key(table)
+                || self.departures.iter().any(|it| it.departure.target == *table)
+        };
+        let references = foreign_keys::references(conn).await?;
+        if let Some(key) =
+            references.iter().find(|key| key.parent == *target && !is_migrated(&key.child))
+        {
+            return Ok(Some(format!("a foreign key of {} refers to it", key.child)));
+        }
+
+        let texts = departure::table_defs(conn, fence, target).await?;
+        let shards = texts.iter().map(|text| table_defs::parse(shard, text));
+        let shards: Vec<Table> = shards.collect::<Result<_, _>>()?;
+        let there = table_defs::parse(target, &create_sql)?;
+        let used = TargetUse {
+            is_cut_over: ValidationStore::connect(config).await?.settings().await?.is_cut_over,
+            other_task: table_def::other_task(conn, fence, target).await?,
+            has_own_rows: schema::have_rows(conn, &[target]).await?.contains(&true),
+            create_sql,
+        };
+
+        Ok(obstacle_to_drop(self.config, shard, &shards, &there, &used))
+    }
+}

@@ -1,0 +1,301 @@
+//! Lets new shards join their merged tables (internals/shard-merge.md, "Joining").
+//!
+//! This is the I/O layer around `dm_replication::coordinator::Candidates`. The main stream reads
+//! which tables are candidates when it opens, so it is closed whenever that changes elsewhere.
+
+mod inspection;
+mod rejoin;
+
+use std::{sync::Arc, time::Duration};
+
+use dm_fence::{SequenceNumber, StreamId, TableProgress};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::connector::background;
+use dm_replication::{
+    apply::batch::Metadata,
+    coordinator::{Candidates, Inspection, Join},
+    table_copy::Error,
+    table_stream::{Arrival, TableState, TableStream},
+};
+use dm_runtime::clock;
+use dm_store::fence::{
+    chunk,
+    copy_incident::{self, Incident},
+    table_check,
+};
+use dm_subtask::{
+    end::{EarlyEnd, UnitEnd},
+    log_field,
+    status::ShardChange,
+};
+use tokio::{task::JoinSet, time::Instant};
+use tracing::{Instrument, info, warn};
+
+pub(super) use self::rejoin::{kept_rows_error, rejoin};
+use super::{BUG, Streams};
+use crate::{table_copy::CopyEnd, table_defs};
+
+/// The shortest pause between two inspections: while there are candidates, and otherwise.
+const SHORT_PAUSE: Duration = Duration::from_millis(500);
+const LONG_PAUSE: Duration = Duration::from_secs(3);
+/// On a server with many tables, the pause is this multiple of the last inspection's duration.
+const SHORT_FACTOR: u32 = 3;
+const LONG_FACTOR: u32 = 30;
+
+/// The in-memory state of joining. Dropping it cancels the inspection.
+#[derive(Default)]
+pub(super) struct Joining {
+    pub(super) candidates: Candidates,
+    /// Why the last inspection has failed.
+    pub(super) error: Option<Report>,
+    /// A catch-up stream has made a candidate, of which the main stream does not know.
+    pub(super) is_main_outdated: bool,
+    inspection: JoinSet<(Result<Inspection, EarlyEnd>, Duration)>,
+    /// When the last inspection has ended, and how long it took.
+    last: Option<(Instant, Duration)>,
+    /// The candidates whose copy is being prepared.
+    copied: Vec<TableName>,
+}
+
+impl Joining {
+    /// Discards the running inspection, which may show these tables as they were before.
+    fn forget(&mut self, tables: &[TableName]) {
+        self.candidates.forget(tables);
+        self.inspection = JoinSet::new();
+    }
+}
+
+/// Inspects the servers when that is due, and acts on the results.
+pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    if !streams.joining.copied.is_empty() {
+        if streams.copy.is_some() {
+            return Ok(());
+        }
+        end_join(streams).await?;
+    }
+    if std::mem::take(&mut streams.joining.is_main_outdated) {
+        streams.close_stream(StreamId::MAIN).await?;
+    }
+
+    if let Some(main) = streams.running.main() {
+        let candidates = &mut streams.joining.candidates;
+        let has_passed = |end: &_| main.status.has_passed(end);
+        let unlogged = candidates.on_progress(&streams.core, has_passed, main.last_read());
+        if !unlogged.is_empty() {
+            streams.close_stream(StreamId::MAIN).await?;
+            nominate_unlogged(streams, unlogged).await?;
+        }
+    }
+
+    if take_inspection(streams)? {
+        rejoin::release_stuck_members(streams).await?;
+        remove_gone(streams).await?;
+    }
+
+    if streams.copy.is_none()
+        && !streams.rounds.is_running()
+        && let Some(join) = streams.joining.candidates.take_admitted(&streams.core, clock::wall())
+    {
+        return start_join(streams, join).await;
+    }
+
+    inspect_if_due(streams);
+    Ok(())
+}
+
+/// Makes candidates of tables that the binlog has not created. Their stream must be closed, so that
+/// the coordinator knows all its commits.
+pub(super) async fn nominate_unlogged(
+    streams: &mut Streams,
+    mut tables: Vec<TableName>,
+) -> Result<(), EarlyEnd> {
+    tables.retain(|table| streams.core.is_unlogged(table));
+    info!(tables = log_field::list(&tables), "shards have appeared without a logged CREATE TABLE");
+    streams.suspend(&tables, Vec::new(), |row| row.nominate(Arrival::Unlogged)).await
+}
+
+/// Records why a copy has not made members of these candidates. They leave the lock, and ask again
+/// after a pause.
+pub(super) fn on_copy_end(
+    streams: &mut Streams,
+    tables: &[TableName],
+    ended: Result<CopyEnd, Report>,
+) {
+    let error = match ended {
+        Ok(CopyEnd::Prepared) => return,
+        Ok(CopyEnd::Unnecessary | CopyEnd::NeedsTables(_) | CopyEnd::NeedsLock(_)) => {
+            Error::NotNow("the source has changed a table meanwhile".to_owned()).into()
+        }
+        Err(error) => error,
+    };
+
+    warn!(tables = log_field::list(tables), %error, "new shards could not be copied");
+    streams.core.copy_failed(tables, &error, clock::wall());
+}
+
+fn inspect_if_due(streams: &mut Streams) {
+    let Streams { core, joining, config, ownership, rounds, .. } = streams;
+    let has_candidates = core.candidates().next().is_some();
+    let (pause, factor) =
+        if has_candidates { (SHORT_PAUSE, SHORT_FACTOR) } else { (LONG_PAUSE, LONG_FACTOR) };
+
+    let is_due = joining.last.is_none_or(|(at, took)| at.elapsed() >= pause.max(took * factor));
+    if !is_due || !joining.inspection.is_empty() || !(has_candidates || config.merges.is_reconciled)
+    {
+        return;
+    }
+
+    // Departures matter only to a table that waits.
+    let needs_target = rounds.is_first_copy() || core.rows().any(TableStream::is_detached);
+    let candidates = core.candidates().cloned().collect();
+    let ownership = Arc::clone(ownership);
+    let config = Arc::clone(config);
+    let inspect = background::run(async move {
+        let mut inspection = inspection::of_source(&ownership, &config, candidates).await?;
+        if needs_target {
+            inspection::add_target(&ownership, &config, &mut inspection).await?;
+        }
+        Ok(inspection)
+    });
+
+    let began = Instant::now();
+    joining.inspection.spawn(async move { (inspect.await, began.elapsed()) }.in_current_span());
+}
+
+/// Returns whether there is a new result. A failed inspection is repeated, and stops no stream.
+fn take_inspection(streams: &mut Streams) -> Result<bool, EarlyEnd> {
+    let joining = &mut streams.joining;
+    let Some(ended) = joining.inspection.try_join_next() else { return Ok(false) };
+    let (result, took) = ended.map_err(|_| {
+        Report::new(BUG, Retry::Backoff, "the inspection of new shards ended unexpectedly")
+    })?;
+
+    // A timeout says nothing about the cost of the next inspection.
+    joining.last = Some((Instant::now(), if result.is_ok() { took } else { Duration::ZERO }));
+    match result {
+        Ok(mut inspection) => {
+            inspection.vacated.retain(|target| !streams.lock.is_drop_refused(target));
+            joining.error = None;
+            let now = (clock::monotonic_ms(), clock::wall());
+            joining.candidates.on_inspection(&mut streams.core, inspection, now);
+            Ok(true)
+        }
+        Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
+            if joining.error.is_none() {
+                warn!(error = %failure.report, "cannot look for new shards");
+            }
+            joining.error = Some(failure.report);
+            Ok(false)
+        }
+        Err(early_end) => Err(early_end),
+    }
+}
+
+/// Returns the names of candidates that the source no longer has to the main stream.
+async fn remove_gone(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let Some(main) = streams.running.main() else { return Ok(()) };
+    let watermark = main.status.reached.low_watermark;
+    if streams.joining.candidates.gone(&streams.core, watermark).is_empty() {
+        return Ok(());
+    }
+
+    let resume = streams.close_stream(StreamId::MAIN).await?;
+    let mut gone = streams.joining.candidates.gone(&streams.core, resume.low_watermark);
+    streams.joining.forget(&gone);
+
+    // The stream may have skipped another CREATE TABLE since the inspection.
+    let mut conn = streams.ownership.source.check_connection().await?;
+    let present = inspection::tables(&mut conn, &streams.config).await?;
+    let _closed = conn.disconnect().await;
+    gone.retain(|table| !present.contains(table));
+
+    let target = &streams.ownership.target;
+    let ends: Vec<_> =
+        gone.iter().filter_map(|it| streams.core.end_of(it, resume.low_watermark)).collect();
+    let mut statements = table_defs::put(target, &ends, &[]);
+    statements.extend(gone.iter().map(|table| chunk::remove(target, table)));
+
+    let progress = TableProgress::at(TableProgress::of_stream(&resume).start);
+    let returned = |table: &TableName| {
+        let state = TableState::Applied(StreamId::MAIN);
+        TableStream::new(table.clone(), progress.clone(), state, clock::wall())
+    };
+
+    streams.commit(gone.iter().map(returned).collect(), statements).await?;
+    streams.core.committed(Metadata { table_defs: ends, suspended: Vec::new() });
+    info!(tables = log_field::list(&gone), "new shards are gone before their copy");
+
+    Ok(())
+}
+
+async fn start_join(streams: &mut Streams, join: Join) -> Result<(), EarlyEnd> {
+    let Join { candidates, members, descendants, other_parents } = join;
+    streams.joining.inspection = JoinSet::new();
+    if inspection::is_cut_over(&streams.ownership).await? {
+        let error = Error::NotNow("the task was cut over".to_owned());
+        on_copy_end(streams, &candidates, Err(error.into()));
+        return Ok(());
+    }
+
+    // Descendants miss the cascades between their suspension and the snapshot, and have missed
+    // those that passed through a candidate.
+    let target = &streams.ownership.target;
+    let checks = descendants.into_iter().map(|table| (table, SequenceNumber(0)));
+    let mut statements: Vec<_> =
+        checks.clone().map(|(table, number)| table_check::put(target, &table, number)).collect();
+    for table in &candidates {
+        if streams.core.arrival(table) == Some(Arrival::Unlogged) {
+            statements.push(copy_incident::add(target, table, Incident::UnloggedLoad));
+        }
+    }
+
+    streams.suspend(&members, statements, |_| {}).await?;
+    streams.core.add_checks(checks);
+
+    // Closing their stream may reveal that a member has stopped at a DDL.
+    let is_ready =
+        |table| streams.core.row(table).is_some_and(|row| row.reason.state == TableState::Ready);
+    if !members.iter().all(is_ready) {
+        return Ok(());
+    }
+
+    match streams.core.copy_planner().copy_order(&candidates) {
+        Ok(mut order) => {
+            info!(tables = log_field::list(&candidates), "new shards fit, and are copied");
+            order.complete = [members.clone(), other_parents].concat();
+            streams.core.hold_for_join(members);
+            streams.joining.copied.clone_from(&candidates);
+            streams.start_copy(candidates, order).await
+        }
+        Err(error) => {
+            on_copy_end(streams, &candidates, Err(error));
+            Ok(())
+        }
+    }
+}
+
+/// The preparation of the copy has ended or was cancelled. Only the tables' rows say whether it has
+/// committed.
+async fn end_join(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let copied = std::mem::take(&mut streams.joining.copied);
+    streams.core.hold_for_join(Vec::new());
+
+    for table in &copied {
+        if streams.core.is_candidate(table) {
+            streams.core.withdraw(table);
+            continue;
+        }
+
+        streams.joining.is_main_outdated = true;
+        streams.rounds.begin_anew(table);
+        streams.ownership.context.cell.recent_ddls().shard_changed(ShardChange::Joined, table);
+        if let Some(number) = streams.core.tables_to_check().remove(table) {
+            streams.end_check(table, number).await?;
+        }
+    }
+
+    Ok(())
+}

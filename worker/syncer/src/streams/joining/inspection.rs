@@ -1,0 +1,158 @@
+//! Reads what decides about candidates: the source's catalog, and what all sources have stored in
+//! the target about their shards. It writes nothing, and runs beside the streams.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::TableName;
+use dm_mysql::{Purpose, schema};
+use dm_replication::{
+    coordinator::{Inspection, MemberDef},
+    engine::Config,
+    name_case::Spelling,
+    table_stream::{DetachReason, TableState},
+    tables::catalog::is_replicated,
+};
+use dm_store::{
+    fence::{departure, table_def, table_stream},
+    validation::ValidationStore,
+};
+use dm_subtask::{end::EarlyEnd, ownership::Ownership};
+use mysql_async::Conn;
+
+use crate::{departures::vacated::Census, table_copy::not_now, table_defs};
+
+/// The source's replicated tables, spelled as in the binlog.
+pub(super) async fn tables(
+    conn: &mut Conn,
+    config: &Config,
+) -> dm_mysql::Result<BTreeSet<TableName>> {
+    let spelling = Spelling::new(config);
+    let names = schema::table_names(conn).await?.into_iter().filter(|it| it.is_table());
+    Ok(names.map(|it| spelling.of_table(&it.name)).filter(|it| is_replicated(config, it)).collect())
+}
+
+/// Whether the application writes to the target, so that no shard may join or rejoin.
+pub(super) async fn is_cut_over(ownership: &Ownership) -> Result<bool, EarlyEnd> {
+    let mut store = ValidationStore::connect(&ownership.config).await?;
+    Ok(store.settings().await?.is_cut_over)
+}
+
+/// Reads the source. The rest of the result is empty.
+pub(super) async fn of_source(
+    ownership: &Ownership,
+    config: &Config,
+    candidates: Vec<TableName>,
+) -> Result<Inspection, EarlyEnd> {
+    let mut conn = ownership.source.check_connection().await?;
+    let tables = tables(&mut conn, config).await?;
+
+    let mut table_defs = BTreeMap::new();
+    for table in candidates {
+        let exists = tables.contains(&table);
+        let text = if exists { schema::create_table(&mut conn, &table).await? } else { None };
+        let table_def = text.map(|text| table_defs::parse(&table, &text)).transpose()?;
+        table_defs.insert(table, table_def);
+    }
+
+    let end = schema::binlog_status(&mut conn, &ownership.source.facts).await?;
+    let _closed = conn.disconnect().await;
+
+    let end = end.ok_or_else(|| not_now("the source has no binlog"))?;
+    Ok(Inspection { tables, candidates: table_defs, end, ..Inspection::default() })
+}
+
+/// Adds what the target has stored.
+pub(super) async fn add_target(
+    ownership: &Ownership,
+    config: &Config,
+    inspection: &mut Inspection,
+) -> Result<(), EarlyEnd> {
+    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
+    let departures = departure::load(&mut conn, &ownership.config).await?;
+    inspection.departures = departures.into_iter().map(|stored| stored.departure).collect();
+
+    let own = config.source.as_str();
+    let mut targets: BTreeSet<TableName> =
+        inspection.candidates.keys().filter_map(|table| target_of(config, own, table)).collect();
+    if !targets.is_empty() {
+        inspection.members = members(&mut conn, ownership, config, &targets).await?;
+    }
+    let _closed = conn.disconnect().await;
+
+    targets.retain(|target| {
+        !inspection.members.contains_key(target)
+            && inspection.departures.iter().any(|departure| departure.target == *target)
+    });
+    if targets.is_empty() {
+        return Ok(());
+    }
+
+    let mut census = Census::read(ownership, config).await?;
+    for target in census.vacated().into_iter().filter(|target| targets.contains(target)) {
+        if census.is_being_swept(&target) || census.unused(&target).await?.is_some() {
+            inspection.vacated.push(target);
+        }
+    }
+    census.close().await;
+
+    Ok(())
+}
+
+/// For each of these merged tables, one member for each definition that the lock counts.
+async fn members(
+    conn: &mut Conn,
+    ownership: &Ownership,
+    config: &Config,
+    targets: &BTreeSet<TableName>,
+) -> Result<BTreeMap<TableName, Vec<MemberDef>>, EarlyEnd> {
+    let stored = table_def::newest_of_task(conn, &ownership.target).await?;
+    let detached = table_stream::load_of_task::<DetachReason>(conn, &ownership.target).await?;
+    let states: BTreeMap<_, _> = detached
+        .into_iter()
+        .map(|(source, table, _, reason)| ((source, table), reason.state))
+        .collect();
+
+    let mut seen = BTreeSet::new();
+    let mut members: BTreeMap<TableName, Vec<MemberDef>> = BTreeMap::new();
+    for (shard, create_sql) in &stored {
+        let (source, table) = shard;
+        let Some(target) = target_of(config, source, table).filter(|it| targets.contains(it))
+        else {
+            continue;
+        };
+
+        let state = states.get(shard);
+        let is_at_ddl = matches!(state, Some(TableState::AtShardDdl(_)));
+        let has_no_vote = matches!(
+            state,
+            Some(TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. })
+        );
+
+        // Thousands of shards have few definitions, which differ only in the table's name.
+        let body = create_sql.split_once('(').map(|(_, body)| body);
+        if has_no_vote || !seen.insert((target.clone(), body, is_at_ddl)) {
+            continue;
+        }
+
+        let table_def = table_defs::parse(table, create_sql)?;
+        let table_def = config.ignored_columns.of(table).table(&table_def).into_owned().into();
+        let member = MemberDef { table: table.clone(), table_def, is_at_ddl };
+        members.entry(target).or_default().push(member);
+    }
+
+    Ok(members)
+}
+
+/// `None` if the task does not replicate this table of this source.
+fn target_of(config: &Config, source: &str, table: &TableName) -> Option<TableName> {
+    let (allowed, router) = if source == config.source.as_str() {
+        (&config.block_allow, &config.router)
+    } else {
+        let mut others = config.merges.others.rules().iter();
+        let rules = others.find(|it| it.source.as_str() == source && !it.is_removed())?;
+        (&rules.allowed, &rules.router)
+    };
+
+    let route = router.route_table(table, source).ok()?;
+    allowed.allows_table(table).then_some(route.table)
+}

@@ -1,0 +1,54 @@
+//! Carries out what a converging shard-DDL lock demands beyond its statements.
+
+use dm_model::TableName;
+use dm_replication::{
+    table_copy::EmptyTarget,
+    table_stream::{TableStream, TargetRows},
+};
+use dm_store::fence::{table_copy, table_stream};
+use dm_subtask::{end::EarlyEnd, log_field};
+use tracing::info;
+
+use crate::streams::Streams;
+
+/// Stops these shards, and schedules their copies.
+pub(super) async fn stop_shards(
+    streams: &mut Streams,
+    shards: &[TableName],
+) -> Result<(), EarlyEnd> {
+    let names = log_field::list(shards);
+    info!(tables = names, "shards are copied again, because their shard-DDL lock cannot end");
+
+    streams.suspend(shards, Vec::new(), TableStream::mark_for_converging).await?;
+    shards.iter().for_each(|shard| streams.core.forget_attempts(shard));
+
+    streams.ddl_log.report(&[format!(
+        "{names}: copied again automatically, in place of DDL that the merged table cannot run as \
+         it was written"
+    )]);
+
+    Ok(())
+}
+
+/// Stores that no shard has a row in a merged table that was just created again. This must precede
+/// the execution's record, after which shards join and write.
+pub(super) async fn note_emptiness(
+    streams: &mut Streams,
+    target: &TableName,
+) -> Result<(), EarlyEnd> {
+    let fence = &streams.ownership.target;
+    let mut conn = streams.control.connect_reader().await?;
+    let stored = table_stream::load_of_task(&mut conn, fence).await?;
+    let _closed = conn.disconnect().await;
+
+    let mut detached = Vec::new();
+    for (source, table, progress, reason) in stored {
+        // The lock admits no copy of this table now, so an interrupted one is not under way.
+        let mut row = TableStream { table, progress, reason };
+        row.reason.rows = TargetRows::None;
+        detached.push((source, row));
+    }
+
+    let note = table_copy::put_empty(fence, target, &EmptyTarget::new(&detached));
+    streams.control.write(&[note]).await
+}

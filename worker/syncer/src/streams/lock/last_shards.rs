@@ -1,0 +1,207 @@
+//! Cleans up after the last shard of a merged table: asks the lock to drop the table, and moves
+//! foreign keys to its successor. Both run beside the streams, and a failure is only retried.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_fence::{DdlEffect, ProgressRow, SequenceNumber};
+use dm_model::{BinlogPosition, Pauses, TableName};
+use dm_mysql::connector::background;
+use dm_replication::{coordinator::execution_number, engine::Config};
+use dm_store::fence::{DdlPiece, DdlSettings, stream};
+use dm_subtask::{
+    end::EarlyEnd,
+    ownership::Ownership,
+    target::writer::{WriteRefusal, Writer},
+};
+use tokio::time::Instant;
+use tracing::{Instrument, info, warn};
+
+use super::LockEvent;
+use crate::{departures::vacated::Census, streams::Streams};
+
+/// The pauses between inspections. They begin again whenever a table of this source changes.
+const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(30));
+/// Leaves appliers for the DDL of the lock.
+const MAX_ALTERS: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct LastShards {
+    /// `None` while an inspection runs.
+    due_at: Option<Instant>,
+    pauses: Pauses,
+    /// The coordinator's revision when `pauses` began.
+    revision: u64,
+    /// The tables that the target has refused to drop.
+    pub(super) refused: BTreeSet<TableName>,
+}
+
+#[derive(Debug)]
+pub(in crate::streams) enum Event {
+    Inspected(Result<Findings, EarlyEnd>),
+    Altered { child: TableName, row: ProgressRow, outcome: Result<(), WriteRefusal> },
+}
+
+#[derive(Debug, Default)]
+pub(in crate::streams) struct Findings {
+    unused: Vec<(TableName, u64)>,
+    outdated_keys: Vec<(TableName, Vec<String>)>,
+    waits_for_sweep: bool,
+}
+
+impl LastShards {
+    pub(super) fn new() -> Self {
+        Self { due_at: Some(Instant::now()), pauses: PAUSES, revision: 0, refused: BTreeSet::new() }
+    }
+}
+
+/// Starts an inspection if one is due.
+pub(super) fn steer(streams: &mut Streams) {
+    let state = &mut streams.lock.last_shards;
+    let Some(due_at) = &mut state.due_at else { return };
+    let now = Instant::now();
+
+    if state.revision != streams.core.revision() {
+        state.revision = streams.core.revision();
+        state.pauses = PAUSES;
+        *due_at = (now + state.pauses.after_failure()).min(*due_at);
+    }
+
+    // Statements that were planned during an ALTER would be outdated.
+    if now < *due_at || !streams.config.merges.is_reconciled || !streams.lock.executing.is_empty() {
+        return;
+    }
+
+    let targets = streams.core.targets_without_members();
+    if targets.is_empty() {
+        *due_at = now + state.pauses.after_failure();
+        return;
+    }
+
+    state.due_at = None;
+    let ownership = Arc::clone(&streams.ownership);
+    let config = Arc::clone(&streams.config);
+    let inspected = async move {
+        let findings = background::run(Box::pin(inspect(&ownership, &config, &targets))).await;
+        LockEvent::LastShard(Box::new(Event::Inspected(findings)))
+    };
+    streams.lock.tasks.spawn(inspected.in_current_span());
+}
+
+pub(super) async fn on_event(streams: &mut Streams, event: Event) -> Result<(), EarlyEnd> {
+    match event {
+        Event::Inspected(findings) => {
+            let mut findings = findings.unwrap_or_else(|error| {
+                warn!(?error, "cannot inspect the merged tables that have no shard left");
+                Findings::default()
+            });
+
+            let state = &mut streams.lock.last_shards;
+            if findings.waits_for_sweep {
+                state.pauses = PAUSES;
+            }
+            state.due_at = Some(Instant::now() + state.pauses.after_failure());
+
+            findings.unused.retain(|(target, _)| !state.refused.contains(target));
+            streams.lock.reports.request_drops(findings.unused);
+
+            for (child, statements) in findings.outdated_keys {
+                let executing = &streams.lock.executing;
+                if executing.len() < MAX_ALTERS
+                    && !executing.contains_key(&child)
+                    && !streams.stop.is_requested()
+                {
+                    start_alter(streams, child, statements).await?;
+                }
+            }
+            Ok(())
+        }
+        Event::Altered { child, row, outcome } => {
+            streams.lock.free.push(row);
+            streams.lock.executing.remove(&child);
+
+            match outcome {
+                // More tables may wait for their turn.
+                Ok(()) => streams.lock.last_shards.revision = 0,
+                Err(WriteRefusal::Data { number, message }) => warn!(
+                    table = %child, number, %message,
+                    "a foreign key cannot follow its renamed parent yet"
+                ),
+                Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
+            }
+
+            let number = intent_number(&child);
+            let remove = stream::remove_intents(&streams.ownership.target, number, number);
+            streams.control.write(&[remove]).await
+        }
+    }
+}
+
+async fn inspect(
+    ownership: &Ownership,
+    config: &Config,
+    targets: &BTreeSet<TableName>,
+) -> Result<Findings, EarlyEnd> {
+    let mut census = Census::read(ownership, config).await?;
+
+    let mut unused = Vec::new();
+    for target in census.vacated().intersection(targets) {
+        unused.extend(census.unused(target).await?.map(|number| (target.clone(), number)));
+    }
+
+    let outdated_keys = census.outdated_keys().await?;
+    let waits_for_sweep = census.vacated().iter().any(|target| census.is_being_swept(target));
+    census.close().await;
+
+    Ok(Findings { unused, outdated_keys, waits_for_sweep })
+}
+
+/// Runs the statements on an applier of the lock, which executes nothing on `child` meanwhile.
+async fn start_alter(
+    streams: &mut Streams,
+    child: TableName,
+    statements: Vec<String>,
+) -> Result<(), EarlyEnd> {
+    let row = streams.free_row().await?;
+    let mut writer = streams.ownership.writer(row);
+    streams.lock.executing.insert(child.clone(), Instant::now());
+
+    let altered = async move {
+        let outcome = Box::pin(alter(&mut writer, &child, statements)).await;
+        LockEvent::LastShard(Box::new(Event::Altered { child, row: writer.close().await, outcome }))
+    };
+    streams.lock.tasks.spawn(altered.in_current_span());
+
+    Ok(())
+}
+
+async fn alter(
+    writer: &mut Writer,
+    child: &TableName,
+    statements: Vec<String>,
+) -> Result<(), WriteRefusal> {
+    // With checks, the server would copy the table, and refuse rows whose parents are on their way.
+    let mut settings = DdlSettings::default();
+    settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
+
+    for (piece, statement) in (0..).zip(statements) {
+        info!(%statement, "a foreign key follows a renamed merged table");
+        let piece = DdlPiece {
+            transaction: intent_number(child),
+            piece,
+            statement,
+            target: child.clone(),
+            effect: DdlEffect::TableDef,
+            position: BinlogPosition::default(),
+            gtid: None,
+            settings: settings.clone(),
+            ignorable: &[],
+        };
+        writer.ddl_piece(&piece, None, &|_| {}).await?;
+    }
+    Ok(())
+}
+
+/// A number that no execution of the lock has, because a table's name cannot end with a space.
+fn intent_number(child: &TableName) -> SequenceNumber {
+    execution_number(&TableName::new(child.schema.as_str(), format!("{} ", child.table)))
+}

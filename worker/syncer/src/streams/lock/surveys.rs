@@ -1,0 +1,227 @@
+//! Answers the shard-DDL lock's requests for the present state of this source's shards.
+//!
+//! The servers are read in the background, and again from time to time. A survey is withdrawn as
+//! soon as one of its shards moves. Nothing is stored: a new owner is asked again.
+
+mod reading;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_model::{Location, TableName, error::Report};
+use dm_mysql::connector::background;
+use dm_replication::{
+    coordinator::{Coordinator, SettledShard, Surveyor, pending_copies},
+    table_stream::TableState,
+};
+use dm_runtime::clock;
+use dm_shard::{Member, Reconciliation, ShardReport, Standing, Survey, SurveyRequest};
+use tokio::{task::JoinSet, time::Instant};
+use tracing::{Instrument, debug, warn};
+
+use self::reading::{Reader, Subject};
+use crate::streams::Streams;
+
+/// How often the shards' states are compared with those of the surveys.
+const STEP: Duration = Duration::from_millis(250);
+/// The shards must stand still this long before they are read, and between two equal readings. A
+/// deployment may pass through definitions that agree.
+const QUIET: Duration = Duration::from_secs(2);
+/// A lock may wait for hours, so the pause between readings grows up to this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Surveys {
+    requests: Vec<SurveyRequest>,
+    tables: BTreeMap<TableName, SettledTable>,
+    reading: JoinSet<Vec<Reading>>,
+    steered_at: Option<Instant>,
+    is_changed: bool,
+}
+
+/// A survey, and the end of the binlog after its definitions were read.
+type Reading = (Subject, Result<(Survey, Location), Report>);
+
+/// A merged table whose shards have not moved `since`.
+#[derive(Debug)]
+struct SettledTable {
+    subject: Subject,
+    since: Instant,
+    due_at: Instant,
+    last: Option<Survey>,
+    /// `last` is reported once the main stream has passed this location.
+    confirmed_at: Option<Location>,
+    reported: Option<Survey>,
+}
+
+impl Surveys {
+    pub(super) fn set_requests(&mut self, requests: Vec<SurveyRequest>) {
+        self.requests = requests;
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// Completes a new report.
+    pub(super) fn add_to(&mut self, report: &mut ShardReport, core: &Coordinator) {
+        let mut all: BTreeMap<TableName, Reconciliation> = BTreeMap::new();
+        for (target, copy) in pending_copies(core) {
+            all.entry(target).or_default().pending_copy = Some(copy);
+        }
+
+        self.tables.retain(|target, table| members_of(report, target).eq(&table.subject.members));
+        for (target, table) in self.tables.iter().filter(|(_, it)| it.reported.is_some()) {
+            all.entry(target.clone()).or_default().survey.clone_from(&table.reported);
+        }
+
+        report.reconciliations = all.into_iter().collect();
+        self.is_changed = false;
+    }
+
+    /// Keeps only the tables whose shards are as they were.
+    fn follow(&mut self, subjects: Vec<Subject>, now: Instant) {
+        let mut old = std::mem::take(&mut self.tables);
+        for subject in subjects {
+            let target = subject.request.target.clone();
+            let is_same = old.get(&target).is_some_and(|it| it.subject.has_state_of(&subject));
+
+            let known = if is_same { old.remove(&target) } else { None };
+            let table = match known {
+                Some(known) if known.subject == subject => known,
+                Some(known) => SettledTable { subject, due_at: now, ..known },
+                None => SettledTable {
+                    due_at: now + if subject.request.is_urgent { STEP } else { QUIET },
+                    subject,
+                    since: now,
+                    last: None,
+                    confirmed_at: None,
+                    reported: None,
+                },
+            };
+            self.tables.insert(target, table);
+        }
+
+        self.is_changed |= old.values().any(|table| table.reported.is_some());
+    }
+
+    fn on_read(&mut self, (subject, outcome): Reading, now: Instant) {
+        let target = &subject.request.target;
+        let Some(table) = self.tables.get_mut(target).filter(|it| it.subject == subject) else {
+            return;
+        };
+
+        let previous = table.last.take();
+        table.due_at = now + ((now - table.since) / 10).clamp(QUIET, LONGEST_PAUSE);
+
+        match outcome {
+            Ok((survey, end)) => {
+                let is_quiet = subject.request.is_urgent
+                    || previous.is_some_and(|it| it.definitions == survey.definitions);
+                if is_quiet {
+                    table.confirmed_at = Some(end);
+                } else {
+                    table.due_at = now + QUIET;
+                }
+                table.last = Some(survey);
+            }
+            Err(error) => warn!(table = %target, %error, "cannot read the present shards"),
+        }
+
+        if table.confirmed_at.is_none() {
+            self.is_changed |= table.reported.take().is_some();
+        }
+    }
+}
+
+/// Collects the readings that have ended, and starts those that are due.
+pub(in crate::streams) fn steer(streams: &mut Streams) {
+    let now = Instant::now();
+    if streams.lock.surveys.steered_at.is_some_and(|at| now < at + STEP) {
+        return;
+    }
+
+    let subjects = subjects(streams);
+    let surveys = &mut streams.lock.surveys;
+    surveys.steered_at = Some(now);
+    surveys.follow(subjects, now);
+
+    if let Some(Ok(readings)) = surveys.reading.try_join_next() {
+        readings.into_iter().for_each(|reading| surveys.on_read(reading, now));
+    }
+
+    let Some(main) = streams.running.main() else { return };
+    let mut due = Vec::new();
+    for (target, table) in &mut surveys.tables {
+        let has_passed = table.confirmed_at.take_if(|end| main.status.has_passed(end)).is_some();
+        if has_passed && table.reported != table.last {
+            debug!(table = %target, "reporting the present shards to the shard-DDL lock");
+            table.reported.clone_from(&table.last);
+            surveys.is_changed = true;
+        }
+
+        if surveys.reading.is_empty() && table.confirmed_at.is_none() && table.due_at <= now {
+            due.push(table.subject.clone());
+        }
+    }
+
+    if !due.is_empty() {
+        let mut reader = Reader::new(Arc::clone(&streams.ownership), Arc::clone(&streams.config));
+        let read_all = async move {
+            let mut readings = Vec::new();
+            for subject in due {
+                let outcome = Box::pin(reader.read(&subject)).await;
+                readings.push((subject, outcome));
+            }
+            readings
+        };
+        surveys.reading.spawn(background::run(read_all).in_current_span());
+    }
+}
+
+/// The requested tables whose shards have all settled.
+fn subjects(streams: &Streams) -> Vec<Subject> {
+    let Streams { core, lock, rounds, commands, .. } = streams;
+    if !streams.config.merges.is_reconciled || lock.surveys.requests.is_empty() {
+        return Vec::new();
+    }
+
+    let surveyor = Surveyor::new(core, clock::wall());
+    let is_copying = |shard: &SettledShard| {
+        shard.standing == Standing::Replicating && rounds.is_unfinished(&shard.table)
+    };
+
+    // An operator has taken such a shard out of the lock.
+    let is_excluded = |member: &Member| {
+        let row = core.row(&member.table);
+        row.is_some_and(|row| matches!(row.reason.state, TableState::NeedsCopy(_)))
+    };
+
+    let subject = |request: &SurveyRequest| {
+        let target = &request.target;
+        let members: Vec<Member> = members_of(lock.reports.last(), target).cloned().collect();
+        let shards = members
+            .iter()
+            .filter(|member| !is_excluded(member))
+            .map(|member| surveyor.settled(&member.table).filter(|shard| !is_copying(shard)))
+            .collect::<Option<_>>()?;
+
+        let obstacle = if core.refusal_of(target).is_some() && !lock.refusals.resolves(target) {
+            Some("the target has refused the DDL for a reason that a copy does not remove")
+        } else if !commands.operators().is_empty() {
+            Some("a copy could skip a pending `binlog` command")
+        } else {
+            None
+        };
+
+        Some(Subject { request: request.clone(), members, shards, obstacle })
+    };
+
+    lock.surveys.requests.iter().filter_map(subject).collect()
+}
+
+fn members_of<'a>(
+    report: &'a ShardReport,
+    target: &'a TableName,
+) -> impl Iterator<Item = &'a Member> {
+    report.members.iter().filter(move |member| member.target == *target)
+}

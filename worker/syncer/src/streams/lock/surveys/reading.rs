@@ -1,0 +1,247 @@
+//! Reads one survey: the shards' definitions in the source and, on request, everything that speaks
+//! against copying them or dropping their merged table. Nothing is written.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_ddl::{ParseContext, Piece, table::Table};
+use dm_feed::log_end::LogEnd;
+use dm_fence::departure::{Departure, State};
+use dm_model::{
+    Location, TableName,
+    error::{Chain, Report},
+};
+use dm_mysql::Purpose;
+use dm_replication::{
+    coordinator::SettledShard, engine::Config, table_copy::MergedTarget,
+    tables::catalog::name_in_target,
+};
+use dm_shard::{Inspection, Member, PresentDefinition, Survey, SurveyRequest, SurveyedShard};
+use dm_store::{
+    fence::{departure, kept_rows},
+    validation::ValidationStore,
+};
+use dm_subtask::{ownership::Ownership, validation};
+
+use crate::{
+    look_ahead::LogAhead,
+    table_defs::{self, TableDefReader},
+};
+
+/// How often the source's answer about the end of its binlog is looked for.
+const POLL: Duration = Duration::from_millis(10);
+
+/// What replication knows of one merged table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Subject {
+    pub(super) request: SurveyRequest,
+    pub(super) members: Vec<Member>,
+    pub(super) shards: Vec<SettledShard>,
+    /// Why none of the shards may be copied automatically.
+    pub(super) obstacle: Option<&'static str>,
+}
+
+pub(super) struct Reader {
+    ownership: Arc<Ownership>,
+    config: Arc<Config>,
+    source: TableDefReader,
+    target: TableDefReader,
+    log: LogAhead,
+}
+
+/// A shard that the source still has.
+struct Present<'a> {
+    table: &'a TableName,
+    table_def: Table,
+    create_sql: String,
+}
+
+impl Subject {
+    /// Whether only the question differs.
+    pub(super) fn has_state_of(&self, other: &Self) -> bool {
+        (self.request.version, &self.members, &self.shards, self.obstacle)
+            == (other.request.version, &other.members, &other.shards, other.obstacle)
+    }
+}
+
+impl Reader {
+    pub(super) fn new(ownership: Arc<Ownership>, config: Arc<Config>) -> Self {
+        Self {
+            source: TableDefReader::new(ownership.source.connector.clone()),
+            target: TableDefReader::new(ownership.target.connector().clone()),
+            log: LogAhead::new(ownership.source.clone(), Arc::clone(&config)),
+            ownership,
+            config,
+        }
+    }
+
+    /// Also returns the end of the binlog after the definitions were read.
+    pub(super) async fn read(&mut self, subject: &Subject) -> Result<(Survey, Location), Report> {
+        let mut found = Vec::new();
+        for SettledShard { table, .. } in &subject.shards {
+            found.push(match self.source.read_text(table).await? {
+                Some(create_sql) => {
+                    let table_def = table_defs::parse(table, &create_sql)?;
+                    Some(Present { table, table_def, create_sql })
+                }
+                None => None,
+            });
+        }
+
+        let first = found.iter().flatten().next();
+        let inspection = match &subject.request.inspect {
+            Some(recorded) => Some(Box::pin(self.inspect(subject, recorded, first)).await?),
+            None => None,
+        };
+        let may_sweep = self.config.merges.deletes_departed
+            && inspection.as_ref().is_some_and(|it| it.other_rows.is_none());
+
+        let mut definitions = Vec::new();
+        let mut index_of = |present: &Present<'_>| {
+            let projected = self.config.ignored_columns.of(present.table).table(&present.table_def);
+            let definition = PresentDefinition::new(projected.into_owned(), &present.create_sql);
+            definitions.iter().position(|known| *known == definition).unwrap_or_else(|| {
+                definitions.push(definition);
+                definitions.len() - 1
+            })
+        };
+
+        let mut shards = Vec::new();
+        for (shard, present) in subject.shards.iter().zip(&found) {
+            let present = present.as_ref();
+            shards.push(SurveyedShard {
+                table: shard.table.clone(),
+                definition_idx: present.map(&mut index_of),
+                standing: shard.standing.clone(),
+                can_be_copied: present
+                    .is_none_or(|it| shard.can_be_copied(&it.table_def, may_sweep)),
+            });
+        }
+
+        let survey = Survey { version: subject.request.version, shards, definitions, inspection };
+        Ok((survey, binlog_end(&self.ownership).await?))
+    }
+
+    /// `recorded` is the lock's definition of the merged table.
+    async fn inspect(
+        &mut self,
+        subject: &Subject,
+        recorded: &Table,
+        first: Option<&Present<'_>>,
+    ) -> Result<Inspection, Report> {
+        let target = &subject.request.target;
+        let stored = inspect_meta_tables(&self.ownership, subject).await;
+        let mut inspection = stored.map_err(|error| Report::of(&error, error.retry()))?;
+
+        let of_shards = subject.shards.iter().find_map(|shard| shard.obstacle.clone());
+        let known = subject.obstacle.map(str::to_owned).or(of_shards);
+        inspection.copy_obstacle = inspection.copy_obstacle.or(known);
+        if inspection.copy_obstacle.is_none() && !self.config.merges.deletes_departed {
+            inspection.copy_obstacle = Box::pin(self.archive_in_backlog(subject)).await?;
+        }
+
+        let subtask = validation::subtask(&self.ownership, dm_validator::Replication::Running);
+        let others = dm_validator::sweep_obstacle(&subtask, std::slice::from_ref(target)).await?;
+        inspection.other_rows = others.map(|(_, why)| why.to_string());
+
+        let Some(first) = first else { return Ok(inspection) };
+        if !self.config.merges.deletes_departed {
+            // Only with that setting has the user agreed that nobody else writes to the table.
+            let why = "that needs `departed-shards: delete` in the task file";
+            inspection.drop_obstacle = Some(why.to_owned());
+        } else if let Some(create_sql) = self.target.read_text(target).await? {
+            let there = table_defs::parse(target, &create_sql)?;
+            let merged = MergedTarget { name: target, recorded, there: &there, create_sql };
+            inspection.drop_obstacle = merged.obstacle(&self.config, first.table, &first.table_def);
+        }
+
+        match routed_create_sql(&self.config, first) {
+            Ok(sql) => inspection.create_sql = Some(sql),
+            Err(why) => inspection.copy_obstacle = Some(why),
+        }
+
+        Ok(inspection)
+    }
+
+    /// Looks for a DROP or TRUNCATE whose rows the task would keep, and a copy would lose.
+    async fn archive_in_backlog(&mut self, subject: &Subject) -> Result<Option<String>, Report> {
+        for shard in &subject.shards {
+            let Some((from, server)) = &shard.backlog else { continue };
+            let current = &self.ownership.source.facts.server_uuid;
+            let server = if server.is_empty() { current } else { server };
+
+            let later = self.log.statements_about(&shard.table, from, server).await?;
+            if later.iter().any(|statement| shard.loses_rows_by(statement)) {
+                return Ok(Some(format!(
+                    "the source has dropped, renamed or emptied {} meanwhile, and a task without \
+                     `departed-shards: delete` keeps its rows",
+                    shard.table
+                )));
+            }
+        }
+
+        Ok(None)
+    }
+}
+
+async fn inspect_meta_tables(
+    ownership: &Ownership,
+    subject: &Subject,
+) -> dm_mysql::Result<Inspection> {
+    let config = &ownership.config;
+    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
+    let skipped = kept_rows::load(&mut conn, config).await?;
+    let stored = departure::load(&mut conn, config).await?;
+    let _closed = conn.disconnect().await;
+
+    // The copy of a marked shard deletes all rows with its mark.
+    let departures: Vec<Departure> = stored.into_iter().map(|it| it.departure).collect();
+    let keeps_mark = |table: &TableName| {
+        let mut kept = departures.iter().filter(|it| matches!(it.state, State::Kept { .. }));
+        kept.any(|it| it.shard == *table && !it.mark.is_empty())
+    };
+
+    let is_cut_over = ValidationStore::connect(config).await?.settings().await?.is_cut_over;
+    let mut copied = subject.shards.iter().flat_map(|shard| &shard.fk_group);
+    let copy_obstacle = if is_cut_over {
+        Some("the task was cut over".to_owned())
+    } else {
+        let kept = copied.find(|(table, target)| skipped.contains(target) || keeps_mark(table));
+        kept.map(|(_, target)| format!("a copy could delete rows that {target} has kept"))
+    };
+
+    let mut pending = departures.iter().filter(|it| it.state == State::Pending);
+    let is_sweeping = pending.any(|it| it.target == subject.request.target);
+
+    Ok(Inspection { copy_obstacle, is_sweeping, ..Inspection::default() })
+}
+
+fn routed_create_sql(config: &Config, shard: &Present<'_>) -> Result<String, String> {
+    let sql = config.ignored_columns.create_sql(shard.table, &shard.create_sql);
+    let sql = sql.map_err(|error| Chain(&error).to_string())?;
+
+    let context = ParseContext {
+        flavor: config.flavor,
+        version: config.source_version,
+        ..ParseContext::default()
+    };
+    let pieces = dm_ddl::pieces(&sql, &context, &shard.table.schema);
+    let pieces = pieces.map_err(|error| Chain(&error).to_string())?;
+
+    let routed = |create: &Piece| create.rename(&|table| name_in_target(config, table));
+    pieces.first().map(routed).ok_or_else(|| format!("{} has no definition", shard.table))
+}
+
+async fn binlog_end(ownership: &Ownership) -> Result<Location, Report> {
+    let mut source = LogEnd::follow(&ownership.source);
+    loop {
+        let end = source.last();
+        if let Some(error) = end.error {
+            return Err(error);
+        }
+        if !end.location.is_empty() {
+            return Ok(end.location);
+        }
+
+        tokio::time::sleep(POLL).await;
+    }
+}

@@ -1,0 +1,74 @@
+//! Explains why a new shard has not joined its merged table yet. The advice changes only that
+//! shard, and never the members.
+
+use dm_model::{
+    TableName,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_replication::{coordinator::CandidateWait, table_stream::TableStream};
+use dm_shard::Misfit;
+use dm_subtask::status::DetachedState;
+
+use super::SuspendedTables;
+
+const MISFIT: Code = Code::new(
+    63240,
+    Class::SyncUnit,
+    Scope::Upstream,
+    Level::Medium,
+    "Finish the new shard's migrations, or alter it in its source as the status shows. DM then \
+     copies it automatically. If it is no shard, exclude it from the task.",
+);
+
+impl SuspendedTables<'_> {
+    /// The state, the reason, and what an operator can type. `None` unless the table is a candidate
+    /// that waits for more than the lock or its copy.
+    pub(super) fn explain_candidate(
+        &self,
+        row: &TableStream,
+    ) -> Option<(DetachedState, String, String)> {
+        if !row.is_candidate() || row.reason.is_paused {
+            return None;
+        }
+        if let Some(error) = &self.joining.error {
+            let reason = format!("it is a new shard, and cannot be inspected: {error}");
+            return Some((DetachedState::Suspended, reason, String::new()));
+        }
+
+        let next = match self.joining.candidates.wait_of(&row.table)? {
+            CandidateWait::Misfit(member, misfit) => {
+                return Some(explain_misfit(&row.table, member, misfit));
+            }
+            CandidateWait::Quiet => "is copied when the DDL in its database has ended".to_owned(),
+            CandidateWait::Replication => {
+                "is copied when replication has reached its last DDL".to_owned()
+            }
+            CandidateWait::Gone => "is no longer in the source".to_owned(),
+            CandidateWait::Rollout => {
+                "is copied when the other shards have passed the shard-DDL lock".to_owned()
+            }
+            CandidateWait::Sweep => {
+                "is copied when the rows of departed shards are deleted in the target".to_owned()
+            }
+            CandidateWait::Table(other) => format!("waits for {other}"),
+        };
+
+        Some((DetachedState::Copying, format!("it is a new shard, and {next}"), String::new()))
+    }
+}
+
+fn explain_misfit(
+    table: &TableName,
+    member: &TableName,
+    misfit: &Misfit,
+) -> (DetachedState, String, String) {
+    let differences = misfit.differences.join(", and ");
+    let message = format!(
+        "the new shard {table} has the definition of no other shard. Compared with {member}, it \
+         {differences}"
+    );
+
+    let reason = Report::new(MISFIT, Retry::Never, message).to_string();
+    let command = format!("ALTER TABLE {table} {};", misfit.clauses.join(", "));
+    (DetachedState::Suspended, reason, command)
+}

@@ -1,0 +1,122 @@
+//! The *sweep*: finishes pending [departures](dm_fence::departure) by deleting the departed shards'
+//! rows from their merged tables.
+//!
+//! It runs beside replication, whatever the mode of validation is, and learns everything from the
+//! meta tables. Each iteration advances every `pass` by one step: `marked` deletes by the shard
+//! column, and `proof` executes the rule of [`dm_validation::sweep`]. A failure only delays the
+//! departures, and is stored with them. A new owner begins each pass again.
+
+mod deletion;
+mod marked;
+mod merge;
+mod obstacles;
+mod pass;
+mod proof;
+mod run;
+mod survey;
+mod window;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use dm_fence::departure::State;
+use dm_model::{
+    Pauses, TableName,
+    error::{Chain, Report},
+};
+use dm_store::{fence::FenceTarget, sweep::SweepStore};
+use dm_validation::sweep::Obstacle;
+use tokio::time::sleep;
+use tracing::warn;
+
+use self::{
+    merge::Routes,
+    pass::{Method, Pass},
+    run::Run,
+};
+use crate::{
+    error::{Error, Result},
+    job::catch_panic,
+    session::standby,
+    subtask::Subtask,
+};
+
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(2));
+
+/// Sweeps until the future is dropped. `fence` is that of the subtask's current ownership.
+pub async fn sweep(subtask: Subtask, fence: Arc<FenceTarget>) -> Infallible {
+    let subtask = Arc::new(subtask);
+    let mut pauses = PAUSES;
+
+    loop {
+        if standby::wait_for_departures(&subtask.config).await {
+            match catch_panic(Box::pin(sweep_pending(&subtask, &fence))).await {
+                Ok(()) => pauses.reset(),
+                Err(error) => warn!(error = %Chain(&error), "the sweep failed and will be retried"),
+            }
+        }
+        sleep(pauses.after_failure()).await;
+    }
+}
+
+/// The first of these target tables from which DM must not delete unmarked rows automatically, and
+/// why. It does not depend on `departed-shards`.
+///
+/// # Errors
+/// The meta tables cannot be read.
+pub async fn sweep_obstacle(
+    subtask: &Subtask,
+    targets: &[TableName],
+) -> std::result::Result<Option<(TableName, Obstacle)>, Report> {
+    let find = async {
+        let routes = Routes::new(subtask)?;
+        let mut store = SweepStore::connect(&subtask.config).await?;
+        let records = store.records().await?;
+        let foreign = store.foreign_rows().await?;
+
+        Ok::<_, Error>(routes.merges(&records, targets).into_iter().find_map(|merge| {
+            let found = obstacles::of_table(&routes, &records, &foreign, &merge);
+            Some((merge.target, found.into_iter().next()?))
+        }))
+    };
+
+    Box::pin(find).await.map_err(|error| error.to_report())
+}
+
+/// Returns when the task has no pending departure. The passes last only as long as the connection
+/// to the meta tables, because another target server may lack their deletions.
+async fn sweep_pending(subtask: &Arc<Subtask>, fence: &FenceTarget) -> Result<()> {
+    let mut run = Box::pin(Run::connect(subtask, fence)).await?;
+    let mut passes: Vec<Pass> = Vec::new();
+    let mut pauses = PAUSES;
+
+    loop {
+        let records = run.store.records().await?;
+        if records.departures.iter().all(|stored| stored.departure.state != State::Pending) {
+            return Ok(());
+        }
+
+        run.is_urgent = records.is_urgent;
+        pass::assign(&mut passes, &run.routes, &records, run.ignores_case);
+        Box::pin(obstacles::enforce(&mut run, &records, &mut passes)).await?;
+
+        let (by_mark, by_proof): (Vec<&mut Pass>, Vec<&mut Pass>) =
+            passes.iter_mut().filter(|it| it.is_due()).partition(|it| it.method == Method::Mark);
+        for pass in by_mark {
+            let outcome = Box::pin(marked::advance(&mut run, pass)).await;
+            pass.outcome = Some(run.note(outcome));
+        }
+        Box::pin(proof::advance(&mut run, by_proof)).await;
+
+        let mut has_advanced = false;
+        for pass in &mut passes {
+            has_advanced |= Box::pin(run.conclude(pass)).await?;
+        }
+
+        run.disconnect();
+        if has_advanced {
+            pauses.reset();
+        } else {
+            sleep(pauses.after_failure()).await;
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Executes the [`DELETION`] for the keys for which a survey has found a surplus.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_store::sweep::Deleter;
+use dm_validation::{
+    row::{Key, Row},
+    sweep::{
+        DELETION, DeletionStep, Verdict,
+        statements::{self, Surplus},
+    },
+};
+use tokio::time::Instant;
+
+use super::{
+    run::Run,
+    survey::{Rows, Survey},
+    window::Window,
+};
+use crate::error::{Error, Result};
+
+/// The most rows that one transaction deletes.
+const BATCH_ROWS: usize = 2_000;
+/// So many of the rows that the target seems to lack are looked up.
+const N_SAMPLED: usize = 100;
+
+/// What one transaction deletes.
+#[derive(Default)]
+struct Batch {
+    rows: Vec<Surplus>,
+    n_rows: u64,
+    /// The keys that have more copies than fit.
+    postponed: Vec<Key>,
+}
+
+/// Deletes the surplus of the `suspects` of survey `at`, and returns those that remain undecided.
+pub(super) async fn delete(
+    run: &mut Run<'_>,
+    windows: &mut [Window],
+    surveys: &mut [Survey<'_>],
+    at: usize,
+    mut suspects: Vec<Key>,
+) -> Result<Vec<Key>> {
+    if !suspects.is_empty() && statements::may_alter_keys(&surveys[at].plan) {
+        Box::pin(require_members_rows(run, windows, surveys, at)).await?;
+    }
+
+    let mut undecided = Vec::new();
+    while !suspects.is_empty() && !surveys[at].is_void {
+        let Survey { plan, census, evidence, .. } = &surveys[at];
+        let n_keys = plan.target.batch_len(&suspects, BATCH_ROWS).min(BATCH_ROWS);
+        let (keys, doubtful): (Vec<Key>, Vec<Key>) = suspects
+            .drain(..n_keys)
+            .partition(|key| census.tallies()[key].verdict(*evidence) != Verdict::Undecided);
+        undecided.extend(doubtful);
+
+        if !keys.is_empty() {
+            suspects.extend(Box::pin(transact(run, windows, surveys, at, keys)).await?);
+        }
+    }
+
+    if surveys[at].is_void { Err(Error::Stale) } else { Ok(undecided) }
+}
+
+/// Returns the keys that have to be judged again.
+async fn transact(
+    run: &mut Run<'_>,
+    windows: &mut [Window],
+    surveys: &mut [Survey<'_>],
+    at: usize,
+    keys: Vec<Key>,
+) -> Result<Vec<Key>> {
+    const IS_LOCKED: &str = "invariant: the lock is the first step";
+
+    let mut deleter = None;
+    let mut batch = Batch::default();
+    let mut busy = Duration::ZERO;
+
+    for step in DELETION {
+        let survey = &mut surveys[at];
+        match step {
+            DeletionStep::Lock => deleter = Some(run.begin(survey.pass).await?),
+            DeletionStep::Recount => {
+                batch = recount(deleter.as_mut().expect(IS_LOCKED), survey, &keys).await?;
+            }
+            DeletionStep::Delete => {
+                let began = Instant::now();
+                let mut n_rows = 0;
+                for sql in statements::delete_surplus(&survey.plan.target, &batch.rows) {
+                    let deleted = deleter.as_mut().expect(IS_LOCKED).execute(&sql).await;
+                    n_rows += deleted.map_err(|error| Error::of_server("target", error))?;
+                }
+
+                busy = began.elapsed();
+                if n_rows != batch.n_rows {
+                    return Err(Error::Waiting("the leftover rows to stop changing".to_owned()));
+                }
+            }
+            DeletionStep::ReadWindow => {
+                for window in &mut *windows {
+                    Box::pin(window.read(run, surveys)).await?;
+                }
+
+                let Survey { census, is_void, .. } = &surveys[at];
+                if *is_void || keys.iter().any(|key| census.tallies()[key].has_changed) {
+                    return Ok(keys);
+                }
+            }
+            DeletionStep::CheckMembers => {
+                let listed = &survey.pass.merge;
+                if !listed.is_confirmed_by(&run.merge(&listed.target).await?) {
+                    return Err(Error::Stale);
+                }
+            }
+            DeletionStep::Commit => run.commit(deleter.take().expect(IS_LOCKED)).await?,
+        }
+    }
+
+    surveys[at].pass.n_deleted_rows += batch.n_rows;
+    run.rest(busy).await;
+    Ok(batch.postponed)
+}
+
+/// It reads in the transaction, which would otherwise time out during the scan of a table without
+/// an index.
+async fn recount(deleter: &mut Deleter<'_>, survey: &Survey<'_>, keys: &[Key]) -> Result<Batch> {
+    let reader = &survey.plan.target;
+    let query = reader.lookup_query(keys).expect("invariant: the target has no extracted values");
+    let query = query.replacen("SELECT ", &format!("SELECT {}, ", reader.key_hash()), 1);
+
+    let mut found: BTreeMap<&[u8], (u64, BTreeSet<String>)> =
+        keys.iter().map(|key| (key.as_slice(), Default::default())).collect();
+    let mut row = Row::default();
+    let take = |values: &[Option<&[u8]>]| {
+        let [Some(hash), compared @ ..] = values else { return };
+        reader.read(compared, &mut row);
+        if let Some((n_rows, hashes)) = found.get_mut(row.key()) {
+            *n_rows += 1;
+            hashes.insert(String::from_utf8_lossy(hash).into_owned());
+        }
+    };
+    deleter.query(&query, take).await.map_err(|error| Error::of_server("target", error))?;
+
+    let mut batch = Batch::default();
+    for (key, (n_in_target, hashes)) in found {
+        let mut tally = survey.census.tallies()[key];
+        tally.n_in_target = n_in_target;
+        let Verdict::Surplus(n_surplus) = tally.verdict(survey.evidence) else { continue };
+
+        let n_rows = n_surplus.min(BATCH_ROWS as u64 - batch.n_rows);
+        if n_rows < n_surplus {
+            batch.postponed.push(key.to_vec());
+        }
+        if n_rows > 0 {
+            let limit = (n_rows < n_in_target).then_some(n_rows);
+            batch.rows.push(Surplus { key: key.to_vec(), hashes, limit });
+            batch.n_rows += n_rows;
+        }
+    }
+
+    Ok(batch)
+}
+
+/// Fails if the target lacks a member's row, because a suspect may be that row with other values.
+/// The rows are read again, since they may be in another range, or a cascade may have deleted them.
+async fn require_members_rows(
+    run: &mut Run<'_>,
+    windows: &mut [Window],
+    surveys: &mut [Survey<'_>],
+    at: usize,
+) -> Result<()> {
+    let Survey { pass, plan, census, .. } = &surveys[at];
+    let missing = census.tallies().iter().filter(|(_, tally)| tally.is_missing());
+    let keys = Rows::Keys(missing.take(N_SAMPLED).map(|(key, _)| key.clone()).collect());
+
+    let mut n_missing: BTreeMap<Key, i64> = BTreeMap::new();
+    let mut add = |row: &Row, n_rows| *n_missing.entry(row.key().to_vec()).or_default() += n_rows;
+    keys.read(run.target().await?, &plan.target, "", |row| add(row, -1)).await?;
+    for (member, reader) in pass.merge.members.iter().zip(&plan.sources) {
+        keys.read(run.sources.get(member.source_idx).await?, reader, "", |row| add(row, 1)).await?;
+    }
+
+    for window in windows {
+        Box::pin(window.read(run, surveys)).await?;
+    }
+
+    let Survey { census, is_void, .. } = &surveys[at];
+    if !is_void && n_missing.iter().any(|(key, n)| *n > 0 && census.tallies()[key].is_missing()) {
+        let repair = "a repair of the table, because it also lacks rows of its present shards";
+        return Err(Error::Waiting(repair.to_owned()));
+    }
+
+    Ok(())
+}

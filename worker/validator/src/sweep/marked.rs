@@ -1,0 +1,67 @@
+//! Deletes the rows that have a departed shard's mark. No source is read.
+//!
+//! The mark rarely has an index. So the table is cut into chunks by its key, and each DELETE
+//! examines one chunk instead of all rows before it.
+
+use std::{slice, time::Duration};
+
+use dm_fence::departure::State;
+use dm_validation::{
+    sweep::statements,
+    table_plan::{Scope, TablePlan},
+};
+use tokio::time::Instant;
+
+use super::{
+    pass::{Pass, Progress},
+    run::Run,
+};
+use crate::error::{Error, Result};
+
+const CHUNK_ROWS: u64 = 10_000;
+/// Limits the transactions of a table that cannot be cut. A chunk rarely reaches it.
+const MAX_DELETED_ROWS: u64 = 2 * CHUNK_ROWS;
+/// After this time the other tables get their turn.
+const TURN: Duration = Duration::from_secs(2);
+
+pub(super) async fn advance(run: &mut Run<'_>, pass: &mut Pass) -> Result<Progress> {
+    let began = Instant::now();
+    let swept = Progress::Finished(State::Swept);
+    let Some(side) = run.target_side(&pass.merge.target).await? else { return Ok(swept) };
+    let plan =
+        TablePlan::new(Scope::AllShards, slice::from_ref(&side), &side).ok_or(Error::Stale)?;
+    pass.cursor.adapt(&plan);
+
+    let marks: Vec<_> = pass.departures.iter().map(|it| it.departure.mark.as_slice()).collect();
+    while !pass.cursor.is_at_end {
+        let chunk = pass.cursor.next_chunk(run.target().await?, &plan, CHUNK_ROWS).await?;
+        let sql = statements::delete_marked(&plan.target, &chunk, &marks, MAX_DELETED_ROWS);
+
+        let mut deleter = run.begin(pass).await?;
+        let sent_at = Instant::now();
+        let n_rows = deleter.execute(&sql).await.map_err(|it| Error::of_server("target", it))?;
+        let busy = sent_at.elapsed();
+
+        // A new shard may have taken the mark of a kept departure just before an operator's
+        // consent made that pending.
+        if n_rows > 0 && pass.departures.iter().any(|stored| stored.has_consent) {
+            let merge = run.merge(&side.name).await?;
+            if !pass.departures.iter().all(|stored| merge.is_marked(stored)) {
+                return Err(Error::Stale);
+            }
+        }
+        run.commit(deleter).await?;
+
+        pass.n_deleted_rows += n_rows;
+        if n_rows < MAX_DELETED_ROWS {
+            pass.cursor.finish(&chunk);
+        }
+
+        run.rest(busy).await;
+        if began.elapsed() > TURN {
+            return Ok(Progress::Advanced);
+        }
+    }
+
+    Ok(swept)
+}

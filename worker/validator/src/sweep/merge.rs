@@ -1,0 +1,172 @@
+//! The shards and departures of a merged table, as one snapshot of the meta tables shows them.
+
+use std::collections::BTreeMap;
+
+use dm_config::subtask::{Rules, copy_rules::CopyRules};
+use dm_fence::departure::StoredDeparture;
+use dm_model::TableName;
+use dm_rules::reachability::Reachability;
+use dm_store::sweep::TaskRecords;
+
+use crate::{catalog::fold, error::Result, handle::covers, subtask::Subtask};
+
+type TableFilter = Box<dyn Fn(&TableName) -> bool + Send + Sync>;
+
+/// The compiled rules of the task's sources, by their index in the subtask.
+pub(super) struct Routes<'a> {
+    pub(super) subtask: &'a Subtask,
+    pub(super) rules: Vec<Rules>,
+    filters: Vec<TableFilter>,
+}
+
+/// The case of target names is ignored. That can only add members, whose rows are then spared.
+#[derive(Clone)]
+pub(super) struct Merge {
+    pub(super) target: TableName,
+    /// The shards that may own rows.
+    pub(super) members: Vec<Shard>,
+    /// Departed shards and candidates.
+    pub(super) others: Vec<Shard>,
+    /// The sources whose rules lead to the table.
+    pub(super) source_idxs: Vec<usize>,
+    pub(super) has_kept_rows: bool,
+    /// What has to happen before the members' rows can be determined.
+    pub(super) awaited: Option<String>,
+    /// Those that are not swept.
+    departure_ids: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Shard {
+    pub(super) source_idx: usize,
+    pub(super) name: TableName,
+    pub(super) extracted: Vec<(String, String)>,
+}
+
+impl<'a> Routes<'a> {
+    pub(super) fn new(subtask: &'a Subtask) -> Result<Self> {
+        let mut routes = Self { subtask, rules: Vec::new(), filters: Vec::new() };
+        for config in [&subtask.config].into_iter().chain(&subtask.peers) {
+            routes.rules.push(config.rules()?);
+            routes.filters.push(Box::new(config.table_filter()?));
+        }
+        Ok(routes)
+    }
+
+    pub(super) fn id(&self, source_idx: usize) -> &str {
+        self.subtask.source(source_idx).id.source.as_str()
+    }
+
+    pub(super) fn source_idx(&self, id: &str) -> Option<usize> {
+        (0..self.rules.len()).find(|source_idx| self.id(*source_idx) == id)
+    }
+
+    /// A source table's target in lower case, unless the task leaves the table out.
+    pub(super) fn route(&self, source_idx: usize, name: &TableName) -> Option<(TableName, Shard)> {
+        if !self.filters[source_idx](name) {
+            return None;
+        }
+
+        let route = self.rules[source_idx].router.route_table(name, self.id(source_idx)).ok()?;
+        let shard = Shard { source_idx, name: name.clone(), extracted: route.extracted };
+        Some((fold(&route.table), shard))
+    }
+
+    /// One for each of `targets`.
+    pub(super) fn merges(&self, records: &TaskRecords, targets: &[TableName]) -> Vec<Merge> {
+        let mut merges: BTreeMap<TableName, Merge> =
+            targets.iter().map(|it| (fold(it), self.without_shards(records, it))).collect();
+
+        for (id, source) in &records.sources {
+            let Some(source_idx) = self.source_idx(id) else { continue };
+            for (name, may_own_rows) in &source.tables {
+                let Some((target, shard)) = self.route(source_idx, name) else { continue };
+                let Some(merge) = merges.get_mut(&target) else { continue };
+                if !may_own_rows {
+                    merge.others.push(shard);
+                    continue;
+                }
+
+                if source.behind.iter().any(|behind| covers(behind, name)) {
+                    merge.awaited = Some(format!("{name} of source {id} to catch up"));
+                }
+                if !merge.source_idxs.contains(&source_idx) {
+                    merge.source_idxs.push(source_idx);
+                }
+                merge.members.push(shard);
+            }
+        }
+
+        targets.iter().map(|it| Merge { target: it.clone(), ..merges[&fold(it)].clone() }).collect()
+    }
+
+    fn without_shards(&self, records: &TaskRecords, target: &TableName) -> Merge {
+        let folded = fold(target);
+        let leads_there = |source_idx: &usize| {
+            let rules = &self.rules[*source_idx];
+            rules.router.way_to(target, &rules.block_allow) != Reachability::None
+        };
+        let departures =
+            records.departures.iter().filter(|it| fold(&it.departure.target) == folded);
+
+        Merge {
+            target: target.clone(),
+            members: Vec::new(),
+            others: Vec::new(),
+            source_idxs: (0..self.rules.len()).filter(leads_there).collect(),
+            has_kept_rows: records.with_kept_rows.iter().any(|it| fold(it) == folded),
+            awaited: self.unknown_source(records, target).map(|id| {
+                format!("source {id} to run with the same task file as source {}", self.id(0))
+            }),
+            departure_ids: departures.map(|stored| stored.id).collect(),
+        }
+    }
+
+    /// A source that may have members which this subtask's rules do not show: it is not started, or
+    /// an update of the task has reached only one of the two.
+    fn unknown_source(&self, records: &TaskRecords, target: &TableName) -> Option<String> {
+        let others = self.subtask.others.rules();
+        let stopped = others.iter().find(|rules| {
+            self.source_idx(rules.source.as_str()).is_none()
+                && rules.way_to(target) != Reachability::None
+        });
+
+        let updated = records.sources.iter().find(|(id, source)| {
+            source.selection.as_ref().is_some_and(|selection| match self.source_idx(id) {
+                Some(idx) => selection.rules != CopyRules::of(self.subtask.source(idx)),
+                None => selection.is_shard && others.iter().all(|it| it.source.as_str() != *id),
+            })
+        });
+
+        stopped.map(|rules| rules.source.to_string()).or(updated.map(|(id, _)| id.clone()))
+    }
+}
+
+impl Merge {
+    /// Whether what was read under this listing still holds under a `later` one. A shard that has
+    /// joined and left again in between shows only in the departures.
+    pub(super) fn is_confirmed_by(&self, later: &Self) -> bool {
+        later.awaited.is_none()
+            && self.members == later.members
+            && self.departure_ids == later.departure_ids
+            && self.has_kept_rows == later.has_kept_rows
+    }
+
+    /// Whether the departure has a mark that selects no member's rows. Nobody writes a mark while
+    /// its departure is pending, but one that needed consent was kept for a time.
+    pub(super) fn is_marked(&self, stored: &StoredDeparture) -> bool {
+        let mark = &stored.departure.mark;
+
+        // The target's collation may ignore case.
+        let has_mark = |member: &Shard| {
+            mark.iter().all(|(column, value)| {
+                member.extracted.iter().any(|(own_column, own_value)| {
+                    own_column == column && own_value.to_lowercase() == value.to_lowercase()
+                })
+            })
+        };
+
+        let is_reused = stored.has_consent && self.members.iter().any(has_mark);
+        !mark.is_empty() && !is_reused
+    }
+}

@@ -1,0 +1,169 @@
+//! Executes the [`SURVEY`] for tables whose rows have no mark, and then has their surplus deleted.
+//!
+//! Many tables share the windows and the wait for replication, so that a tenant's small tables need
+//! one iteration together. An error that concerns one of them ends only its turn.
+
+use dm_fence::departure::State;
+use dm_validation::{
+    row::Key,
+    sweep::{Census, SURVEY, SurveyStep, Verdict},
+};
+
+use super::{
+    deletion,
+    pass::{Pass, Progress},
+    run::Run,
+    survey::{Rows, Survey},
+    window::Window,
+};
+use crate::{
+    error::{Error, Result},
+    servers::Isolation,
+};
+
+/// Limits the table definitions that are in memory.
+const MAX_TABLES: usize = 64;
+
+#[derive(Clone, Copy)]
+enum Side {
+    Members(Isolation),
+    Target,
+}
+
+/// Sets the outcome of each pass that has had its turn.
+pub(super) async fn advance(run: &mut Run<'_>, mut passes: Vec<&mut Pass>) {
+    // A source that is paused must not delay the tables in which it can have no shard.
+    let Some(source_idxs) = passes.first().map(|it| it.merge.source_idxs.clone()) else { return };
+    passes.retain(|pass| pass.merge.source_idxs == source_idxs);
+    passes.truncate(MAX_TABLES);
+
+    let outcome = Box::pin(execute(run, &source_idxs, &mut passes)).await;
+    if let Err(delay) = run.note(outcome) {
+        for pass in passes {
+            pass.outcome.get_or_insert_with(|| Err(delay.clone()));
+        }
+    }
+}
+
+async fn execute(run: &mut Run<'_>, source_idxs: &[usize], passes: &mut [&mut Pass]) -> Result<()> {
+    let was_delayed = passes.iter().any(|pass| !pass.delay.is_empty());
+    let mut unplanned = passes.iter_mut();
+    let mut windows = Vec::new();
+    let mut surveys = Vec::new();
+
+    for step in SURVEY {
+        match step {
+            SurveyStep::OpenWindow => {
+                for source_idx in source_idxs {
+                    let window = Window::open(run, *source_idx).await?;
+
+                    // The members are not read again and again while a source is paused.
+                    if was_delayed {
+                        window.await_replication(run).await?;
+                    }
+                    windows.push(window);
+                }
+
+                // The definitions are read within the windows, which therefore show any later DDL.
+                for pass in unplanned.by_ref() {
+                    let prepared = Box::pin(Survey::prepare(run, pass)).await;
+                    match run.note(prepared) {
+                        Ok(Some((plan, rows))) => surveys.push(Survey::new(pass, plan, rows)),
+                        Ok(None) => pass.outcome = Some(Ok(Progress::Finished(State::Swept))),
+                        Err(delay) => pass.outcome = Some(Err(delay)),
+                    }
+                }
+            }
+            SurveyStep::ReadUncommitted => {
+                read(run, &mut surveys, Side::Members(Isolation::Uncommitted)).await
+            }
+            SurveyStep::ReadCommitted => {
+                read(run, &mut surveys, Side::Members(Isolation::Committed)).await
+            }
+            SurveyStep::AwaitReplication => {
+                for window in &windows {
+                    window.await_replication(run).await?;
+                }
+            }
+            SurveyStep::CheckMembers => {
+                let records = run.store.records().await?;
+                let targets: Vec<_> =
+                    surveys.iter().map(|it| it.pass.merge.target.clone()).collect();
+                for (survey, later) in surveys.iter_mut().zip(run.routes.merges(&records, &targets))
+                {
+                    survey.is_void |= !survey.pass.merge.is_confirmed_by(&later);
+                }
+            }
+            SurveyStep::ReadTarget => read(run, &mut surveys, Side::Target).await,
+            SurveyStep::ReadWindow => {
+                for window in &mut windows {
+                    window.watch(run, &surveys).await?;
+                    Box::pin(window.read(run, &mut surveys)).await?;
+                }
+            }
+        }
+
+        if surveys.is_empty() {
+            return Ok(());
+        }
+    }
+
+    // The windows go on during the deletions, but a key that was clean stays clean.
+    let suspects: Vec<_> = surveys.iter().map(suspects).collect();
+    for (at, suspects) in suspects.into_iter().enumerate() {
+        let left = Box::pin(deletion::delete(run, &mut windows, &mut surveys, at, suspects)).await;
+        let survey = &mut surveys[at];
+        let progress = left.and_then(|undecided| move_cursor(survey, undecided));
+        survey.pass.outcome = Some(run.note(progress));
+    }
+
+    Ok(())
+}
+
+/// Removes the surveys that fail, and leaves those to the next iteration that do not fit into
+/// memory.
+async fn read(run: &mut Run<'_>, surveys: &mut Vec<Survey<'_>>, side: Side) {
+    let mut n_bytes = 0;
+    for mut survey in std::mem::take(surveys) {
+        if n_bytes > Census::MAX_BYTES {
+            break;
+        }
+
+        let outcome = match side {
+            Side::Members(isolation) => Box::pin(survey.read_members(run, isolation)).await,
+            Side::Target => Box::pin(survey.read_target(run)).await,
+        };
+        if let Err(delay) = run.note(outcome) {
+            survey.pass.outcome = Some(Err(delay));
+        } else {
+            n_bytes += survey.census.n_bytes();
+            surveys.push(survey);
+        }
+    }
+}
+
+fn suspects(survey: &Survey<'_>) -> Vec<Key> {
+    let tallies = survey.census.tallies().iter();
+    let suspects = tallies.filter(|(_, tally)| tally.verdict(survey.evidence) != Verdict::Clean);
+    suspects.map(|(key, _)| key.clone()).collect()
+}
+
+fn move_cursor(survey: &mut Survey<'_>, undecided: Vec<Key>) -> Result<Progress> {
+    let cursor = &mut survey.pass.cursor;
+    let n_undecided = undecided.len();
+    cursor.undecided.extend(undecided);
+
+    match (&survey.rows, survey.census.end()) {
+        (Rows::Range(chunk), Some(end)) => cursor.rest = Some((chunk.clone(), end.clone())),
+        (Rows::Range(chunk), None) => cursor.finish(chunk),
+        (Rows::Keys(keys), _) => {
+            cursor.undecided.drain(..keys.len());
+            if n_undecided == keys.len() {
+                return Err(Error::Waiting("transactions on the shards to end".to_owned()));
+            }
+        }
+    }
+
+    let is_done = cursor.is_at_end && cursor.undecided.is_empty();
+    Ok(if is_done { Progress::Finished(State::Swept) } else { Progress::Advanced })
+}

@@ -1,0 +1,192 @@
+//! The connections of a sweeper while its task has pending departures, and the transactions that
+//! both methods share.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use dm_fence::departure::State;
+use dm_model::{TableName, error::Chain};
+use dm_store::{
+    fence::{FenceTarget, departure},
+    sweep::{Deleter, SweepStore},
+};
+use dm_validation::ComparisonSide;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::{
+    merge::{Merge, Routes},
+    pass::{Pass, Progress},
+};
+use crate::{
+    catalog::definition,
+    error::{Error, Result},
+    servers::{Connection, IDLE_LIMIT, Sources},
+    subtask::Subtask,
+};
+
+pub(super) struct Run<'a> {
+    pub(super) routes: Routes<'a>,
+    pub(super) store: SweepStore<'a>,
+    pub(super) sources: Sources,
+    /// Whether the target ignores the case of table names.
+    pub(super) ignores_case: bool,
+    /// A cutover is waiting.
+    pub(super) is_urgent: bool,
+    subtask: &'a Arc<Subtask>,
+    fence: &'a FenceTarget,
+    target: Option<Connection>,
+    /// Between two transactions, with the end of the last.
+    deleter: Option<(Deleter<'a>, Instant)>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) async fn connect(subtask: &'a Arc<Subtask>, fence: &'a FenceTarget) -> Result<Self> {
+        let target = Connection::to_target(subtask).await?;
+        Ok(Self {
+            routes: Routes::new(subtask)?,
+            store: SweepStore::connect(&subtask.config).await?,
+            sources: new_sources(subtask),
+            ignores_case: target.facts().lower_case_table_names != 0,
+            is_urgent: false,
+            subtask,
+            fence,
+            target: Some(target),
+            deleter: None,
+        })
+    }
+
+    /// Ends an iteration. The next may find other servers behind the sources' addresses.
+    pub(super) fn disconnect(&mut self) {
+        self.sources = new_sources(self.subtask);
+        self.target = None;
+        self.deleter = None;
+    }
+
+    /// Describes an error for the user, and closes the connections that it may have left half read.
+    pub(super) fn note<T>(&mut self, outcome: Result<T>) -> std::result::Result<T, String> {
+        outcome.map_err(|error| {
+            self.sources.close();
+            self.target = None;
+
+            match error {
+                Error::Waiting(what) => format!("it waits for {what}"),
+                Error::Stale => "the table's shards or their definitions are changing".to_owned(),
+                Error::Database { server, source } => {
+                    format!("it cannot use the {server}: {}", Chain(&*source))
+                }
+                error => Chain(&error).to_string(),
+            }
+        })
+    }
+
+    /// For queries.
+    pub(super) async fn target(&mut self) -> Result<&mut Connection> {
+        let target = match self.target.take() {
+            Some(target) => target,
+            None => Box::pin(Connection::to_target(self.subtask)).await?,
+        };
+        Ok(self.target.insert(target))
+    }
+
+    /// `None` if the target has no such table.
+    pub(super) async fn target_side(&mut self, name: &TableName) -> Result<Option<ComparisonSide>> {
+        let target = self.target().await?;
+        let Some(table_def) = definition(target, name).await? else { return Ok(None) };
+
+        Ok(Some(ComparisonSide {
+            name: name.clone(),
+            table_def: table_def.map_err(|_| unparsed(name))?,
+            extracted: Vec::new(),
+            projection: Default::default(),
+            is_tidb: target.facts().is_tidb,
+        }))
+    }
+
+    /// Lists the shards of a table again.
+    pub(super) async fn merge(&mut self, target: &TableName) -> Result<Merge> {
+        let records = self.store.records().await?;
+        self.is_urgent = records.is_urgent;
+        self.routes.merges(&records, std::slice::from_ref(target)).pop().ok_or(Error::Stale)
+    }
+
+    /// Begins a transaction, and locks the departures of `pass`. Dropping the result rolls it back.
+    pub(super) async fn begin(&mut self, pass: &Pass) -> Result<Deleter<'a>> {
+        let mut deleter = match self.deleter.take() {
+            Some((deleter, used_at)) if used_at.elapsed() < IDLE_LIMIT => deleter,
+            Some(_) | None => Box::pin(Deleter::connect(&self.subtask.config, self.fence)).await?,
+        };
+
+        if deleter.begin(&pass.ids()).await? { Ok(deleter) } else { Err(Error::Stale) }
+    }
+
+    pub(super) async fn commit(&mut self, mut deleter: Deleter<'a>) -> Result<()> {
+        if !deleter.commit().await? {
+            return Err(Error::Waiting("a worker that may write to the target".to_owned()));
+        }
+
+        self.deleter = Some((deleter, Instant::now()));
+        Ok(())
+    }
+
+    /// Leaves the target to replication for as long as a DELETE has taken, unless a cutover waits.
+    pub(super) async fn rest(&mut self, busy: Duration) {
+        if !self.is_urgent {
+            sleep(busy).await;
+        }
+    }
+
+    /// Stores the outcome of a pass's turn, and returns whether it has advanced.
+    pub(super) async fn conclude(&mut self, pass: &mut Pass) -> Result<bool> {
+        let Some(mut outcome) = pass.outcome.take() else { return Ok(false) };
+        pass.last_turn = Instant::now();
+
+        if let Ok(progress) = &outcome {
+            let stored = self.store_progress(pass, progress).await;
+            outcome = self.note(stored).and(outcome);
+        }
+
+        let delay = outcome.err().unwrap_or_default();
+        if delay != pass.delay {
+            if !delay.is_empty() {
+                info!(table = %pass.merge.target, reason = delay, "sweep delayed");
+            }
+            self.store.set_delay(&pass.ids(), &delay).await?;
+            pass.delay = delay;
+        }
+
+        Ok(pass.delay.is_empty())
+    }
+
+    /// Even an empty transaction counts as a batch, which shows a cutover that the pass advances.
+    async fn store_progress(&mut self, pass: &Pass, progress: &Progress) -> Result<()> {
+        let mut deleter = self.begin(pass).await?;
+        let Progress::Finished(state) = progress else { return self.commit(deleter).await };
+
+        // Fails unless the server that has the deletions of this pass still answers.
+        self.store.ping().await?;
+        for id in pass.ids() {
+            deleter.execute(&departure::finish_sql(&self.subtask.config, id, state)).await?;
+        }
+        self.commit(deleter).await?;
+
+        let table = &pass.merge.target;
+        if let State::Kept { reason } = state {
+            warn!(%table, reason, "the rows of a departed shard stay in the target");
+        } else {
+            info!(%table, n_rows = pass.n_deleted_rows, "the rows of departed shards are deleted");
+        }
+
+        Ok(())
+    }
+}
+
+pub(super) fn unparsed(table: &TableName) -> Error {
+    Error::Waiting(format!("a definition of {table} that DM can parse"))
+}
+
+fn new_sources(subtask: &Arc<Subtask>) -> Sources {
+    Sources::new(Arc::clone(subtask), vec![OnceLock::new(); 1 + subtask.peers.len()].into())
+}

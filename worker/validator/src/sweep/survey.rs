@@ -1,0 +1,193 @@
+//! What one iteration reads of one table: a chunk of its keys, or those that earlier chunks have
+//! left undecided.
+
+use std::{collections::BTreeSet, slice};
+
+use dm_model::TableName;
+use dm_validation::{
+    ComparisonSide,
+    reader::{Chunk, Reader},
+    row::{Key, Row},
+    sweep::{Census, Evidence, statements},
+    table_plan::{Scope, TablePlan},
+};
+
+use super::{
+    merge::Merge,
+    pass::Pass,
+    run::{Run, unparsed},
+};
+use crate::{
+    catalog::parse,
+    error::{Error, Result},
+    servers::{Connection, Isolation},
+};
+
+/// A chunk costs two queries for each member, and a wait for replication.
+const CHUNK_ROWS: u64 = 100_000;
+/// So many undecided keys are looked up at once, and before the next chunk.
+const MAX_UNDECIDED: usize = 20_000;
+const LOOKUP_KEYS: usize = 1_000;
+
+pub(super) struct Survey<'a> {
+    pub(super) pass: &'a mut Pass,
+    /// With one source reader for each member.
+    pub(super) plan: TablePlan,
+    pub(super) rows: Rows,
+    pub(super) evidence: Evidence,
+    pub(super) census: Census,
+    /// The window has a change whose effect on the members' keys is not known.
+    pub(super) is_void: bool,
+}
+
+pub(super) enum Rows {
+    Range(Chunk),
+    /// The first of the cursor's undecided keys.
+    Keys(Vec<Key>),
+}
+
+impl<'a> Survey<'a> {
+    /// Reads the current definitions, and chooses the rows. `None` if no leftover row can remain.
+    pub(super) async fn prepare(
+        run: &mut Run<'_>,
+        pass: &mut Pass,
+    ) -> Result<Option<(TablePlan, Rows)>> {
+        let Some(target) = run.target_side(&pass.merge.target).await? else { return Ok(None) };
+        let members = member_sides(run, &pass.merge).await?;
+        let sources = if members.is_empty() { slice::from_ref(&target) } else { &members };
+
+        // Without a unique key, rows that differ only in a column that is not compared would count
+        // as copies of each other.
+        let mut plan = TablePlan::new(Scope::AllShards, sources, &target)
+            .filter(|plan| plan.unmatched_columns.is_empty())
+            .ok_or_else(|| Error::Waiting("the shards to have the same columns".to_owned()))?;
+
+        let cursor = &mut pass.cursor;
+        cursor.adapt(&plan);
+        plan.sources.truncate(members.len());
+
+        let n_undecided = cursor.undecided.len().min(MAX_UNDECIDED);
+        let rows = match &cursor.rest {
+            _ if cursor.is_at_end && n_undecided == 0 => return Ok(None),
+            _ if cursor.is_at_end || n_undecided == MAX_UNDECIDED => {
+                Rows::Keys(cursor.undecided[..n_undecided].to_vec())
+            }
+            Some((chunk, _)) => Rows::Range(chunk.clone()),
+            None => Rows::Range(cursor.next_chunk(run.target().await?, &plan, CHUNK_ROWS).await?),
+        };
+
+        Ok(Some((plan, rows)))
+    }
+
+    pub(super) fn new(pass: &'a mut Pass, plan: TablePlan, rows: Rows) -> Self {
+        let cursor = &pass.cursor;
+        let (census, evidence) = match &rows {
+            Rows::Keys(keys) if plan.has_unique_key => (Census::of(keys), Evidence::Absence),
+            Rows::Keys(keys) => (Census::of(keys), Evidence::Count),
+            Rows::Range(chunk) => (
+                Census::starting_at(cursor.rest.clone().map_or_else(Key::new, |(_, first)| first)),
+                statements::evidence_of_range(&plan, &cursor.order, chunk),
+            ),
+        };
+
+        Self { pass, plan, rows, evidence, census, is_void: false }
+    }
+
+    pub(super) async fn read_members(
+        &mut self,
+        run: &mut Run<'_>,
+        isolation: Isolation,
+    ) -> Result<()> {
+        let Self { pass, plan, rows, census, .. } = self;
+        let is_committed = isolation == Isolation::Committed;
+        let locks = is_committed && self.evidence == Evidence::Count;
+        let suffix = if locks { " LOCK IN SHARE MODE" } else { "" };
+
+        for source_idx in &pass.merge.source_idxs {
+            run.sources.get(*source_idx).await?.set_isolation(isolation).await?;
+        }
+
+        for (at, (member, reader)) in pass.merge.members.iter().zip(&plan.sources).enumerate() {
+            let take = |row: &Row| {
+                census.note(row.key(), |tally| {
+                    if is_committed { tally.add_committed(at) } else { tally.add_uncommitted(at) }
+                });
+            };
+
+            if !run.is_urgent {
+                run.routes.subtask.limiter.ready().await;
+            }
+            rows.read(run.sources.get(member.source_idx).await?, reader, suffix, take).await?;
+        }
+
+        Ok(())
+    }
+
+    pub(super) async fn read_target(&mut self, run: &mut Run<'_>) -> Result<()> {
+        let take = |row: &Row| self.census.note(row.key(), |tally| tally.n_in_target += 1);
+        self.rows.read(run.target().await?, &self.plan.target, "", take).await?;
+        self.census.fix_keys();
+        Ok(())
+    }
+}
+
+impl Rows {
+    /// Passes each row to `take` once. `suffix` ends the look-ups.
+    pub(super) async fn read(
+        &self,
+        server: &mut Connection,
+        reader: &Reader,
+        suffix: &str,
+        mut take: impl FnMut(&Row),
+    ) -> Result<()> {
+        let mut keys = match self {
+            Self::Range(chunk) => {
+                return server.read(reader, &reader.chunk_query(chunk), take).await;
+            }
+            Self::Keys(keys) => keys.as_slice(),
+        };
+
+        while let Some((batch, rest)) = keys.split_at_checked(reader.batch_len(keys, LOOKUP_KEYS)) {
+            keys = rest;
+            let Some(sql) = reader.lookup_query(batch) else { continue };
+
+            // A collation may make the server return rows of another batch, too.
+            let wanted: BTreeSet<&[u8]> = batch.iter().map(Vec::as_slice).collect();
+            let take_wanted = |row: &Row| {
+                if wanted.contains(row.key()) {
+                    take(row);
+                }
+            };
+            server.read(reader, &(sql + suffix), take_wanted).await?;
+        }
+
+        Ok(())
+    }
+}
+
+async fn member_sides(run: &mut Run<'_>, merge: &Merge) -> Result<Vec<ComparisonSide>> {
+    let mut sides = Vec::new();
+    for members in merge.members.chunk_by(|a, b| a.source_idx == b.source_idx) {
+        let source_idx = members[0].source_idx;
+        let names: Vec<&TableName> = members.iter().map(|member| &member.name).collect();
+        let creates = run.sources.get(source_idx).await?.create_tables(&names).await?;
+
+        for (member, create) in members.iter().zip(creates) {
+            let name = &member.name;
+            let id = run.routes.id(source_idx);
+            let create = create.ok_or_else(|| {
+                Error::Waiting(format!("source {id} to replicate the DROP or RENAME of {name}"))
+            })?;
+
+            sides.push(ComparisonSide {
+                name: name.clone(),
+                table_def: parse(name, &create).map_err(|_| unparsed(name))?,
+                extracted: member.extracted.clone(),
+                projection: run.routes.rules[source_idx].ignored_columns.of(name),
+                is_tidb: false,
+            });
+        }
+    }
+
+    Ok(sides)
+}
