@@ -4,14 +4,9 @@
 //! a later run can turn deletion off, but never on.
 
 use dm_config::{TaskConfig, task::DepartedShards};
-use dm_model::error::Report;
 use serde_json::json;
 
-use crate::{
-    Migration, Request,
-    code::{BAD_OPTION, refusal},
-    files::with_section,
-};
+use crate::{Migration, files::with_section};
 
 /// The setting of a task file; unset if the file is not valid.
 pub fn of_file(file: &str) -> DepartedShards {
@@ -43,20 +38,6 @@ pub fn plan(migration: &Migration, how_to_keep: &str) -> Option<String> {
         )),
         DepartedShards::Keep => {
             Some("The rows of a dropped shard stay in the target, as an archive.".to_owned())
-        }
-    }
-}
-
-pub(crate) fn of_new_task(request: &Request) -> Result<DepartedShards, Report> {
-    let replicates_shards = !request.merge.is_empty() && !request.copy_only;
-
-    match (replicates_shards, request.keep_departed_shards) {
-        (true, false) => Ok(DepartedShards::Delete),
-        (true, true) => Ok(DepartedShards::Keep),
-        (false, false) => Ok(DepartedShards::Unset),
-        (false, true) => {
-            let text = "only a merge that replicates can keep the rows of dropped shards";
-            Err(refusal(BAD_OPTION, text).with_workaround("Leave that option out."))
         }
     }
 }

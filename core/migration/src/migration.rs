@@ -21,7 +21,6 @@ use dm_rules::{
 
 use crate::{
     code::{BAD_OPTION, BAD_URL, NO_TABLES, NOT_MERGED, refusal},
-    departed_shards,
     selection::{Merge, Selection, TableGlob, is_name, wildcard},
     url::DatabaseUrl,
 };
@@ -159,7 +158,7 @@ impl Migration {
             row_by_row: None,
             reference_tables: Vec::new(),
             table_ids: TableIds::default(),
-            departed_shards: departed_shards::of_new_task(request)?,
+            departed_shards: departed_shards(request)?,
             arguments,
             selection,
         })
@@ -411,6 +410,21 @@ fn shard_column(request: &Request) -> Result<Option<String>, Report> {
         )
         .with_workaround("Name it `shard`, for example.")),
         name => Ok(name.clone()),
+    }
+}
+
+/// The setting of a new task.
+fn departed_shards(request: &Request) -> Result<DepartedShards, Report> {
+    let replicates_shards = !request.merge.is_empty() && !request.copy_only;
+
+    match (replicates_shards, request.keep_departed_shards) {
+        (true, false) => Ok(DepartedShards::Delete),
+        (true, true) => Ok(DepartedShards::Keep),
+        (false, false) => Ok(DepartedShards::Unset),
+        (false, true) => {
+            let text = "only a merge that replicates can keep the rows of dropped shards";
+            Err(refusal(BAD_OPTION, text).with_workaround("Leave that option out."))
+        }
     }
 }
 

@@ -12,7 +12,7 @@ mod statements;
 
 use std::collections::BTreeSet;
 
-use dm_ddl::table::Table;
+use dm_ddl::table::{IndexKind, IndexOn, Table};
 use dm_model::TableName;
 
 use crate::alter::Alter;
@@ -162,6 +162,17 @@ impl<'a> Draft<'a> {
     /// key needed it (`is_missed`), once another index serves that foreign key.
     fn drop_replaced_keys(&mut self) {
         let Record { table_def, history, .. } = &mut self.record;
+
+        // The index of a foreign key may have another name in the shards, so that no DDL names it.
+        // The target still drops it with its last column.
+        let mut indexes = std::mem::take(&mut table_def.indexes);
+        let is_gone =
+            |on: &IndexOn| matches!(on, IndexOn::Column(name) if table_def.column(name).is_none());
+        indexes.retain(|index| {
+            index.kind != IndexKind::Key || !index.parts.iter().all(|part| is_gone(&part.on))
+        });
+        table_def.indexes = indexes;
+
         for element in history.rollouts.iter().map(|it| &it.element) {
             let current = element.of(table_def);
             let Some(index) = current.as_plain_index() else { continue };

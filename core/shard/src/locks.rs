@@ -135,6 +135,7 @@ impl Locks {
             let (members, stored) = parts.remove(group.target()).unwrap_or_default();
             let members = Members::new(source, members);
             let reconciliation = reconciliations.remove(group.target());
+            converge::before_report(group, &self.task, source, reconciliation.as_ref());
             if group.on_report(source, members, stored, reconciliation) || was_detached {
                 group.decide(&self.task);
             }

@@ -131,7 +131,10 @@ pub(crate) struct RepairArgs {
     /// Task name, or the path of its task file
     pub(crate) task: String,
     /// IDs of the differences, as in show-error
-    #[arg(required_unless_present_any = ["all", "dry_run", "delete_leftovers"], conflicts_with = "all")]
+    #[arg(
+        required_unless_present_any = ["all", "dry_run", "delete_leftovers"],
+        conflicts_with = "all"
+    )]
     pub(crate) ids: Vec<u64>,
     /// Repair all open differences
     #[arg(long)]

@@ -133,7 +133,10 @@ fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
     });
 
     let notes = report.tables.iter().flat_map(|it| {
-        it.notes.iter().map(move |note| format!("{} on {}: {note}", it.src_table, it.source))
+        it.notes.iter().map(move |note| match it.src_table.as_str() {
+            "" => format!("{} in the target: {note}", it.dst_table),
+            table => format!("{table} on {}: {note}", it.source),
+        })
     });
     let caveats = report.caveats.iter().chain([&report.msg]).filter(|it| !it.is_empty()).cloned();
 

@@ -64,14 +64,20 @@ impl Data {
 
     /// Gives each shard-DDL lock its finding, unless it has one. Tables whose finding is not
     /// accepted are marked in `inventory`, so that the item Schema advises no repair. So are all
-    /// merged tables while replication lags, because it may not have reached a lock's DDL yet.
+    /// merged tables while replication lags, because it may not have reached a lock's DDL yet,
+    /// and while a new shard has not joined, because the target must not be altered to fit it.
     pub fn add_locks(
         &mut self,
         migration: &Migration,
         inventory: &mut Inventory,
         cluster: &impl TaskStatus,
     ) {
-        let lags = [ProofProblem::BEHIND, ProofProblem::PAUSED];
+        let lags = [
+            ProofProblem::BEHIND,
+            ProofProblem::PAUSED,
+            ProofProblem::MISFIT,
+            ProofProblem::UNNOTICED,
+        ];
         if self.item.findings.iter().any(|finding| lags.contains(&finding.code)) {
             let merged = inventory.tables.iter().filter(|(_, table)| table.shards.len() > 1);
             inventory.locked.extend(merged.map(|(key, _)| key.clone()));
@@ -201,6 +207,13 @@ pub async fn check(
         );
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
+    }
+
+    let n_with_leftovers =
+        tables.iter().filter(|it| it.result() == TableResult::HasLeftovers).count();
+    if n_with_leftovers > 0 {
+        let subject = human::inflected(n_with_leftovers, "table is", "tables are");
+        summary += &format!(". {subject} equal except for leftover rows");
     }
 
     let mut copies = Box::pin(Copies::connect(migration, inventory)).await?;

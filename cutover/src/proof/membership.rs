@@ -13,7 +13,10 @@ use dm_ddl::{
 use dm_fence::departure::{Cause, State, StoredDeparture};
 use dm_model::{TableName, human, quoting::quote_identifier, shell_word};
 use dm_mysql::inspector::Inspector;
-use dm_proto::pb::{self, DetachedState};
+use dm_proto::{
+    error_text,
+    pb::{self, DetachedState},
+};
 use dm_store::validation::Membership;
 use dm_validation::record::Leftovers;
 
@@ -65,8 +68,8 @@ pub(super) fn misfits(
         })?;
 
         let problem = ProofProblem::Misfit {
-            shard: format!("{} in {}", stuck.table, source.address()),
-            reason: stuck.reason.trim_end_matches('.').to_owned(),
+            server: source.address().to_string(),
+            reason: error_text::parse_or_plain(&stuck.reason).message,
         };
         Some(problem.to_finding(Severity::Fatal).with_command(&stuck.command))
     };
@@ -219,7 +222,7 @@ impl Departed {
 
             if !things.is_empty() {
                 let problem =
-                    ProofProblem::LeftBehind { table: table.clone(), things: human::list(things) };
+                    ProofProblem::LeftBehind { table: table.clone(), things: things.join(" and ") };
                 findings.push(problem.to_finding(Severity::Blocks));
             }
         }

@@ -71,8 +71,8 @@ pub(crate) enum ProofProblem {
     LeftoverRows { tables: String },
     #[error("shards have left the merge: {shards}")]
     Departed { shards: String },
-    #[error("the new shard {shard} cannot join: {reason}")]
-    Misfit { shard: String, reason: String },
+    #[error("a shard in {server} cannot join: {reason}")]
+    Misfit { server: String, reason: String },
     #[error("the sources have shards that replication has not found yet: {shards}")]
     Unnoticed { shards: String },
     #[error("the shards of {table} were renamed, but the old table still has {things}")]
@@ -97,6 +97,8 @@ pub(crate) enum ProofProblem {
 impl ProofProblem {
     pub(crate) const BEHIND: u32 = 60542;
     pub(crate) const PAUSED: u32 = 60543;
+    pub(crate) const MISFIT: u32 = 63282;
+    pub(crate) const UNNOTICED: u32 = 63283;
 
     pub(crate) fn to_finding(&self, severity: Severity) -> Finding {
         let mut finding = Finding::new(severity, self);

@@ -238,8 +238,6 @@ async fn a_table_is_renamed_into_the_task_leaves_it_and_returns() -> Result<()> 
     merge.settle("orders").await?;
 
     merge.app.on_all("RENAME TABLE staged TO live").await?;
-    merge.prints("query-status app", "60030").await?;
-    merge.ok("table copy app app.live").await?;
     merge.settle("orders|live").await?;
 
     merge.ok("stop-task app").await?;

@@ -36,6 +36,9 @@ const N_DDLS: &str =
     "SELECT CAST(SUM(variable_value) AS CHAR) FROM information_schema.global_status
     WHERE variable_name IN ('com_alter_table', 'com_drop_table', 'com_rename_table')";
 
+const CUTOVER: &str = "cutover app --output=table --block=external --quiet-time=200ms \
+                       --max-downtime=60s --accept-items=settings,accounts,rollback";
+
 async fn start(target: impl Into<Version>) -> Result<Tenants> {
     Tenants::start(target, &format!("{TABLES}{ROWS}")).await
 }
@@ -71,8 +74,8 @@ async fn sign_ups(app: &Tenants) -> Result<()> {
     app.on(7, "DELETE FROM orders WHERE id = 71").await?;
 
     let status = status_with(app, "63240").await?;
-    let checklist = app.output_of("cutover app --dry-run").await?;
-    ensure!(checklist.contains("t_6") && !checklist.contains("Ready"), "{checklist}");
+    let checklist = app.output_of(&format!("{CUTOVER} --dry-run")).await?;
+    ensure!(checklist.contains("t_6") && checklist.contains("remains: Data"), "{checklist}");
 
     // The other tenants replicate meanwhile.
     app.on(3, "DELETE FROM orders WHERE id = 31").await?;
@@ -165,12 +168,12 @@ async fn an_excluded_tenant_returns() -> Result<()> {
     let app = start(ServerKind::MariaDb).await?;
     drop(app.in_sync("").await?);
 
-    let run = app.in_sync("--exclude t_2.*").await?;
+    let run = app.in_sync("--exclude t_2.* --yes").await?;
     app.on_all("DELETE FROM orders WHERE id = {t}1; UPDATE sessions SET v = 7").await?;
     app.target_has("SELECT COUNT(*) FROM app.sessions WHERE v = 7", "4").await?;
     drop(run);
 
-    let _run = app.in_sync("").await?;
+    let _run = app.in_sync("--yes").await?;
     settled(&app).await
 }
 
@@ -206,16 +209,15 @@ async fn the_cutover_finds_an_unlogged_load_that_has_outlasted_the_copy() -> Res
     app.shards().create(0, 4, &format!("SET sql_log_bin = 0; {TABLES}{ROWS}")).await?;
     settled(&app).await?;
 
-    let cutover = "cutover app --accept-items=accounts,settings,rollback";
     app.until("a checklist without findings", || async {
-        let checklist = app.output_of(&format!("{cutover} --dry-run --recompare")).await?;
+        let checklist = app.output_of(&format!("{CUTOVER} --dry-run --recompare")).await?;
         ensure!(checklist.contains("Ready"), "{checklist}");
         Ok(Some(()))
     })
     .await?;
 
     app.on(4, "SET sql_log_bin = 0; INSERT INTO sessions VALUES (43, 3)").await?;
-    let output = app.output_of(&format!("{cutover} --yes")).await?;
+    let output = app.output_of(&format!("{CUTOVER} --yes")).await?;
     ensure!(output.contains("sessions") && output.contains("validation repair"), "{output}");
     Ok(())
 }

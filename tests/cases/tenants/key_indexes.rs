@@ -44,13 +44,20 @@ async fn check(app: &Tenants) -> Result<Option<()>> {
     }
     expected.insert(("mine".to_owned(), "mail".to_owned()));
 
-    for (found, expected) in [(indexes, expected), (extended, foreign_keys)] {
-        let plain = found.iter().map(|(name, columns)| {
-            let name = if name.starts_with("dm_fk_") { "dm_fk" } else { name };
-            (name.to_owned(), columns.replace(",shard", ""))
-        });
-        ensure!(plain.collect::<BTreeSet<_>>() == expected, "{found:?} instead of {expected:?}");
-    }
+    // The shard-DDL lock does not follow the names of foreign keys and of their indexes, because
+    // they may differ between shards.
+    let plain = |keys: &BTreeSet<(String, String)>| {
+        let mut texts = Vec::new();
+        for (name, columns) in keys {
+            let columns = columns.replace(",shard", "");
+            let is_of_key = foreign_keys.iter().any(|key| key.1 == columns);
+            texts.push(if is_of_key { columns } else { format!("{name} {columns}") });
+        }
+        texts.sort();
+        texts
+    };
+    ensure!(plain(&indexes) == plain(&expected), "{indexes:?} instead of {expected:?}");
+    ensure!(plain(&extended) == plain(&foreign_keys), "{extended:?} instead of {foreign_keys:?}");
 
     Ok(Some(()))
 }

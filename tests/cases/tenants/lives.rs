@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 
 use self::{application::Application, player::Site, script::Script};
 use super::shards::Shards;
-use crate::migrate::fixture::LIMIT;
 
 #[tokio::test]
 async fn lives_end_merged_in_mariadb() -> Result<()> {
@@ -75,7 +74,7 @@ async fn play_in_turn(
     let first = Server::start(source, ServerOptions::default()).await?;
     let second = Server::start(source, ServerOptions::default().with_server_id(2)).await?;
     let shards = Shards { servers: [&first, &second], prefix: "t_" };
-    let limit = Duration::from_secs(number("DM_LIFE_WAIT", LIMIT.as_secs())?);
+    let limit = Duration::from_secs(number("DM_LIFE_WAIT", 300)?);
     let site = Site { app, shards, target, limit };
 
     let mut failed = Vec::new();

@@ -29,9 +29,11 @@ pub(super) async fn merged(dmctl: &Dmctl, union: &Union<'_>, limit: Duration) ->
     .await
 }
 
-/// Waits until the item Data of the cutover's checklist does not block.
+/// Waits until the item Data of the cutover's checklist does not block. `--recompare` does the
+/// comparisons that a real cutover would do by itself.
 pub(super) async fn accepted(dmctl: &Dmctl, task: &str, limit: Duration) -> Result<()> {
-    let dry_run = ["cutover", task, "--dry-run", "--block=external", "--quiet-time=200ms"];
+    let dry_run =
+        ["cutover", task, "--dry-run", "--recompare", "--block=external", "--quiet-time=200ms"];
     wait::until_every(3 * POLL, "the checklist", limit, || async {
         let answer = dmctl.json(&dry_run).await?;
         let mut items = answer["checklist"]["items"].as_array().into_iter().flatten();

@@ -46,9 +46,10 @@ async fn waits_for_its_proof(target: Version) -> Result<()> {
     let _run = app.in_sync("").await?;
     app.output_of("validation stop app").await?;
 
-    app.on(1, "SET sql_log_bin = 0; REVOKE SELECT ON *.* FROM dm").await?;
-    for table in ["items", "sessions", "visits"] {
-        app.on(1, &format!("SET sql_log_bin = 0; GRANT SELECT ON {table} TO dm")).await?;
+    let source = &app.shop.source;
+    source.execute_as_root(&["REVOKE SELECT ON *.* FROM dm"]).await?;
+    for table in ["t_1.items", "t_1.sessions", "t_1.visits", "t_2.*", "mysql.*"] {
+        source.execute_as_root(&[&format!("GRANT SELECT ON {table} TO dm")]).await?;
     }
 
     // No shard has the item of order 13 now, but its DELETE is not applied yet.
@@ -67,7 +68,7 @@ async fn waits_for_its_proof(target: Version) -> Result<()> {
 
     // A committed cutover sets this flag.
     app.target().execute(&["UPDATE dm_meta.dm_validation SET is_cut_over = 1"]).await?;
-    app.on(1, "SET sql_log_bin = 0; GRANT SELECT ON *.* TO dm").await?;
+    source.execute_as_root(&["GRANT SELECT ON *.* TO dm"]).await?;
     departure_is(&app, "orders", "pending: it waits for a worker that may write%").await?;
     has_rows(&app, "orders", 149).await?;
     app.target().execute(&["UPDATE dm_meta.dm_validation SET is_cut_over = 0"]).await?;
@@ -102,8 +103,6 @@ async fn tables_that_may_have_other_rows_are_not_swept() -> Result<()> {
     let keyless = "CREATE TABLE altered (n INT); INSERT INTO altered VALUES ({t})";
 
     let app = Tenants::start(ServerKind::MySql, &(tables.concat() + keyless)).await?;
-    let older = ["CREATE DATABASE app", &create("app.older"), "INSERT INTO app.older VALUES (9)"];
-    app.target().execute(&older).await?;
     let _run = app.in_sync("").await?;
 
     // Validation files the extra row under the tenant that leaves.
@@ -118,6 +117,9 @@ async fn tables_that_may_have_other_rows_are_not_swept() -> Result<()> {
 
     app.target()
         .execute(&[
+            // `migrate` refuses a target that has rows, so these are the records of `start-task`.
+            "INSERT INTO app.older VALUES (9)",
+            "UPDATE dm_meta.dm_table_structure SET target_was_empty = 0 WHERE src_table = 'older'",
             "UPDATE app.altered SET n = 33 WHERE n = 3",
             "INSERT INTO dm_meta.dm_task_fact (task, source, selection) \
              SELECT 'former', source, selection FROM dm_meta.dm_task_fact",

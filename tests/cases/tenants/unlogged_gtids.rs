@@ -25,10 +25,14 @@ async fn prints(app: &Tenants, command: &str, text: &str) -> Result<()> {
     .await
 }
 
+async fn sync_status(app: &Tenants) -> Result<serde_json::Value> {
+    let status = app.dmctl().json(&["query-status", "app", "-s", "app-1"]).await?;
+    Ok(status["sources"][0]["subTaskStatus"][0]["sync"].clone())
+}
+
 async fn synced(app: &Tenants, gtids: &str) -> Result<()> {
     app.until("the end of the binlog", || async {
-        let status = app.dmctl().json(&["query-status", "app", "-s", "app-1"]).await?;
-        let sync = &status["sources"][0]["subTaskStatus"][0]["sync"];
+        let sync = sync_status(app).await?;
         ensure!(sync["synced"] == true && sync["syncerBinlogGtid"].to_string().contains(gtids));
         Ok(Some(()))
     })
@@ -49,7 +53,10 @@ async fn replication_continues_after_a_dump_of_mysql() -> Result<()> {
     let tenant = format!("CREATE DATABASE t_4; USE t_4; {}", USERS.replace("{t}", "4"));
     load(source, &gtids, &format!("UPDATE t_1.users SET n = 99; {tenant}")).await?;
 
-    app.target_has("SELECT SUM(n) FROM app.users WHERE shard = 'app-1:t_1'", "198").await?;
+    app.until("the GTIDs", || async {
+        Ok(sync_status(&app).await?["syncerBinlogGtid"].to_string().find(&gtids))
+    })
+    .await?;
     app.dmctl().ok(&["table", "resume", "app", "t_2.users"]).await?;
     app.merged().await?;
     synced(&app, &gtids).await?;

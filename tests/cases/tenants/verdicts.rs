@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, Version};
 
 use super::fixture::Tenants;
+use crate::migrate::fixture::Run;
 
 const TABLES: &str = "CREATE TABLE orders (id INT PRIMARY KEY, n INT);
     INSERT INTO orders SELECT {t} * 100000 + seq, 0 FROM seq_1_to_3;
@@ -15,6 +16,14 @@ const CUTOVER: &str = "cutover app --output=table --block=external --quiet-time=
     --max-downtime=60s --accept-items=settings,accounts,rollback";
 const STATUS: &str = "query-status app --output=table";
 const REPAIR: &str = "validation repair app --output=table";
+
+/// Starts the migration. With the default budget, a later scan would rest 19 times as long as it
+/// has worked.
+async fn validated(app: &Tenants, flags: &str) -> Result<Run> {
+    let run = app.in_sync(flags).await?;
+    app.dmctl().ok(&["validation", "update", "app", "--budget=100%"]).await?;
+    run.prints("Validated").await
+}
 
 /// Repeats a command until its output has all `parts`, whatever its line breaks are.
 async fn says(app: &Tenants, line: &str, parts: &[&str]) -> Result<String> {
@@ -41,8 +50,8 @@ async fn verdict(app: &Tenants, expected: &str) -> Result<()> {
     .await
 }
 
-/// Runs `sql` on a tenant between the checklist and the write block. Returns whether the cutover has
-/// succeeded, and its output.
+/// Runs `sql` on a tenant between the checklist and the write block. Returns whether the cutover
+/// has succeeded, and its output.
 async fn cut_over_after(
     app: &Tenants,
     flags: &[&str],
@@ -71,7 +80,7 @@ async fn cut_over_after(
 
 async fn joins_and_sweeps(target: impl Into<Version>) -> Result<()> {
     let app = Tenants::start(target, TABLES).await?;
-    let run = app.in_sync("").await?.prints("Validated").await?;
+    let run = validated(&app, "").await?;
 
     // The first shard leaves, and its sweep needs a source that is behind.
     app.dmctl().ok(&["table", "suspend", "app", "t_3.orders"]).await?;
@@ -118,19 +127,22 @@ async fn joins_and_sweeps_are_awaited_in_tidb() -> Result<()> {
 async fn leftover_rows_block_until_they_are_deleted_or_accepted() -> Result<()> {
     let app = Tenants::start(ServerKind::MariaDb, TABLES).await?;
     app.on(1, "INSERT INTO orders SELECT seq, 0 FROM seq_4_to_15000").await?;
-    let _run = app.in_sync("").await?.prints("Validated").await?;
+    let _run = validated(&app, "").await?;
 
     // A stranger's row is filed under the first shard, and stops the sweep when that leaves.
     let strangers = ["INSERT INTO app.orders VALUES (0, 0)", "INSERT INTO app.sessions VALUES (0)"];
     app.target().execute(&strangers).await?;
     app.dmctl().ok(&["validation", "start", "app", "--again"]).await?;
     says(&app, STATUS, &["2 rows differ"]).await?;
+    let id = app.target().text("SELECT MIN(id) FROM dm_meta.dm_validation_difference").await?;
+    app.dmctl().ok(&["validation", "ignore-error", "app", &id]).await?;
     app.on(1, "DROP DATABASE t_1").await?;
     says(&app, STATUS, &["DM does not delete leftover rows", "15,003 rows left by"]).await?;
+    says(&app, STATUS, &["1 difference ignored"]).await?;
     verdict(&app, "different").await?;
     checklist(&app, &["63280", "`orders` (15,001 rows)", "1 of 3 tables are equal"]).await?;
 
-    let advice = ["somebody else has written", "--delete-leftovers app.orders,app.sessions"];
+    let advice = ["somebody else has written", "--delete-leftovers 'app.orders,app.sessions'"];
     says(&app, &format!("{REPAIR} --all"), &advice).await?;
     says(&app, &format!("{REPAIR} --delete-leftovers app.log"), &["63285"]).await?;
     says(&app, &format!("{REPAIR} --delete-leftovers app.orders"), &["Deletion requested"]).await?;
@@ -152,7 +164,7 @@ async fn leftover_rows_block_until_they_are_deleted_or_accepted() -> Result<()> 
 #[tokio::test]
 async fn an_archive_blocks_nothing_but_a_misfit_and_a_renamed_table_do() -> Result<()> {
     let app = Tenants::start(ServerKind::MariaDb, TABLES).await?;
-    let _run = app.in_sync("--keep-departed-shards").await?;
+    let _run = validated(&app, "--keep-departed-shards").await?;
 
     // The other source takes over the counts, and `log` loses all its shards.
     app.on(1, "DROP DATABASE t_1; DROP DATABASE t_2").await?;
@@ -164,7 +176,8 @@ async fn an_archive_blocks_nothing_but_a_misfit_and_a_renamed_table_do() -> Resu
     says(&app, "validation report app --output=table", &["kept on purpose"]).await?;
 
     app.shards().create(0, 4, "CREATE TABLE orders (id INT PRIMARY KEY, n DATE)").await?;
-    checklist(&app, &["63282", "`t_4`.`orders`"]).await?;
+    let text = checklist(&app, &["63282", "ALTER TABLE `t_4`.`orders` MODIFY `n` int"]).await?;
+    ensure!(!text.contains("ALTER TABLE `app`"), "{text}");
     app.on(4, "ALTER TABLE orders MODIFY n INT; INSERT INTO orders VALUES (4, 0)").await?;
     app.target_has("SELECT COUNT(*) FROM app.orders", "10").await?;
 

@@ -205,8 +205,11 @@ impl DueTable {
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
         let is_reference = config.router.reference_rule(&self.target.table).is_some();
         match (found.kind, self.row.reason.rows, found.source) {
-            // The new origin is lost already, and the other shards still need the rows.
-            (_, _, None) if is_added && is_reference => Ok(Method::Leave),
+            // The origin is lost, and the other shards may still need the rows. Its stored
+            // definition is gone by the time that they are known not to.
+            (_, _, None) if is_reference && (is_added || self.stored.is_some()) => {
+                Ok(Method::Leave)
+            }
             (TargetKind::Own, Rows::None | Rows::Unknown, _)
                 if is_added && !found.is_target_empty =>
             {

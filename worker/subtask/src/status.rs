@@ -194,10 +194,12 @@ impl Board {
     /// All reports, as a heartbeat sends them.
     pub fn reports(&self, now: UnixMillis) -> Vec<session::SubtaskReport> {
         let report = |(id, cell): (SubtaskId, StatusCell)| {
-            cell.recent_ddls.announce_shards(&id, now);
+            let view = cell.read();
+            cell.recent_ddls.announce_shards(&id, &view, now);
+
             session::SubtaskReport {
                 recent_ddls: cell.recent_ddls.list(now).into_iter().map(Into::into).collect(),
-                ..wire::report(&id, &cell.read(), now)
+                ..wire::report(&id, &view, now)
             }
         };
         self.cells().into_iter().map(report).collect()

@@ -93,8 +93,6 @@ pub(super) struct Streams {
     /// The running preparation of a `table copy`.
     copy: Option<RunningCopy>,
     joining: Joining,
-    /// Present while automatic copies wait for the rest of an application's upgrade.
-    upgrade: Option<UpgradeWait>,
     /// The running *check*: a comparison with the source, after an ALTER for which the target
     /// computed row values.
     check: Option<RunningCheck>,
@@ -206,10 +204,9 @@ impl Streams {
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
             ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
-            rounds: Rounds::new(&ownership, copier, unfinished.clone()),
+            rounds: Rounds::new(&ownership, copier, unfinished.clone(), upgrade),
             copy: None,
             joining: Joining::default(),
-            upgrade,
             check: None,
             first: Some(StoredStream {
                 resume,

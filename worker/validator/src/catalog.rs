@@ -44,8 +44,8 @@ pub(crate) struct Catalog {
     folds: bool,
     /// The [`Membership::version`] that the list reflects.
     pub(crate) version: u64,
-    /// The uncounted leftovers of the target tables that have no source table. Only the task's first
-    /// source has them.
+    /// The uncounted leftovers of the target tables that have no source table. Only the task's
+    /// first source has them.
     pub(crate) abandoned: Vec<Leftovers>,
 }
 

@@ -199,7 +199,9 @@ pub(crate) async fn count_detachments(
     let mut count = 0;
     for source_idx in comparison.source_idxs() {
         let mut detached = Vec::new();
-        if source_idx != OWN {
+
+        // A task that only copies cannot wait for another source's copy, and has an `excuse`.
+        if source_idx != OWN && !matches!(context.subtask.replication, Replication::CopyOnly(_)) {
             let flavor = checkout.servers.sources.get(source_idx).await?.facts().flavor;
             (_, detached) = Box::pin(ValidationStore::connect(context.subtask.source(source_idx)))
                 .await?

@@ -92,7 +92,6 @@ mod context;
 mod error;
 mod follower;
 mod handle;
-mod headroom;
 mod hold;
 mod job;
 mod pace;

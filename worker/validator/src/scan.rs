@@ -240,12 +240,8 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
     }
 
     if entry.is_merged() && !plan.has_unique_key {
-        let first = &entry.group[0].name;
-        let source = &subtask.source(entry.group[0].source_idx).id.source;
-        notes.push(format!(
-            "the target has no unique key, so all shards are compared and counted under {first} of \
-             source {source}"
-        ));
+        let note = "the target has no unique key, so all shards are counted under the first one";
+        notes.push(note.to_owned());
     }
 
     notes

@@ -7,6 +7,7 @@
 //! Mode `Once` runs one pass, `Fast` the follower, and `Full` the follower and repeated passes.
 
 mod events;
+mod headroom;
 mod jobs;
 mod leftovers;
 mod other_writers;

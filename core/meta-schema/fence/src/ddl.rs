@@ -15,6 +15,8 @@
 //! answer that does not match the step leaves the piece undecided: an operator has to decide, and
 //! nothing is repeated on a guess.
 
+pub mod job;
+
 use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
 
 /// The next action for a piece of a DDL. Normally these are `Announce`, `Execute` and `Complete`;

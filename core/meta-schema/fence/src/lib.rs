@@ -13,7 +13,6 @@ pub mod departure;
 pub mod existence;
 pub mod fallback;
 pub mod intent;
-pub mod job;
 pub mod marker;
 pub mod primary;
 pub mod progress_row;
@@ -27,6 +26,7 @@ pub mod verdict;
 pub use acknowledged::{Acknowledged, ComparisonMark, LostCommit};
 pub use chunk::{ChunkRow, ChunkState, Restart};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
+pub use ddl::job::{DdlJob, JobState, JobVerdict, classify_jobs};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use existence::Existence;
 pub use fallback::{Fallback, Resumption};
@@ -34,7 +34,6 @@ pub use intent::{
     Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step,
     classify_sent,
 };
-pub use job::{DdlJob, JobState, JobVerdict, classify_jobs};
 pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume,
     Slicing, resume,

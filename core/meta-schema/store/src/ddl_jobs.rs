@@ -1,4 +1,4 @@
-//! Reads the DDL jobs of TiDB. [`dm_fence::job`] says what they mean.
+//! Reads the DDL jobs of TiDB. [`dm_fence::ddl::job`] says what they mean.
 //!
 //! This module reads the tables in the schema `mysql`, which fail when the user lacks the
 //! privilege. It never reads `information_schema.ddl_jobs`, which is empty then.

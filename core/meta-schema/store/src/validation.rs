@@ -39,7 +39,7 @@ use crate::{
         row::gtid,
         row_owner,
         tables::{
-            COPY_INCIDENT, PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION,
+            CHUNK, COPY_INCIDENT, PROGRESS, ROW_OWNER, TABLE_CHECK, TABLE_STREAM, VALIDATION,
             VALIDATION_TABLE,
         },
     },
@@ -199,7 +199,7 @@ impl ValidationStore {
     }
 
     /// What the progress rows say is applied: the main stream's location, and the tables that are
-    /// detached from it.
+    /// detached from it or not copied completely.
     pub async fn applied(&mut self, flavor: Flavor) -> Result<(Location, Vec<TableName>)> {
         let columns = "low_watermark_file, low_watermark_off, low_watermark_gtid";
         let newest = "AND stream = 0 AND low_watermark_file <> '' ORDER BY low_watermark DESC, \
@@ -213,8 +213,11 @@ impl ValidationStore {
             None => Location::default(),
         };
 
-        let detached =
+        let mut detached: Vec<(String, String)> =
             self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
+        let names = "DISTINCT src_schema, src_table";
+        detached
+            .extend(self.select::<(String, String)>(names, CHUNK, "AND state <> 'done'").await?);
 
         Ok((
             location,

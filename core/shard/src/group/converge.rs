@@ -150,6 +150,24 @@ impl Convergence {
     }
 }
 
+/// The lock has no record of a table with a single shard. If this report begins a copy, the shard's
+/// last definition is kept as the record, because the copy may skip DDL.
+pub(crate) fn before_report(
+    group: &mut Group,
+    task: &TaskSettings,
+    source: &SourceId,
+    reported: Option<&Reconciliation>,
+) {
+    let old_copy = group.convergence.reported.get(source).and_then(|old| old.pending_copy);
+    let begins_copy = reported.and_then(|new| new.pending_copy) > old_copy;
+
+    if begins_copy && task.silent.is_empty() && group.running.is_none() {
+        group.convergence.phase.get_or_insert(Phase::Copying);
+        group.assume_record(task);
+        group.assume_record_after_drop(task);
+    }
+}
+
 /// Adds what converging needs from a source that has shards of this table.
 pub(super) fn answer(
     group: &Group,

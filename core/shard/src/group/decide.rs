@@ -174,7 +174,7 @@ impl Group {
         }
 
         self.record = match first {
-            None if is_alone || shards.is_empty() => None,
+            None if (is_alone && !self.convergence.has_begun()) || shards.is_empty() => None,
             // Only new shards exist. The oldest defines the table, and passes at once if it is
             // alone.
             Some(first) if shards.is_empty() => {

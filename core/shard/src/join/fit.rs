@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn order_names_defaults_and_plain_indexes_may_differ() {
         let new = "CREATE TABLE t (p DOUBLE DEFAULT 4 COMMENT 'x', o INT, id INT PRIMARY KEY, \
-                   KEY (p), UNIQUE v (o, p), FOREIGN KEY (o) REFERENCES o_4 (id) ON DELETE CASCADE)";
+                   KEY (p), UNIQUE v (o, p), FOREIGN KEY (o) REFERENCES o4 (id) ON DELETE CASCADE)";
         assert_eq!(Misfit::of(&after(&[new]), &after(&[MEMBER])), None);
     }
 

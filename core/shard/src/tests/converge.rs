@@ -59,11 +59,13 @@ impl Workers {
 
     pub(super) fn obey(&mut self, world: &mut World, of: &SourceId, answer: &LockAnswer) {
         self.requests.insert(of.clone(), answer.surveys.clone());
-        for TableName { table: name, .. } in &answer.to_copy {
-            world.shard(name).phase = Phase::NeedsCopy;
-            self.held.remove(name);
-            self.stopped.insert(name.clone());
-        }
+        answer.to_copy.iter().for_each(|shard| self.stop(world, &shard.table));
+    }
+
+    pub(super) fn stop(&mut self, world: &mut World, name: &str) {
+        world.shard(name).phase = Phase::NeedsCopy;
+        self.held.remove(name);
+        self.stopped.insert(name.to_owned());
     }
 
     fn survey(&self, world: &World, of: &SourceId, request: &SurveyRequest) -> Option<Survey> {

@@ -138,6 +138,7 @@ impl Stage {
                 self.locks.set_sources(names.iter().map(|it| source(it)).collect())
             }
             ["target", state] => state.clone_into(&mut self.target_state),
+            ["along", name] => self.workers.stop(&mut self.world, name),
             ["hold", name] => self.workers.held.extend([name.to_owned()]),
             ["kept", "rows"] => {
                 self.workers.inspection.other_rows = Some("the table has kept rows".to_owned())

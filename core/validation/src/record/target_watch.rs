@@ -32,8 +32,8 @@ pub struct TargetPosition {
 /// reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OtherWriter {
-    /// A part of the target's binlog was not read.
+    /// A part of the target's binlog was not read, or it has an ALTER TABLE that adds no row.
     Possible,
-    /// The binlog has a transaction or a DDL that is not DM's.
+    /// The binlog has a transaction or another DDL that is not DM's.
     Seen,
 }

@@ -440,7 +440,14 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         });
 
         for group in groups {
+            // The status line counts these. Each table of a new tenant passes through both states.
             let first = &group[0];
+            let is_advancing =
+                matches!(first.state(), DetachedState::Copying | DetachedState::CatchingUp);
+            if is_advancing && first.command.is_empty() && key_wait(&first.reason).is_none() {
+                continue;
+            }
+
             let names = human::short_list(group.iter().map(|detached| &detached.table));
             let verb = if group.len() == 1 { "is" } else { "are" };
             let heading = format!("{names} {verb} {}\n", first.state().as_str_name());

@@ -207,6 +207,24 @@ fn validation_settings_survive_an_update() {
 }
 
 #[test]
+fn departed_shards_survive_an_update() {
+    for value in ["delete", "keep"] {
+        let original = of_file(
+            "route-rules: []",
+            &format!("shard-mode: optimistic\ndeparted-shards: {value}"),
+        );
+        let stored = parse("Task", task::from_config(&original).to_string().as_bytes()).unwrap();
+        let mut of_old_client = stored.clone();
+        of_old_client.as_object_mut().unwrap().remove("departed_shards");
+
+        for given in [stored.clone(), of_old_client] {
+            let updated = config(&task::with_stored_extensions(given, &stored));
+            assert_eq!(updated.departed_shards.as_str(), value);
+        }
+    }
+}
+
+#[test]
 fn an_update_sets_keeps_and_replaces_an_external_password() {
     let mut file = "source-id: s\nfrom: {host: h, password: old}\n".to_owned();
     for (key, value, expected) in [

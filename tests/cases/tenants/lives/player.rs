@@ -65,8 +65,12 @@ pub(super) async fn play(site: &Site<'_>, script: &Script, folder: &Path) -> Res
     let Site { app, shards, target, .. } = *site;
     let name = format!("app{}", setup.seed);
     let reference_tables: Vec<&str> = setup.reference_tables.iter().map(String::as_str).collect();
-    let options = Options { n_masters: setup.n_masters, ..Options::default() };
     let traffic = Mutex::new(Traffic::new(app, shards, setup));
+
+    let fails_over =
+        steps.iter().any(|it| matches!(it, Step::KillWorker(_) | Step::FreezeWorker(_)));
+    let n_workers = if fails_over { 2 } else { 1 };
+    let options = Options { n_masters: setup.n_masters, n_workers, ..Options::default() };
 
     let mut player = Player {
         site,
@@ -244,7 +248,7 @@ impl Player<'_> {
         let state = status_and_locks(&self.cluster.dmctl(), self.union.name).await?;
         fs::write(folder.join("state.txt"), &state)?;
 
-        let args = ["--skip-single-transaction", "--skip-opt", "-B", self.union.name, "dm_meta"];
+        let args = ["--skip-single-transaction", "--skip-opt", "-B", "dm_meta", self.union.name];
         let _may_not_exist =
             mysqldump::run(self.site.target, &folder.join("target.sql"), &args).await;
         Ok(state)

@@ -198,7 +198,7 @@ impl Coordinator {
     ) -> Option<CheckStep> {
         for table in self.tables_to_check().into_keys() {
             let target = self.target_of(&table);
-            let version = self.version_of(&table)?;
+            let version = version_of(self, &table)?;
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
 
             // If the table cannot be repaired, an operator decides; `table resume` accepts the
@@ -310,13 +310,13 @@ impl Coordinator {
         check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
         check.last = Some((comparison.version, result));
     }
+}
 
-    fn version_of(&self, table: &TableName) -> Option<Version> {
-        Some((
-            self.checks.get(table)?.ddl,
-            self.table_defs.get(table).map(|it| it.from_sequence_number),
-        ))
-    }
+fn version_of(core: &Coordinator, table: &TableName) -> Option<Version> {
+    Some((
+        core.checks.get(table)?.ddl,
+        core.table_defs.get(table).map(|it| it.from_sequence_number),
+    ))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub enum CopyWait<'a> {
 pub(super) struct Attempts {
     membership: JoinState,
     error: Option<Report>,
-    n_failures: u32,
+    pub(super) n_failures: u32,
     n_refusals: u32,
     pauses: Pauses,
     /// Start and end of the backoff. Setting the clock back before the start ends it.
@@ -103,7 +103,7 @@ impl Attempts {
 
     /// Whether the shard has asked to join only a moment ago.
     pub(super) fn has_just_asked(&self, now: UnixMillis) -> bool {
-        const MOMENT_MS: u64 = 3_000;
+        const MOMENT_MS: u64 = 10_000;
         self.is_joining() && now.0.abs_diff(self.wait.0.0) < MOMENT_MS
     }
 
@@ -116,7 +116,7 @@ impl Attempts {
         !(self.wait.0..self.wait.1).contains(&now)
     }
 
-    fn needs_operator(&self) -> bool {
+    pub(super) fn needs_operator(&self) -> bool {
         self.error.as_ref().is_some_and(|error| error.retry == Retry::Never)
     }
 }
@@ -246,109 +246,107 @@ impl Coordinator {
             }
         }
     }
+}
 
-    /// Adds joining and joined shards to the report for the lock. A join is announced as a DDL
-    /// without statements.
-    pub(super) fn report_copies(&self, report: &mut dm_shard::ShardReport) {
-        for (table, attempts) in &self.copies {
-            let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else {
-                continue;
-            };
-
-            let (own, number) = match &attempts.membership {
-                JoinState::Out | JoinState::Rejected { .. } => continue,
-                JoinState::Joining { table_def, number, .. } => (table_def, Some(*number)),
-                JoinState::Joined(table_def) => (table_def, None),
-            };
-
-            let own = self.config.ignored_columns.of(table).table(own);
-            let after = own.hash();
-            let since = row.reason.since;
-            report.table_defs.insert(after.clone(), own.into_owned());
-
-            let (table_def, state) = match number {
-                Some(number) => (
-                    None,
-                    MemberState::Waiting(Announcement {
-                        number,
-                        statements: Vec::new(),
-                        sql_mode: 0,
-                        after,
-                        since,
-                        positions: Vec::new(),
-                    }),
-                ),
-                None => (Some(after), MemberState::Active),
-            };
-
-            let member = Member { table: table.clone(), target, table_def, state };
-            match report.members.binary_search_by(|it| it.table.cmp(table)) {
-                Ok(at) => report.members[at] = member,
-                Err(at) => report.members.insert(at, member),
-            }
-        }
-    }
-
-    /// Applies a verdict of the lock to a table's copy, and adds the rows to write to `rows`.
-    /// Returns false if the caller must handle the verdict as for any other table.
-    pub(super) fn take_verdict_for_copy(
-        &mut self,
-        table: &TableName,
-        verdict: &Verdict,
-        rows: &mut Vec<TableStream>,
-    ) -> bool {
-        let Some(row) = self.rows.get(table) else { return false };
-
-        // The lock has rejected a new shard (no `before`), for example one created with an outdated
-        // definition. It is copied automatically once its definition fits, unless other tables
-        // would have to be copied with it.
-        if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) =
-            (&row.reason.state, verdict)
-            && ddl.before.is_none()
-            && self.copy_planner().copy_fk_group(table).len() == 1
-        {
-            let membership =
-                JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
-            self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
-
-            let mut row = row.clone();
-            give_up_binlog(
-                &mut row,
-                TableState::Copy { can_resume: false, is_added: true, is_repair: false },
-            );
-            rows.push(row);
-
-            return true;
-        }
-
-        if !matches!(row.reason.state, TableState::Copy { can_resume: false, .. }) {
-            return false;
-        }
-
-        let attempts = self.copies.entry(table.clone()).or_default();
-        attempts.membership = match (&mut attempts.membership, verdict) {
-            (JoinState::Joined(_), Verdict::NeedsCopy { .. }) if row.is_candidate() => {
-                JoinState::Out
-            }
-            (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
-            (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number })
-                if *own == *number =>
-            {
-                // End the backoff, so that the copy starts at once.
-                attempts.wait.1 = attempts.wait.0;
-                JoinState::Joined(table_def.clone())
-            }
-            (JoinState::Joining { table_def, .. }, Verdict::NeedsCopy { reason }) => {
-                JoinState::Rejected { table_def: table_def.clone(), reason: reason.clone() }
-            }
-            (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
-                known.clone_from(reason);
-                return true;
-            }
-            _ => return true,
+/// Adds joining and joined shards to the report for the lock. A join is announced as a DDL
+/// without statements.
+pub(super) fn report_copies(core: &Coordinator, report: &mut dm_shard::ShardReport) {
+    for (table, attempts) in &core.copies {
+        let Some((target, row)) = core.target_of(table).zip(core.rows.get(table)) else {
+            continue;
         };
 
-        self.revision += 1;
-        true
+        let (own, number) = match &attempts.membership {
+            JoinState::Out | JoinState::Rejected { .. } => continue,
+            JoinState::Joining { table_def, number, .. } => (table_def, Some(*number)),
+            JoinState::Joined(table_def) => (table_def, None),
+        };
+
+        let own = core.config.ignored_columns.of(table).table(own);
+        let after = own.hash();
+        let since = row.reason.since;
+        report.table_defs.insert(after.clone(), own.into_owned());
+
+        let (table_def, state) = match number {
+            Some(number) => (
+                None,
+                MemberState::Waiting(Announcement {
+                    number,
+                    statements: Vec::new(),
+                    sql_mode: 0,
+                    after,
+                    since,
+                    positions: Vec::new(),
+                }),
+            ),
+            None => (Some(after), MemberState::Active),
+        };
+
+        let member = Member { table: table.clone(), target, table_def, state };
+        match report.members.binary_search_by(|it| it.table.cmp(table)) {
+            Ok(at) => report.members[at] = member,
+            Err(at) => report.members.insert(at, member),
+        }
     }
+}
+
+/// Applies a verdict of the lock to a table's copy, and adds the rows to write to `rows`.
+/// Returns false if the caller must handle the verdict as for any other table.
+pub(super) fn take_verdict_for_copy(
+    core: &mut Coordinator,
+    table: &TableName,
+    verdict: &Verdict,
+    rows: &mut Vec<TableStream>,
+) -> bool {
+    let Some(row) = core.rows.get(table) else { return false };
+
+    // The lock has rejected a new shard (no `before`), for example one created with an outdated
+    // definition. It is copied automatically once its definition fits, unless other tables
+    // would have to be copied with it.
+    if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) =
+        (&row.reason.state, verdict)
+        && ddl.before.is_none()
+        && core.copy_planner().copy_fk_group(table).len() == 1
+    {
+        let membership =
+            JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
+        core.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
+
+        let mut row = row.clone();
+        give_up_binlog(
+            &mut row,
+            TableState::Copy { can_resume: false, is_added: true, is_repair: false },
+        );
+        rows.push(row);
+
+        return true;
+    }
+
+    if !matches!(row.reason.state, TableState::Copy { can_resume: false, .. }) {
+        return false;
+    }
+
+    let attempts = core.copies.entry(table.clone()).or_default();
+    attempts.membership = match (&mut attempts.membership, verdict) {
+        (JoinState::Joined(_), Verdict::NeedsCopy { .. }) if row.is_candidate() => JoinState::Out,
+        (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
+        (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number })
+            if *own == *number =>
+        {
+            // End the backoff, so that the copy starts at once.
+            attempts.wait.1 = attempts.wait.0;
+            JoinState::Joined(table_def.clone())
+        }
+        (JoinState::Joining { table_def, .. }, Verdict::NeedsCopy { reason }) => {
+            JoinState::Rejected { table_def: table_def.clone(), reason: reason.clone() }
+        }
+        (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
+            known.clone_from(reason);
+            return true;
+        }
+        _ => return true,
+    };
+
+    core.revision += 1;
+    true
 }

@@ -122,6 +122,20 @@ struct Sighting {
 }
 
 impl Candidates {
+    /// The entry that ends the stored definition of a candidate that is gone, if it has one.
+    pub fn end_of(
+        core: &Coordinator,
+        table: &TableName,
+        at: SequenceNumber,
+    ) -> Option<StoredTableDef> {
+        let stored = core.table_defs.get(table).filter(|it| !it.existence.is_over())?;
+        let had_rows = core.arrival(table) == Some(Arrival::Rejoin);
+        let existence = if had_rows { Existence::RowsLeft } else { Existence::Gone };
+        let at = at.max(stored.from_sequence_number);
+
+        Some(StoredTableDef::without_table_def(table.clone(), at, existence))
+    }
+
     /// Notes the main stream's progress. Returns the tables that were in the catalog before that
     /// position, although the binlog has not created them.
     pub fn on_progress(
@@ -173,7 +187,7 @@ impl Candidates {
         for join in &self.fitting {
             for table in &join.candidates {
                 if let Some(table_def) = self.table_def(table) {
-                    core.ask_to_join(table, table_def, wall);
+                    ask_to_join(core, table, table_def, wall);
                 }
             }
         }
@@ -191,6 +205,15 @@ impl Candidates {
                     && core.copies.get(table).is_some_and(|attempts| attempts.has_joined())
             })
         };
+
+        // After a failure each group is tried alone, so that an error stops only its own tables.
+        let is_retry = |join: &mut Join| {
+            is_admitted(join) && join.candidates.iter().any(|it| core.copies[it].n_failures > 0)
+        };
+        if let Some(join) = self.fitting.extract_if(.., is_retry).next() {
+            return Some(join);
+        }
+
         self.fitting.extract_if(.., is_admitted).reduce(|mut all, join| {
             all.candidates.extend(join.candidates);
             all.members.extend(join.members);
@@ -426,36 +449,28 @@ impl Coordinator {
             && may_join(&self.config, table)
     }
 
-    /// The entry that ends the stored definition of a candidate that is gone, if it has one.
-    pub fn end_of(&self, table: &TableName, at: SequenceNumber) -> Option<StoredTableDef> {
-        let stored = self.table_defs.get(table).filter(|it| !it.existence.is_over())?;
-        let had_rows = self.arrival(table) == Some(Arrival::Rejoin);
-        let existence = if had_rows { Existence::RowsLeft } else { Existence::Gone };
-        let at = at.max(stored.from_sequence_number);
-
-        Some(StoredTableDef::without_table_def(table.clone(), at, existence))
-    }
-
     /// Keeps these members suspended, in place of those of the last call.
     pub fn hold_for_join(&mut self, members: Vec<TableName>) {
         self.held_for_join = members;
     }
+}
 
-    /// Reports a candidate to the lock, unless its last copy has failed a moment ago.
-    fn ask_to_join(&mut self, table: &TableName, table_def: &Table, now: UnixMillis) {
-        let attempts = self.copies.get(table);
-        let is_asked = attempts.is_some_and(|it| it.has_joined() || it.is_joining());
-        if is_asked || attempts.is_some_and(|it| !it.is_due(now)) {
-            return;
-        }
-
-        // The merged table may have changed since the lock has rejected the definition.
-        if matches!(self.copy_planner().copy_wait(table), Some(CopyWait::TableDef(_))) {
-            self.withdraw(table);
-        }
-
-        let Some(due) = self.rejoin_planner().due_table(table) else { return };
-        let shard = (table.clone(), due.to_store(table_def));
-        self.join(std::slice::from_ref(table), vec![shard], now);
+/// Reports a candidate to the lock, unless its last copy has failed a moment ago, or needs
+/// an operator.
+fn ask_to_join(core: &mut Coordinator, table: &TableName, table_def: &Table, now: UnixMillis) {
+    let attempts = core.copies.get(table);
+    let is_asked = attempts.is_some_and(|it| it.has_joined() || it.is_joining());
+    let has_given_up = attempts.is_some_and(|it| it.needs_operator() && it.n_failures > 1);
+    if is_asked || has_given_up || attempts.is_some_and(|it| !it.is_due(now)) {
+        return;
     }
+
+    // The merged table may have changed since the lock has rejected the definition.
+    if matches!(core.copy_planner().copy_wait(table), Some(CopyWait::TableDef(_))) {
+        core.withdraw(table);
+    }
+
+    let Some(due) = RejoinPlanner::new(core).due_table(table) else { return };
+    let shard = (table.clone(), due.to_store(table_def));
+    core.join(std::slice::from_ref(table), vec![shard], now);
 }

@@ -102,7 +102,7 @@ impl Coordinator {
             report.members.push(Member { table: table.clone(), target, table_def, state });
         }
 
-        self.report_copies(&mut report);
+        super::copy::report_copies(self, &mut report);
         report
     }
 
@@ -139,7 +139,7 @@ impl Coordinator {
         for (table, verdict) in answer.verdicts {
             // A shard that is to be copied also asks the lock, to have its current definition
             // accepted.
-            if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
+            if super::copy::take_verdict_for_copy(self, &table, &verdict, &mut changes.passed) {
                 continue;
             }
 
@@ -177,47 +177,9 @@ impl Coordinator {
             refusal: None,
             ..it.clone()
         }));
-        answer.executions.into_iter().for_each(|execution| self.accept(execution, &mut changes));
+        answer.executions.into_iter().for_each(|execution| accept(self, execution, &mut changes));
 
         changes
-    }
-
-    /// Schedules an execution, unless it is already done or the target has rejected it in this run.
-    fn accept(&self, execution: Execution, changes: &mut LockChanges) {
-        let known = self.merged.get(&execution.target);
-        let record = known.and_then(|known| known.record.clone());
-        let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
-
-        let is_done =
-            record.as_ref().is_some_and(|record| record.version >= execution.record.version);
-        if is_done {
-            return;
-        }
-
-        // The lock has ordered this before the target was declared a reference table, which only
-        // its origin may change. The stored record ends the order.
-        if self.config.router.reference_rule(&execution.target).is_some() {
-            changes.merged.push(self.executed(execution, None));
-            return;
-        }
-
-        if is_same && self.refused_targets.contains(&execution.target) {
-            changes.refused.push(execution.target);
-            return;
-        }
-
-        // Store a new execution before it runs, or clear the error of one that is retried.
-        if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
-            let target = execution.target.clone();
-            changes.merged.push(MergedTable {
-                target,
-                record,
-                executing: Some(execution.clone()),
-                refusal: None,
-            });
-        }
-
-        changes.to_execute.push(execution);
     }
 
     /// What has to be stored when an execution is over. `refusal` is the target's error.
@@ -269,13 +231,13 @@ impl Coordinator {
         } else if stream == StreamId::MAIN {
             merges.targets.clone()
         } else {
-            merges.merged_within_source(&self.routed_targets())
+            merges.merged_within_source(&routed_targets(self))
         }
     }
 
     /// Targets that have, or had, several source tables, counting those of other sources.
     pub fn merged_targets(&self) -> BTreeSet<TableName> {
-        self.config.merges.merged_across_sources(&self.routed_targets(), self.versions.keys())
+        self.config.merges.merged_across_sources(&routed_targets(self), self.versions.keys())
     }
 
     /// The targets of this source's former tables and candidates for which it has no member.
@@ -299,11 +261,48 @@ impl Coordinator {
 
         &targets - &members.into_iter().filter_map(|table| self.target_of(table)).collect()
     }
+}
 
-    /// The target of each existing source table.
-    fn routed_targets(&self) -> Vec<TableName> {
-        self.existing().filter_map(|(table, _)| self.target_of(table)).collect()
+/// Schedules an execution, unless it is already done or the target has rejected it in this run.
+fn accept(core: &Coordinator, execution: Execution, changes: &mut LockChanges) {
+    let known = core.merged.get(&execution.target);
+    let record = known.and_then(|known| known.record.clone());
+    let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
+
+    let is_done = record.as_ref().is_some_and(|record| record.version >= execution.record.version);
+    if is_done {
+        return;
     }
+
+    // The lock has ordered this before the target was declared a reference table, which only
+    // its origin may change. The stored record ends the order.
+    if core.config.router.reference_rule(&execution.target).is_some() {
+        changes.merged.push(core.executed(execution, None));
+        return;
+    }
+
+    if is_same && core.refused_targets.contains(&execution.target) {
+        changes.refused.push(execution.target);
+        return;
+    }
+
+    // Store a new execution before it runs, or clear the error of one that is retried.
+    if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
+        let target = execution.target.clone();
+        changes.merged.push(MergedTable {
+            target,
+            record,
+            executing: Some(execution.clone()),
+            refusal: None,
+        });
+    }
+
+    changes.to_execute.push(execution);
+}
+
+/// The target of each existing source table.
+fn routed_targets(core: &Coordinator) -> Vec<TableName> {
+    core.existing().filter_map(|(table, _)| core.target_of(table)).collect()
 }
 
 /// The id of a table definition without its ignored columns, which is added to `all`.

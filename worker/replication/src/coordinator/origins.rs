@@ -25,14 +25,14 @@ pub enum OriginState {
     Unfit,
 }
 
-impl Coordinator {
+impl Origin {
     /// The origins that replication has met, by their target tables.
-    pub fn origins(&self) -> BTreeMap<TableName, Origin> {
+    pub fn all(core: &Coordinator) -> BTreeMap<TableName, Origin> {
         let mut origins = BTreeMap::new();
-        for table in self.table_defs.keys().chain(self.rows.keys()) {
-            if self.config.router.reference_role(table).is_some()
-                && let Some(target) = self.target_of(table)
-                && let Some(state) = self.origin_state(table)
+        for table in core.table_defs.keys().chain(core.rows.keys()) {
+            if core.config.router.reference_role(table).is_some()
+                && let Some(target) = core.target_of(table)
+                && let Some(state) = origin_state(core, table)
             {
                 origins.insert(target, Origin { table: table.clone(), state });
             }
@@ -40,19 +40,18 @@ impl Coordinator {
 
         origins
     }
+}
 
-    fn origin_state(&self, table: &TableName) -> Option<OriginState> {
-        if self.row(table).is_some_and(TableStream::is_to_copy) {
-            let wait = self.copy_planner().copy_wait(table);
-            let is_unfit =
-                matches!(wait, Some(CopyWait::Failed(it)) if it.code == Error::NO_ORIGIN);
-            return Some(if is_unfit { OriginState::Unfit } else { OriginState::Present });
-        }
+fn origin_state(core: &Coordinator, table: &TableName) -> Option<OriginState> {
+    if core.row(table).is_some_and(TableStream::is_to_copy) {
+        let wait = core.copy_planner().copy_wait(table);
+        let is_unfit = matches!(wait, Some(CopyWait::Failed(it)) if it.code == Error::NO_ORIGIN);
+        return Some(if is_unfit { OriginState::Unfit } else { OriginState::Present });
+    }
 
-        match self.table_defs.get(table)?.existence {
-            Existence::Exists | Existence::MayExist => Some(OriginState::Present),
-            Existence::RowsLeft => Some(OriginState::Dropped),
-            Existence::Gone => None,
-        }
+    match core.table_defs.get(table)?.existence {
+        Existence::Exists | Existence::MayExist => Some(OriginState::Present),
+        Existence::RowsLeft => Some(OriginState::Dropped),
+        Existence::Gone => None,
     }
 }

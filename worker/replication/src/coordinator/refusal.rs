@@ -183,7 +183,7 @@ impl Coordinator {
         // The source may have freed the constraint name by a DDL on a lagging table, which the
         // target has not seen yet.
         let partners = if kind == RefusalKind::NameInUse {
-            self.behind_in_schemas(stream, &tables)
+            behind_in_schemas(self, stream, &tables)
         } else {
             Vec::new()
         };
@@ -193,9 +193,9 @@ impl Coordinator {
 
         let next = tables.first().and_then(|table| self.row(table)?.next_transaction());
         let may_be_freed =
-            tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
+            tables.first().is_some_and(|table| is_other_shard_catching_up(self, stream, table));
 
-        match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
+        match (kind, tables.first().and_then(|table| retries_of_shard(self, table, now))) {
             (RefusalKind::DuplicateKey(transaction), Some(retries)) => {
                 if may_be_freed || next.is_none() || retries.stuck.0 != next {
                     retries.stuck = (next, now);
@@ -238,41 +238,44 @@ impl Coordinator {
     pub fn key_wait(&self, table: &TableName) -> Option<&KeyWait> {
         self.retries.get(table)?.key_wait.as_ref()
     }
+}
 
-    fn is_other_shard_catching_up(&self, stream: StreamId, table: &TableName) -> bool {
-        let mut others = self
-            .rows()
-            .filter(|row| row.is_detached() && row.stream().is_some_and(|it| it != stream));
-        others.any(|row| self.target_of(&row.table) == self.target_of(table))
-    }
+fn is_other_shard_catching_up(core: &Coordinator, stream: StreamId, table: &TableName) -> bool {
+    let mut others =
+        core.rows().filter(|row| row.is_detached() && row.stream().is_some_and(|it| it != stream));
+    others.any(|row| core.target_of(&row.table) == core.target_of(table))
+}
 
-    /// Tables that are catching up outside the stream, with targets in the same schemas as
-    /// `tables`. One of their next DDLs may free a name.
-    fn behind_in_schemas(&self, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
-        let schema =
-            |table: &TableName| self.target_of(table).map(|target| target.schema.to_lowercase());
-        let schemas: Vec<String> = tables.iter().filter_map(schema).collect();
-        let behind = self
-            .rows()
-            .filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
+/// Tables that are catching up outside the stream, with targets in the same schemas as
+/// `tables`. One of their next DDLs may free a name.
+fn behind_in_schemas(core: &Coordinator, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
+    let schema =
+        |table: &TableName| core.target_of(table).map(|target| target.schema.to_lowercase());
+    let schemas: Vec<String> = tables.iter().filter_map(schema).collect();
+    let behind = core
+        .rows()
+        .filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
 
-        behind
-            .map(|row| row.table.clone())
-            .filter(|it| schema(it).is_some_and(|it| schemas.contains(&it)))
-            .collect()
-    }
+    behind
+        .map(|row| row.table.clone())
+        .filter(|it| schema(it).is_some_and(|it| schemas.contains(&it)))
+        .collect()
+}
 
-    /// `None` unless a shard-DDL lock guards the table's target.
-    fn retries_of_shard(&mut self, table: &TableName, now: UnixMillis) -> Option<&mut Retries> {
-        self.target_of(table)
-            .filter(|it| self.config.merges.is_sharded && self.merged_targets().contains(it))?;
-        Some(self.retries.entry(table.clone()).or_insert(Retries {
-            n_restarts: 0,
-            pauses: PAUSES,
-            wait: (now, now),
-            stuck: (None, now),
-            key_wait: None,
-            refused: None,
-        }))
-    }
+/// `None` unless a shard-DDL lock guards the table's target.
+fn retries_of_shard<'a>(
+    core: &'a mut Coordinator,
+    table: &TableName,
+    now: UnixMillis,
+) -> Option<&'a mut Retries> {
+    core.target_of(table)
+        .filter(|it| core.config.merges.is_sharded && core.merged_targets().contains(it))?;
+    Some(core.retries.entry(table.clone()).or_insert(Retries {
+        n_restarts: 0,
+        pauses: PAUSES,
+        wait: (now, now),
+        stuck: (None, now),
+        key_wait: None,
+        refused: None,
+    }))
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::{Piece, StatementKind, alter::Change, table::Table};
-use dm_model::{Location, TableName, UnixMillis};
+use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_schema::{changed_tables::changed_tables, history::LaterStatement};
 use dm_shard::{PendingCopy, Standing};
 
@@ -56,22 +56,28 @@ impl<'a> Surveyor<'a> {
 
     /// `None` while the shard makes progress outside the main stream.
     pub fn settled(&self, table: &TableName) -> Option<SettledShard> {
-        let core = self.coordinator;
-        let row = core.row(table).filter(|row| row.is_detached());
+        let row = self.coordinator.row(table).filter(|row| row.is_detached());
         let standing = row.map_or(Some(Standing::Replicating), |row| self.standing(row))?;
 
-        let fk_group = self.fk_groups.of([table]);
-        let with_target = |it: &TableName| Some((it.clone(), core.target_of(it)?));
         let start = row.filter(|row| !row.is_candidate()).map(|row| &row.progress.start);
+        let backlog = start.map(|start| (start.location.clone(), start.source_uuid.clone()));
 
-        Some(SettledShard {
+        Some(SettledShard { backlog, ..self.describe(table, standing) })
+    }
+
+    /// A shard that has no backlog, and whose standing the caller knows.
+    pub fn describe(&self, table: &TableName, standing: Standing) -> SettledShard {
+        let fk_group = self.fk_groups.of([table]);
+        let with_target = |it: &TableName| Some((it.clone(), self.coordinator.target_of(it)?));
+
+        SettledShard {
             table: table.clone(),
             standing,
             fk_group: fk_group.iter().filter_map(with_target).collect(),
-            backlog: start.map(|start| (start.location.clone(), start.source_uuid.clone())),
+            backlog: None,
             obstacle: fk_group.iter().chain(self.held.get(table)).find_map(|it| self.obstacle(it)),
             rows: self.old_rows(table, &fk_group),
-        })
+        }
     }
 
     fn standing(&self, row: &TableStream) -> Option<Standing> {
@@ -105,6 +111,14 @@ impl<'a> Surveyor<'a> {
     fn obstacle(&self, table: &TableName) -> Option<String> {
         if let Some(why) = AutoCopy::obstacle_in_task(&self.coordinator.config, table) {
             return Some(format!("{table} cannot be copied: {why}"));
+        }
+
+        // For example, the target table has a trigger.
+        if let Some(CopyWait::Failed(error)) = self.coordinator.copy_planner().copy_wait(table)
+            && error.retry == Retry::Never
+            && error.code != Error::ROWS_UNKNOWN
+        {
+            return Some(format!("the copy of {table} has failed: {}", error.message));
         }
 
         let reason = &self.coordinator.row(table)?.reason;

@@ -37,6 +37,7 @@ pub enum Error {
 
 impl Error {
     pub(crate) const ROWS_UNKNOWN: u32 = 60710;
+    pub const NOT_EMPTY: u32 = 60711;
     pub const ROWS: u32 = 60712;
     pub const NO_REPAIR: u32 = 60715;
     /// A round has met a duplicate key.
@@ -75,7 +76,7 @@ impl Coded for Error {
                  itself if only shards have written to the table.",
             ),
             Self::NotEmpty { .. } => {
-                (60711, "`table copy` deletes these rows and copies the table.")
+                (Self::NOT_EMPTY, "`table copy` deletes these rows and copies the table.")
             }
             Self::Rows { .. } => (Self::ROWS, REMOVE_CAUSE),
             Self::TableDef { .. } => {

@@ -3,8 +3,10 @@
 use dm_ddl::{ParseContext, SqlMode, table::parse_create};
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
 use dm_model::UnixMillis;
+use dm_rules::{CaseSensitivity, reference};
 
 use super::*;
+use crate::engine::testbed::{Shape, config};
 
 fn table(columns: &str) -> Table {
     parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2
@@ -96,4 +98,42 @@ fn a_repaired_table_resumes_only_with_the_row_count_of_its_source() {
         [2, 3, 4].map(state),
         [TableState::Refused(_), TableState::Ready, TableState::Refused(_)]
     ));
+}
+
+#[test]
+fn an_origin_that_is_dropped_before_its_copy_leaves_the_reference_table() {
+    let name = TableName::new("s", "t");
+    let rule = reference::Rule {
+        target_schema: "s".into(),
+        table_pattern: "t".into(),
+        source_id: "one".into(),
+        source_schema: "s".into(),
+    };
+    let mut config = config(Shape::MariaDb);
+    config.router =
+        config.router.with_references(&[rule], "one", CaseSensitivity::Sensitive).unwrap();
+
+    let progress = TableProgress::at(ReadPoint::default());
+    let mut row = TableStream::new(name.clone(), progress, TableState::Ready, UnixMillis(0));
+    row.mark_for_copy();
+    let mut due = DueTable {
+        row,
+        target: RouteTarget { table: name, extracted: Vec::new() },
+        stored: Some(table("id INT").into()),
+        joined: None,
+        is_merged: false,
+        children: Vec::new(),
+    };
+    let gone = CopyConditions {
+        kind: TargetKind::Own,
+        source: None,
+        target: None,
+        is_target_empty: false,
+        has_fk_group: false,
+    };
+    assert_eq!(due.method(&config, gone).unwrap(), Method::Leave);
+
+    // Every shard has dropped it.
+    due.stored = None;
+    assert_eq!(due.method(&config, gone).unwrap(), Method::Refill);
 }

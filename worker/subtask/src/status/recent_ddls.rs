@@ -9,7 +9,10 @@ use dm_model::{SubtaskId, TableName, UnixMillis};
 use parking_lot::Mutex;
 use tracing::info;
 
-use super::shard_news::{ShardChange, ShardNews};
+use super::{
+    shard_news::{ShardChange, ShardNews},
+    view::StatusView,
+};
 
 /// The timeline only counts the rest of a larger burst.
 const MAX_DDLS: usize = 16;
@@ -44,8 +47,11 @@ impl RecentDdls {
     }
 
     /// Logs and lists the changes of shards that are due.
-    pub(super) fn announce_shards(&self, id: &SubtaskId, now: UnixMillis) {
-        let due = self.shards.lock().take_due(now);
+    pub(super) fn announce_shards(&self, id: &SubtaskId, view: &StatusView, now: UnixMillis) {
+        let detached = view.replication().into_iter().flat_map(|sync| &sync.detached);
+        let databases = detached.map(|it| it.table.schema.as_str()).collect();
+
+        let due = self.shards.lock().take_due(&databases, now);
         for (kind, text) in due {
             info!(task = %id.task, source = %id.source, change = text, "shards changed");
             self.add(text, kind);

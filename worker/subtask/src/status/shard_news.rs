@@ -37,11 +37,19 @@ impl ShardNews {
         }
     }
 
-    /// Removes and returns the messages that are complete, as clauses.
-    pub(super) fn take_due(&mut self, now: UnixMillis) -> Vec<(EventKind, String)> {
-        let due = self
-            .span
-            .take_if(|(first, last)| now.0 - last.0 >= QUIET_MS || now.0 - first.0 >= MAX_DELAY_MS);
+    /// Removes and returns the messages that are complete, as clauses. One about a database is not
+    /// while some of its tables are `detached`, because they may be about to join or leave, too.
+    pub(super) fn take_due(
+        &mut self,
+        detached: &BTreeSet<&str>,
+        now: UnixMillis,
+    ) -> Vec<(EventKind, String)> {
+        let mut shards = self.changes.iter().flat_map(|(_, shards)| shards);
+        let expects_more = shards.any(|shard| detached.contains(shard.schema.as_str()));
+
+        let due = self.span.take_if(|(first, last)| {
+            (!expects_more && now.0 - last.0 >= QUIET_MS) || now.0 - first.0 >= MAX_DELAY_MS
+        });
         if due.is_none() {
             return Vec::new();
         }
@@ -83,7 +91,7 @@ mod tests {
             if let Some((change, table)) = changes.next() {
                 news.add(change, &TableName::new("t", table.to_string()), now);
             }
-            texts.extend(news.take_due(now).into_iter().map(|(_, text)| text));
+            texts.extend(news.take_due(&BTreeSet::new(), now).into_iter().map(|(_, text)| text));
         }
 
         texts
@@ -101,6 +109,15 @@ mod tests {
     fn the_last_message_about_a_shard_holds() {
         let texts = messages([(Joined, 1), (Left, 2), (Joined, 2)]);
         assert_eq!(texts[1..], ["`t`.`2` left the merge", "`t`.`2` joined the merge"]);
+    }
+
+    #[test]
+    fn a_message_waits_only_for_the_tables_of_its_own_databases() {
+        let mut news = ShardNews::default();
+        news.add(Joined, &TableName::new("t", "a"), UnixMillis(0));
+
+        let n_due = ["t", "other"].map(|it| news.take_due(&[it].into(), UnixMillis(30_000)).len());
+        assert_eq!(n_due, [0, 1]);
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Streams {
                 self.end_check(&table, ddl).await?;
             }
             Some(CheckStep::CopyShard(table)) => {
-                warn!(%table, "the shard has different values from its source, and is copied again");
+                warn!(%table, "the shard differs from its source, and is copied again");
                 self.suspend(&[table], Vec::new(), TableStream::mark_for_converging).await?;
             }
             Some(CheckStep::Suspend(table, state)) => {

@@ -15,9 +15,9 @@ use dm_model::{
 };
 use dm_replication::{
     apply::batch::Metadata,
-    coordinator::CopyStep,
+    coordinator::{CopyStep, CopyWait},
     engine::Config,
-    table_copy::CopyOrder,
+    table_copy::{CopyOrder, Error},
     table_stream::{Arrival, TableState, TableStream, TargetRows},
     tables::catalog::may_join,
 };
@@ -76,12 +76,22 @@ impl Streams {
         table: TableName,
         done: Vec<SqlWrite>,
     ) -> Result<(), EarlyEnd> {
+        // A candidate deletes no rows. If its target is its own, this command consents to that.
+        let replaces_rows = matches!(
+            self.core.copy_planner().copy_wait(&table),
+            Some(CopyWait::Failed(error)) if error.code == Error::NOT_EMPTY
+        );
+
         let change = |row: &mut TableStream| {
+            if replaces_rows {
+                row.reason.candidate = None;
+            }
             row.mark_for_copy();
             row.reason.is_paused = false;
         };
         self.suspend(std::slice::from_ref(&table), done, change).await?;
         self.core.forget_attempts(&table);
+        self.joining.is_main_outdated |= replaces_rows;
 
         Ok(())
     }
@@ -94,7 +104,9 @@ impl Streams {
         done: Vec<SqlWrite>,
     ) -> Result<(), EarlyEnd> {
         let planner = self.core.copy_planner();
-        if self.core.is_candidate(&table) {
+
+        // A candidate that has become the origin of a reference table has no lock to join.
+        if self.core.is_candidate(&table) && self.config.router.reference_role(&table).is_none() {
             return self.control.write(&done).await;
         }
         if may_join(&self.config, &table) && planner.is_merged(&table) {
@@ -126,6 +138,7 @@ impl Streams {
                     TableState::Copy { can_resume: false, is_added: true, is_repair: false },
                     rows,
                 );
+                row.reason.candidate = None;
                 row.reason.partners.extend(fk_group.iter().cloned());
             }
         };
@@ -164,10 +177,11 @@ impl Streams {
         }
 
         let main = self.running.main().map(|main| &main.status);
-        self.upgrade.take_if(|upgrade| upgrade.is_over(main));
+        self.rounds.upgrade.take_if(|upgrade| upgrade.is_over(main));
 
         let planner = self.core.copy_planner();
-        let planner = if self.upgrade.is_some() { planner.during_upgrade() } else { planner };
+        let planner =
+            if self.rounds.upgrade.is_some() { planner.during_upgrade() } else { planner };
         match planner
             .copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall())
         {

@@ -51,7 +51,7 @@ pub(super) struct Joining {
     pub(super) candidates: Candidates,
     /// Why the last inspection has failed.
     pub(super) error: Option<Report>,
-    /// A catch-up stream has made a candidate, of which the main stream does not know.
+    /// The candidates have changed, and the main stream does not know.
     pub(super) is_main_outdated: bool,
     inspection: JoinSet<(Result<Inspection, EarlyEnd>, Duration)>,
     /// When the last inspection has ended, and how long it took.
@@ -70,8 +70,8 @@ impl Joining {
 
 /// Inspects the servers when that is due, and acts on the results.
 pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
-    if !streams.joining.copied.is_empty() {
-        if streams.copy.is_some() {
+    if let Some(table) = streams.joining.copied.first() {
+        if streams.copy.as_ref().is_some_and(|copy| copy.progress_of(table).is_some()) {
             return Ok(());
         }
         end_join(streams).await?;
@@ -213,8 +213,10 @@ async fn remove_gone(streams: &mut Streams) -> Result<(), EarlyEnd> {
     gone.retain(|table| !present.contains(table));
 
     let target = &streams.ownership.target;
-    let ends: Vec<_> =
-        gone.iter().filter_map(|it| streams.core.end_of(it, resume.low_watermark)).collect();
+    let ends: Vec<_> = gone
+        .iter()
+        .filter_map(|it| Candidates::end_of(&streams.core, it, resume.low_watermark))
+        .collect();
     let mut statements = table_defs::put(target, &ends, &[]);
     statements.extend(gone.iter().map(|table| chunk::remove(target, table)));
 

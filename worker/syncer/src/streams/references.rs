@@ -63,7 +63,7 @@ impl Watch {
             return;
         }
 
-        let origins = core.origins();
+        let origins = Origin::all(core);
         if origins != self.origins {
             self.set_orphans(ownership, succession::known_orphans(&origins));
             self.origins = origins;

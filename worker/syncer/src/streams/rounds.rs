@@ -51,7 +51,7 @@ use self::{
     patience::Patience,
     task::{Advance, Permit, RoundTask},
 };
-use super::{BUG, Streams, idle_row, joining::kept_rows_error, table_defs};
+use super::{BUG, Streams, idle_row, joining::kept_rows_error, table_defs, upgrade::UpgradeWait};
 
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
 /// How often a table copy is tried with rows that a merged table refuses. They may be moving
@@ -64,6 +64,8 @@ pub(super) struct Rounds {
     pub(super) copier: Arc<Copier>,
     /// Tables whose automatic copy is prepared, and is reported when it is complete.
     pub(super) automatic: Vec<TableName>,
+    /// Present while automatic copies wait for the rest of an application's upgrade.
+    pub(super) upgrade: Option<UpgradeWait>,
     is_first_copy: bool,
     unfinished: Unfinished,
     running: Option<RunningRound>,
@@ -100,11 +102,17 @@ enum Phase {
 }
 
 impl Rounds {
-    pub(super) fn new(ownership: &Ownership, copier: Copier, unfinished: Unfinished) -> Self {
+    pub(super) fn new(
+        ownership: &Ownership,
+        copier: Copier,
+        unfinished: Unfinished,
+        upgrade: Option<UpgradeWait>,
+    ) -> Self {
         let is_first_copy = ownership.copy.as_ref().is_some_and(|copy| copy.is_running);
         Self {
             copier: Arc::new(copier),
             automatic: Vec::new(),
+            upgrade,
             is_first_copy,
             unfinished,
             running: None,
@@ -160,7 +168,7 @@ impl Rounds {
         }
     }
 
-    /// The table has joined. Its first round does not wait for the pause after an earlier collision.
+    /// The table has joined. Its first round skips the pause after an earlier collision.
     pub(super) fn begin_anew(&mut self, table: &TableName) {
         self.copier.forget_key_wait(table);
         self.due_at = Instant::now();

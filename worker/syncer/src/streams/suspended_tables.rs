@@ -114,9 +114,10 @@ impl SuspendedTables<'_> {
     fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
             let cause = if self.core.ancestors(table).is_empty() {
-                "the target has computed values for an ALTER TABLE"
+                "the target has computed values for an ALTER TABLE, or the binlog may lack changes"
             } else {
-                "a cascade was not replayed, or the target has computed values for an ALTER TABLE"
+                "a cascade was not replayed, or the target has computed values for an ALTER \
+                 TABLE, or the binlog may lack changes"
             };
             let next = match error {
                 None => "it is compared with its source when replication has caught up".to_owned(),

@@ -118,8 +118,10 @@ impl Streams {
                 let (sql, mark) = end.ddl.unzip();
                 let mark = mark.unwrap_or_default();
                 self.suspend(&tables, Vec::new(), |row| row.mark_for(Some(mark.clone()))).await?;
-                self.upgrade =
-                    Some(super::UpgradeWait::after(self.upgrade.take(), &self.ownership.source));
+                self.rounds.upgrade = Some(super::UpgradeWait::after(
+                    self.rounds.upgrade.take(),
+                    &self.ownership.source,
+                ));
 
                 let ddl = sql.as_deref().map_or_else(
                     || "a DDL that needs an older state of a copied table".to_owned(),

@@ -8,7 +8,7 @@ use dm_copy::View;
 use dm_fence::{ReadPoint, departure::State};
 use dm_mysql::schema;
 use dm_replication::{
-    table_copy::{DueTable, TargetKind, TargetUse},
+    table_copy::{DueTable, Method, TargetKind, TargetUse},
     table_stream::TargetRows,
 };
 use dm_store::{
@@ -37,10 +37,11 @@ impl CopyJob {
         let fence = &self.ownership.target;
         let table = &due.row.table;
         let target = &due.target.table;
-        let mut departures =
-            departure::load(conn, config).await?.into_iter().map(|it| it.departure);
-        let has_kept_rows = kept_rows::load(conn, config).await?.contains(target)
-            || departures.any(|it| it.target == *target && matches!(it.state, State::Kept { .. }));
+        let has_skipped_ddl = kept_rows::load(conn, config).await?.contains(target);
+        let departures = departure::load(conn, config).await?.into_iter().map(|it| it.departure);
+        let kept: Vec<_> = departures
+            .filter(|it| it.target == *target && matches!(it.state, State::Kept { .. }))
+            .collect();
 
         let mut validation = ValidationStore::connect(config).await?;
         let states = [DifferenceState::Open, DifferenceState::Ignored];
@@ -52,7 +53,9 @@ impl CopyJob {
 
         Ok(TargetUse {
             is_cut_over: validation.settings().await?.is_cut_over,
-            has_own_rows: has_kept_rows
+            has_kept_mark: has_skipped_ddl || kept.iter().any(|it| it.mark == due.target.extracted),
+            has_own_rows: has_skipped_ddl
+                || !kept.is_empty()
                 || has_extra_rows
                 || table_def::had_rows(conn, fence, table).await?,
             other_task: table_def::other_task(conn, fence, target).await?,
@@ -71,6 +74,7 @@ impl CopyJob {
         let plans: Vec<&TableCopyPlan> = plans
             .iter()
             .filter(|it| it.due.row.is_to_recreate() && it.kind == TargetKind::Own)
+            .filter(|it| it.method != Method::Leave)
             .collect();
         for plan in &plans {
             let mut row = plan.due.row.clone();

@@ -251,18 +251,16 @@ pub(crate) async fn removal(
         }
 
         let now = ownership.rules.ignored_columns.of(&child).table(&now).into_owned();
-        for mut key in ShardKeys::of_source(router, &child).table(&now).foreign_keys.clone() {
+        let wanted = ShardKeys::of_source(router, &child).table(&now);
+        for mut key in wanted.foreign_keys.clone() {
             let mut existing = there.foreign_keys.iter().filter(leads_there);
             let exists = existing.any(|other| other.columns == key.columns);
             if exists || !key.parent_table.eq_ignore_ascii_case(&copy.table) {
                 continue;
             }
 
-            // The server would give its own index the name of the former key's.
-            let needed = Index::on_columns(IndexKind::Key, &key.columns);
-            if !there.indexes.iter().any(|index| index.begins_with(&needed)) {
-                let columns = human::list(key.columns.iter().map(|name| quote_identifier(name)));
-                alter(&routed, format!("ADD INDEX ({columns})"));
+            for clause in index_clauses(&key, &wanted, &there) {
+                alter(&routed, clause);
             }
 
             key.set_parent(&routed, target);
@@ -271,6 +269,26 @@ pub(crate) async fn removal(
     }
 
     Ok(statements)
+}
+
+/// The clauses that give a new foreign key its index, under the name that later DDL will use.
+fn index_clauses(key: &ForeignKey, wanted: &Table, there: &Table) -> Vec<String> {
+    let needed = Index::on_columns(IndexKind::Key, &key.columns);
+    if there.indexes.iter().any(|index| index.begins_with(&needed)) {
+        return Vec::new();
+    }
+
+    // Another foreign key may need the former index.
+    let columns = human::list(key.columns.iter().map(|name| quote_identifier(name)));
+    let users = wanted.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first());
+    let named = wanted.indexes.iter().find(|it| it.kind == needed.kind && it.parts == needed.parts);
+    let (Some(index), 1) = (named, users.count()) else {
+        return vec![format!("ADD INDEX ({columns})")];
+    };
+
+    let name = quote_identifier(&index.name);
+    let drop = there.index(&index.name).map(|_| format!("DROP INDEX {name}"));
+    drop.into_iter().chain([format!("ADD INDEX {name} ({columns})")]).collect()
 }
 
 fn has_shard_column(ownership: &Ownership, there: &Table, source: &Table) -> bool {

@@ -1,8 +1,8 @@
 //! Counts the rows that no source table has, in a target table with an omitted DROP or TRUNCATE.
 //!
-//! The count is one more traversal of the table's scan. It stores no difference, so it has no limit.
-//! A row that is changing is not counted. That hides nothing: after a count of zero, the table is
-//! compared again like any other.
+//! The count is one more traversal of the table's scan. It stores no difference, so it has no
+//! limit. A row that is changing is not counted. That hides nothing: after a count of zero, the
+//! table is compared again like any other.
 
 use std::sync::Arc;
 

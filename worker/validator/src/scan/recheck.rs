@@ -108,8 +108,8 @@ async fn resolve_equal(
             let seen = glance(&mut checkout, &comparison, &keys).await?;
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
 
-            // A row that was extra before a shard left must stop the sweep. Afterwards it is counted
-            // with the leftover rows.
+            // A row that was extra before a shard left must stop the sweep. Afterwards it is
+            // counted with the leftover rows.
             if entry.omissions.as_ref().is_some_and(|it| it.is_pending) {
                 ids.retain(|key, _| seen[key].source == seen[key].target);
             }

@@ -71,10 +71,11 @@ impl Session<'_> {
 
     /// `changes`: those of other writers, in the binlog before `until`.
     pub(super) fn on_watched(&mut self, until: TargetPosition, changes: &BTreeSet<Ddl>) {
-        if !changes.is_empty() {
-            self.note_other_writer(OtherWriter::Seen, |target| {
-                changes.iter().any(|it| it.may_change(target))
-            });
+        // An ALTER TABLE needs a new scan, but adds no row that a sweep would have to spare.
+        for change in changes {
+            let may_add_rows = !matches!(change, Ddl::Redefined(_));
+            let writer = if may_add_rows { OtherWriter::Seen } else { OtherWriter::Possible };
+            self.note_other_writer(writer, |target| change.may_change(target));
         }
 
         (self.status.watched, self.status.target_watch) = (Some(until), TargetWatch::On);

@@ -20,12 +20,12 @@ use dm_validation::{
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{JobKind, Session, leftovers};
+use super::{JobKind, Session, headroom, leftovers};
 use crate::{
     catalog::{Catalog, Entry},
     compare::MAX_KEYS,
     error::Result,
-    follower, headroom, repair,
+    follower, repair,
     scan::{self, bundle},
     servers::Servers,
     subtask::OWN,
@@ -213,11 +213,11 @@ impl Session<'_> {
             .map(|(name, entry)| (name.clone(), entry.shard.target.clone()))
             .collect();
         for table in self.ledger.set_tables(routes) {
-            // Where a sweep may follow, the open ones are left to the next recheck.
+            // An extra row must stop the sweep that may follow. So ignored differences stay, and
+            // open ones are left to the next recheck.
             let may_sweep = self.subtask.is_replicating()
                 && self.subtask.config.departed_shards == DepartedShards::Delete;
-            let states = may_sweep
-                .then_some(&[DifferenceState::RepairRequested, DifferenceState::Ignored][..]);
+            let states = may_sweep.then_some(repair::REQUESTED);
             let selection = Selection { table: Some(&table), states, ..Selection::default() };
             self.store.resolve(self.subtask.epoch, selection, scan::TABLE_GONE).await?;
             self.store.remove_table(self.subtask.epoch, &table).await?;

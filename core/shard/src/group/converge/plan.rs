@@ -9,7 +9,7 @@ use dm_model::{SourceId, TableName};
 
 use super::{agreement, is_busy, is_pending, release_expansions};
 use crate::cohort::Cohort;
-use crate::draft::{Draft, Narrowing};
+use crate::draft::{DdlAuthority, Draft, Narrowing};
 use crate::element::ElementKey;
 use crate::group::{Group, RunningExecution, TaskSettings};
 use crate::operator::Shard;
@@ -261,18 +261,33 @@ impl<'a> Surveyed<'a> {
         let is_restorable = self.other_rows().is_none();
         let allowed = self.cohorts.iter();
         let allowed = allowed.filter(|it| obstacle_to_continuing(it, is_restorable).is_none());
-        let choices = allowed.map(|cohort| {
+        let choices = allowed.filter_map(|cohort| {
             let mut shards = cohort.shards();
 
             // Shards that all wait at one DDL differ in what it gives their rows.
             if cohort.ddl().danger.is_some() || shards.len() == self.draft.writers.len() {
                 shards.truncate(1);
             }
-            shards
+            self.would_pass(cohort, &shards).then_some(shards)
         });
 
         // Ties go to the first shard, so that the locks of one foreign-key group choose alike.
         choices.min_by_key(|shards| (Reverse(shards.len()), shards.first().cloned()))
+    }
+
+    /// Whether these shards of the cohort could pass their DDL if all others stopped. They cannot
+    /// add a column that another shard has filled with other values.
+    fn would_pass(&self, cohort: &Cohort<'a>, shards: &[Shard]) -> bool {
+        let mut draft = self.draft.clone();
+        draft.writers.retain(|shard, _| shards.contains(shard));
+        if self.other_rows().is_none() {
+            draft.narrowing = Narrowing::OnlyDrops;
+            draft.contract(&BTreeSet::new());
+        }
+
+        let waiters = cohort.waiters().filter(|it| shards.contains(&it.ticket.shard));
+        let cohorts = draft.cohorts(waiters.copied().collect());
+        cohorts.iter().all(|cohort| draft.pass(cohort, DdlAuthority::OnlyShard).is_ok())
     }
 
     fn stop(&self, shards: BTreeSet<Shard>) -> Outlook {

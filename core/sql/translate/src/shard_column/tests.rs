@@ -134,7 +134,8 @@ fn every_foreign_key_keeps_an_index() {
             }
             _ => piece.index_as_alter().unwrap_or_else(|| piece.clone()),
         };
-        *table = Some(alter.table_def_after(table.as_ref(), None).expect(piece.text()).0);
+        let sql = piece.text();
+        *table = Some(alter.table_def_after(table.as_ref(), None).expect(sql).0);
     };
     let indexes = |table: &Table| table.indexes.iter().map(print::index).collect::<BTreeSet<_>>();
 

@@ -96,8 +96,11 @@ fn rows_of<'a>(subtask: &'a Subtask<'a>, tables: &'a Tables) -> Vec<Row<'a>> {
     let known = &tables.known.value;
     let own = &known[known.partition_point(|it| it.source < *source)
         ..known.partition_point(|it| it.source <= *source)];
+
+    // A target table with leftover rows may have no source table.
+    let own: Vec<_> = own.iter().filter(|it| !it.src_table.is_empty()).collect();
     let mut rows: Vec<Row> =
-        own.iter().map(|it| Row { name: &it.src_table, known: Some(it), ..blank }).collect();
+        own.iter().map(|&it| Row { name: &it.src_table, known: Some(it), ..blank }).collect();
     for detached in subtask.detached() {
         match own.binary_search_by(|it| it.src_table.cmp(&detached.table)) {
             Ok(idx) => rows[idx].detached = Some(detached),

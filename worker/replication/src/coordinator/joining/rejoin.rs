@@ -24,14 +24,11 @@ pub struct RejoinPlanner<'a> {
     core: &'a Coordinator,
 }
 
-impl Coordinator {
-    /// Decides which members rejoin together, and what they leave behind.
-    pub fn rejoin_planner(&self) -> RejoinPlanner<'_> {
-        RejoinPlanner { core: self }
+impl<'a> RejoinPlanner<'a> {
+    pub fn new(core: &'a Coordinator) -> Self {
+        Self { core }
     }
-}
 
-impl RejoinPlanner<'_> {
     /// The shards whose copy was refused, because their rows in the target cannot be identified.
     pub fn with_unknown_rows(&self) -> impl Iterator<Item = &TableName> {
         self.core.copies.keys().filter(|table| {

@@ -11,6 +11,7 @@ use crate::{
         Config,
         testbed::{Shape, config, table_def},
     },
+    table_copy::Error,
     table_stream::{TableState, TableStream},
 };
 
@@ -89,7 +90,11 @@ impl Source {
             vacated: Vec::new(),
         };
 
-        self.candidates.on_inspection(&mut self.core, inspection, (self.now_ms, UnixMillis(0)));
+        self.candidates.on_inspection(
+            &mut self.core,
+            inspection,
+            (self.now_ms, UnixMillis(self.now_ms as i64)),
+        );
         self.candidates.on_progress(&self.core, |_| !self.lags, SequenceNumber(9))
     }
 
@@ -146,13 +151,27 @@ fn a_misfit_holds_back_only_its_group_and_tables_without_members_for_good() {
 }
 
 #[test]
+fn a_failed_copy_is_repeated_for_each_group_alone() {
+    let mut source = Source::new(&[("t_4.logs", PLAIN), ("t_4.orders", PLAIN)]);
+    let error = Error::NotEmpty { table: name("t_4.logs"), target: name("app.logs") }.into();
+
+    for n_copied in [2, 1] {
+        assert_eq!(source.reported_after(60), ["logs", "orders"]);
+        let copied = source.admit().unwrap().candidates;
+        assert_eq!(copied.len(), n_copied);
+        source.core.copy_failed(&copied, &error, UnixMillis(0));
+    }
+    assert_eq!(source.reported_after(60), ["orders"]);
+}
+
+#[test]
 fn a_candidate_waits_for_replication_and_for_the_sweep() {
     let mut source = Source::new(&[("t_4.logs", PLAIN)]);
     source.lags = true;
     assert!(source.reported_after(99).is_empty());
 
     source.lags = false;
-    source.departures = source.core.rejoin_planner().departures(&[name("t_1.logs")]).unwrap();
+    source.departures = RejoinPlanner::new(&source.core).departures(&[name("t_1.logs")]).unwrap();
     assert!(source.reported_after(99).is_empty());
 
     source.departures[0].state = State::Swept;
@@ -192,12 +211,12 @@ fn the_catalog_counts_only_when_replication_has_passed_it() {
 fn children_rejoin_with_their_parent_but_not_the_reverse() {
     let source = Source::new(&[]);
     let leaving = |table| -> Vec<_> {
-        let departures = source.core.rejoin_planner().departures(&[name(table)]).unwrap();
+        let departures = RejoinPlanner::new(&source.core).departures(&[name(table)]).unwrap();
         assert!(departures.iter().all(|it| it.cause == Cause::Rejoin && it.mark.is_empty()));
         departures.into_iter().map(|it| it.shard.table).collect()
     };
 
     assert_eq!(leaving("t_1.orders"), ["items", "orders"]);
     assert_eq!(leaving("t_1.items"), ["items"]);
-    assert_eq!(source.core.rejoin_planner().departures(&[name("other.own")]), None);
+    assert_eq!(RejoinPlanner::new(&source.core,).departures(&[name("other.own")]), None);
 }

@@ -153,7 +153,9 @@ impl CandidateFilter<'_> {
         let mut candidates = self.detached.elsewhere().filter(|row| row.is_candidate());
         let mut siblings = catalog.tables_of(&table.schema);
 
-        merged.any(|merged| merged.schema == target.schema)
+        // A route that names its target table makes no target of a temporary name.
+        target.table.eq_ignore_ascii_case(&table.table)
+            && merged.any(|merged| merged.schema == target.schema)
             && (candidates.any(|row| row.table.schema == table.schema)
                 || !siblings.any(|routed| self.schemas.may_exist(&routed.source)))
     }

@@ -13,8 +13,8 @@ use dm_model::{
     shell_word,
 };
 use dm_replication::{
-    coordinator::{Candidates, Coordinator},
-    table_stream::{Arrival, TableState},
+    coordinator::{Candidates, Coordinator, CopyWait, RejoinPlanner},
+    table_stream::{Arrival, TableState, TargetRows},
 };
 use dm_rules::pattern;
 use dm_runtime::clock;
@@ -46,7 +46,7 @@ pub(in crate::streams) async fn rejoin(
     tables: &[TableName],
     why: &str,
 ) -> Result<bool, EarlyEnd> {
-    let Some(planned) = streams.core.rejoin_planner().departures(tables) else {
+    let Some(planned) = RejoinPlanner::new(&streams.core).departures(tables) else {
         return Ok(false);
     };
 
@@ -82,7 +82,7 @@ pub(super) async fn release_stuck_members(streams: &mut Streams) -> Result<(), E
         joining.candidates.awaits_sweep(core, table)
             || core.ancestors(table).iter().any(|ancestor| core.is_candidate(ancestor))
     });
-    let unknown = streams.core.rejoin_planner().with_unknown_rows().cloned().collect();
+    let unknown = RejoinPlanner::new(&streams.core).with_unknown_rows().cloned().collect();
 
     for (tables, why) in [
         (blocked, "leftover rows may have their keys"),
@@ -151,7 +151,13 @@ fn blocked_members(streams: &Streams) -> BTreeSet<TableName> {
 
         let has_failed = rounds.is_unfinished(&row.table)
             && matches!(row.reason.state, TableState::NeedsCopy(_) | TableState::Refused(_));
-        if waits_for_key || has_failed {
+
+        // The key changes that precede an automatic copy may meet a leftover row too.
+        let cannot_replay = row.is_to_recreate()
+            && row.reason.rows == TargetRows::Keys
+            && matches!(core.copy_planner().copy_wait(&row.table), Some(CopyWait::Failed(_)));
+
+        if waits_for_key || has_failed || cannot_replay {
             blocked.insert(row.table.clone());
         }
     }

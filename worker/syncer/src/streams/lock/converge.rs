@@ -5,7 +5,7 @@ use dm_replication::{
     table_copy::EmptyTarget,
     table_stream::{TableStream, TargetRows},
 };
-use dm_store::fence::{table_copy, table_stream};
+use dm_store::fence::{table_check, table_copy, table_stream};
 use dm_subtask::{end::EarlyEnd, log_field};
 use tracing::info;
 
@@ -19,7 +19,14 @@ pub(super) async fn stop_shards(
     let names = log_field::list(shards);
     info!(tables = names, "shards are copied again, because their shard-DDL lock cannot end");
 
-    streams.suspend(shards, Vec::new(), TableStream::mark_for_converging).await?;
+    // Unmarked children miss the cascades that a copy skips. Their comparison is stored now, so
+    // that a failover right after the copy cannot lose it.
+    let doubts = streams.core.doubts_after_copy(shards);
+    let fence = &streams.ownership.target;
+    let checks = doubts.iter().map(|(table, ddl)| table_check::put(fence, table, *ddl)).collect();
+
+    streams.suspend(shards, checks, TableStream::mark_for_converging).await?;
+    streams.core.add_checks(doubts);
     shards.iter().for_each(|shard| streams.core.forget_attempts(shard));
 
     streams.ddl_log.report(&[format!(

@@ -38,7 +38,7 @@ pub(super) struct LastShards {
 #[derive(Debug)]
 pub(in crate::streams) enum Event {
     Inspected(Result<Findings, EarlyEnd>),
-    Altered { child: TableName, row: ProgressRow, outcome: Result<(), WriteRefusal> },
+    Altered { child: TableName, row: Box<ProgressRow>, outcome: Result<(), WriteRefusal> },
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ pub(super) fn steer(streams: &mut Streams) {
     let ownership = Arc::clone(&streams.ownership);
     let config = Arc::clone(&streams.config);
     let inspected = async move {
-        let findings = background::run(Box::pin(inspect(&ownership, &config, &targets))).await;
+        let findings = background::run(inspect(&ownership, &config, &targets)).await;
         LockEvent::LastShard(Box::new(Event::Inspected(findings)))
     };
     streams.lock.tasks.spawn(inspected.in_current_span());
@@ -116,7 +116,7 @@ pub(super) async fn on_event(streams: &mut Streams, event: Event) -> Result<(), 
             Ok(())
         }
         Event::Altered { child, row, outcome } => {
-            streams.lock.free.push(row);
+            streams.lock.free.push(*row);
             streams.lock.executing.remove(&child);
 
             match outcome {
@@ -167,7 +167,11 @@ async fn start_alter(
 
     let altered = async move {
         let outcome = Box::pin(alter(&mut writer, &child, statements)).await;
-        LockEvent::LastShard(Box::new(Event::Altered { child, row: writer.close().await, outcome }))
+        LockEvent::LastShard(Box::new(Event::Altered {
+            child,
+            row: Box::new(writer.close().await),
+            outcome,
+        }))
     };
     streams.lock.tasks.spawn(altered.in_current_span());
 

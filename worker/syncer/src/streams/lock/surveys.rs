@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use dm_model::{Location, TableName, error::Report};
 use dm_mysql::connector::background;
 use dm_replication::{
-    coordinator::{Coordinator, SettledShard, Surveyor, pending_copies},
+    coordinator::{Coordinator, Surveyor, pending_copies},
     table_stream::TableState,
 };
 use dm_runtime::clock;
@@ -19,7 +19,7 @@ use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, debug, warn};
 
 use self::reading::{Reader, Subject};
-use crate::streams::Streams;
+use crate::{look_ahead::LogAhead, streams::Streams};
 
 /// How often the shards' states are compared with those of the surveys.
 const STEP: Duration = Duration::from_millis(250);
@@ -33,7 +33,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 pub(super) struct Surveys {
     requests: Vec<SurveyRequest>,
     tables: BTreeMap<TableName, SettledTable>,
-    reading: JoinSet<Vec<Reading>>,
+    reading: JoinSet<(Vec<Reading>, LogAhead)>,
+    /// Kept between readings, so that each scans only the new part of the binlog.
+    log: Option<Box<LogAhead>>,
     steered_at: Option<Instant>,
     is_changed: bool,
 }
@@ -55,6 +57,9 @@ struct SettledTable {
 
 impl Surveys {
     pub(super) fn set_requests(&mut self, requests: Vec<SurveyRequest>) {
+        if requests.is_empty() {
+            self.log = None;
+        }
         self.requests = requests;
     }
 
@@ -145,7 +150,8 @@ pub(in crate::streams) fn steer(streams: &mut Streams) {
     surveys.steered_at = Some(now);
     surveys.follow(subjects, now);
 
-    if let Some(Ok(readings)) = surveys.reading.try_join_next() {
+    if let Some(Ok((readings, log))) = surveys.reading.try_join_next() {
+        surveys.log = Some(Box::new(log));
         readings.into_iter().for_each(|reading| surveys.on_read(reading, now));
     }
 
@@ -166,13 +172,17 @@ pub(in crate::streams) fn steer(streams: &mut Streams) {
 
     if !due.is_empty() {
         let mut reader = Reader::new(Arc::clone(&streams.ownership), Arc::clone(&streams.config));
+        if let Some(log) = surveys.log.take() {
+            reader.log = *log;
+        }
+
         let read_all = async move {
             let mut readings = Vec::new();
             for subject in due {
                 let outcome = Box::pin(reader.read(&subject)).await;
                 readings.push((subject, outcome));
             }
-            readings
+            (readings, reader.log)
         };
         surveys.reading.spawn(background::run(read_all).in_current_span());
     }
@@ -186,8 +196,16 @@ fn subjects(streams: &Streams) -> Vec<Subject> {
     }
 
     let surveyor = Surveyor::new(core, clock::wall());
-    let is_copying = |shard: &SettledShard| {
-        shard.standing == Standing::Replicating && rounds.is_unfinished(&shard.table)
+    let key_waits = rounds.copier.key_waits();
+    let settled = |table: &TableName| {
+        let shard = surveyor.settled(table);
+        let is_waiting = shard.as_ref().is_some_and(|it| it.standing != Standing::Replicating);
+        if is_waiting || !rounds.is_unfinished(table) {
+            return shard;
+        }
+
+        // The shard that holds the key may wait for this very lock.
+        key_waits.contains_key(table).then(|| surveyor.describe(table, Standing::Waiting))
     };
 
     // An operator has taken such a shard out of the lock.
@@ -202,7 +220,7 @@ fn subjects(streams: &Streams) -> Vec<Subject> {
         let shards = members
             .iter()
             .filter(|member| !is_excluded(member))
-            .map(|member| surveyor.settled(&member.table).filter(|shard| !is_copying(shard)))
+            .map(|member| settled(&member.table))
             .collect::<Option<_>>()?;
 
         let obstacle = if core.refusal_of(target).is_some() && !lock.refusals.resolves(target) {

@@ -40,7 +40,9 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
             thead { tr { th { "Source table" } th { "Result" } th.num { "Rows" } } }
             tbody { @for table in listing.page(&report.tables) {
                 tr data-table=(table.src_table) {
-                    th scope="row" { (format::table(&table.src_table)) small { (table.source) } }
+                    @let is_gone = table.src_table.is_empty();
+                    @let name = if is_gone { &table.dst_table } else { &table.src_table };
+                    th scope="row" { (format::table(name)) small { (table.source) } }
                     td data-label="Result" {
                         (ui::badge(table_tone(table), &format::sentence(&table.state)))
                         @for note in &table.notes { small { (ui::prose(note)) } }

@@ -45,7 +45,7 @@ pub(super) struct Reader {
     config: Arc<Config>,
     source: TableDefReader,
     target: TableDefReader,
-    log: LogAhead,
+    pub(super) log: LogAhead,
 }
 
 /// A shard that the source still has.
