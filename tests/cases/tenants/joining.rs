@@ -74,7 +74,7 @@ async fn sign_ups(app: &Tenants) -> Result<()> {
     app.on(7, "DELETE FROM orders WHERE id = 71").await?;
 
     let status = status_with(app, "63240").await?;
-    let checklist = app.output_of(&format!("{CUTOVER} --dry-run")).await?;
+    let checklist = app.output_of("cutover app --dry-run").await?;
     ensure!(checklist.contains("t_6") && checklist.contains("remains: Data"), "{checklist}");
 
     // The other tenants replicate meanwhile.

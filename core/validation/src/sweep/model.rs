@@ -396,7 +396,7 @@ fn worlds(n_events: u8, rival: Option<Sweeper>) -> Vec<World> {
 /// `DM_SWEEP_EVENTS` may be up to 3.
 #[test]
 fn a_sweep_deletes_exactly_the_leftover_rows() {
-    let n_events: u8 = std::env::var("DM_SWEEP_EVENTS").map_or(1, |it| it.parse().unwrap());
+    let n_events: u8 = option_env!("DM_SWEEP_EVENTS").map_or(1, |it| it.parse().unwrap());
 
     // A move takes two events.
     let mut all = worlds(n_events.max(2), None);

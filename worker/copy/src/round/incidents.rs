@@ -5,7 +5,7 @@
 //! has ended.
 
 use dm_copy_plan::order::{MAX_CASCADE_RESTARTS, OneView};
-use dm_model::{TableName, quoting::quote_identifier};
+use dm_model::TableName;
 use dm_store::fence::copy_incident::{self, Incident};
 use dm_subtask::end::EarlyEnd;
 use tracing::warn;
@@ -81,11 +81,12 @@ impl Round<'_> {
     pub(crate) fn show_incidents(&self) {
         let mut lines = Vec::new();
         for ((table, incident), n_times) in &self.incidents {
+            // The user has nothing to do, because the cutover compares such a table again.
             if *incident == Incident::UnloggedLoad {
-                let database = quote_identifier(&table.schema);
-                let line = format!("data of {database} {}", describe(*incident));
-                lines.extend((!lines.contains(&line)).then_some(line));
-            } else if *incident != Incident::CascadeRestart
+                continue;
+            }
+
+            if *incident != Incident::CascadeRestart
                 || (*n_times >= MAX_CASCADE_RESTARTS && !self.ledger().is_done(table))
             {
                 lines.push(format!("{table} {}", describe(*incident)));

@@ -21,6 +21,8 @@ pub struct Surveyor<'a> {
     coordinator: &'a Coordinator,
     held: BTreeMap<TableName, TableName>,
     fk_groups: FkGroups,
+    /// The tables that have not passed the transaction in which they have met a duplicate key.
+    at_key: BTreeSet<TableName>,
 }
 
 /// What replication knows of a shard that replicates, or that cannot continue by itself.
@@ -49,9 +51,9 @@ enum OldRows {
 }
 
 impl<'a> Surveyor<'a> {
-    pub fn new(coordinator: &'a Coordinator, now: UnixMillis) -> Self {
+    pub fn new(coordinator: &'a Coordinator, at_key: BTreeSet<TableName>, now: UnixMillis) -> Self {
         let held = coordinator.catch_up_planner().held_back(now);
-        Self { coordinator, held, fk_groups: coordinator.fk_groups() }
+        Self { coordinator, held, fk_groups: coordinator.fk_groups(), at_key }
     }
 
     /// `None` while the shard makes progress outside the main stream.
@@ -98,8 +100,9 @@ impl<'a> Surveyor<'a> {
                 let mut together = planner.copy_fk_group(&holder.table).into_iter();
                 together.find(|table| planner.copy_wait(table).is_some())?
             }
+            // A retry is no progress. Otherwise a slow survey would begin again with each one.
             TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl => {
-                return None;
+                self.fk_groups.of([&holder.table]).intersection(&self.at_key).next()?.clone()
             }
         };
 

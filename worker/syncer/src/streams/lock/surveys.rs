@@ -190,12 +190,18 @@ pub(in crate::streams) fn steer(streams: &mut Streams) {
 
 /// The requested tables whose shards have all settled.
 fn subjects(streams: &Streams) -> Vec<Subject> {
-    let Streams { core, lock, rounds, commands, .. } = streams;
+    let Streams { core, lock, rounds, running, commands, .. } = streams;
     if !streams.config.merges.is_reconciled || lock.surveys.requests.is_empty() {
         return Vec::new();
     }
 
-    let surveyor = Surveyor::new(core, clock::wall());
+    let at_key = core.rows().filter(|row| {
+        let wait = core.key_wait(&row.table);
+        wait.is_some_and(|wait| running.restart_point(row).0 < wait.transaction)
+    });
+    let at_key = at_key.map(|row| row.table.clone()).collect();
+
+    let surveyor = Surveyor::new(core, at_key, clock::wall());
     let key_waits = rounds.copier.key_waits();
     let settled = |table: &TableName| {
         let shard = surveyor.settled(table);
