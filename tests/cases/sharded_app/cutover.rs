@@ -165,6 +165,13 @@ async fn orphans_are_spared_or_reported(target: impl Into<Version>) -> Result<()
     app.merged("items", "id, order_id").await?;
     app.target_has("SELECT COUNT(*) FROM dm_meta.dm_validation_difference", "0").await?;
 
+    // Otherwise the shard without the key would wait until it fits.
+    let stored = app.dmctl().ok(&["config", "task", "app"]).await?;
+    let text = stored["cfg"].as_str().context("a task file")?.replace("******", "dm");
+    let file = app.shop.folder().join("task.yaml").display().to_string();
+    std::fs::write(&file, text + "\nauto-table-copy: false\n")?;
+    app.dmctl().ok(&["config", "task", "update", &file]).await?;
+
     let key = "CONSTRAINT about FOREIGN KEY (id) REFERENCES orders (id) ON DELETE CASCADE";
     app.on(0, &format!("CREATE TABLE notes (id INT PRIMARY KEY, {key})")).await?;
     app.target_has("SELECT COUNT(*) FROM app.notes", "0").await?;

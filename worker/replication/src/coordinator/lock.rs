@@ -19,6 +19,7 @@ use super::Coordinator;
 use crate::{
     source::ddl_session::DdlSession,
     table_stream::{ShardDdl, TableState, TableStream},
+    tables::catalog::target_of,
 };
 
 /// The actions that the caller must take for an answer of the lock.
@@ -131,7 +132,8 @@ impl Coordinator {
                 && self.versions.insert(target.clone(), version) != Some(version)
             {
                 // The merged table has changed, so rows that it rejected may fit now.
-                self.retries.clear();
+                let config = &self.config;
+                self.retries.retain(|table, _| target_of(config, table).as_ref() != Some(&target));
                 changes.changed.push(target);
             }
         }

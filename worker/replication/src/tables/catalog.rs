@@ -427,7 +427,9 @@ pub fn may_join(config: &Config, source: &TableName) -> bool {
             && (target != *source || config.merges.others.way_to(&target) != Reachability::None)
     };
 
+    // A candidate's DDL is not read, so it could give an ignored column a name that no rule covers.
     config.merges.is_reconciled
+        && config.ignored_columns.is_empty()
         && target_of(config, source).is_some_and(may_be_merged)
         && !config.filters_rows_of(source)
 }
