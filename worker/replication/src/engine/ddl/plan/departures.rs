@@ -2,7 +2,7 @@
 //! another target or to none.
 //!
 //! Other shards use the target table, so the statement is omitted, and a [`Departure`] is committed
-//! in its place. The new name of a renamed shard becomes a candidate, which is copied.
+//! instead. The new name of a renamed shard becomes a candidate, which is copied.
 
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::departure::{Cause, Departure, State};
