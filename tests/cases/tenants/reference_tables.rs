@@ -120,7 +120,7 @@ async fn a_change_of_origin_survives_leaders_and_holds_back_no_child() -> Result
     let masters = cluster.master_addrs();
     app.shop.port = masters[0].rsplit(':').next().context("a port")?.parse()?;
     let flags = format!("{FLAGS},django_migrations --master-addr {}", masters.join(","));
-    app.in_sync(&flags).await?.stop(Signal::SIGTERM).await?;
+    drop(app.in_sync(&flags).await?);
 
     // Neither the origin nor its child waits for the other.
     let n_grants = "SELECT COUNT(*) FROM app.grants";

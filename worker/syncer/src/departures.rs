@@ -36,6 +36,15 @@ pub(crate) async fn pending(ownership: &Ownership) -> dm_mysql::Result<Vec<Depar
     Ok(own.map(|it| it.departure).filter(|it| it.state == State::Pending).collect())
 }
 
+/// Shows the sweeps that a former owner has left, before any stream can report that it is in sync.
+pub(crate) async fn show_pending(ownership: &Ownership) -> dm_mysql::Result<()> {
+    for departure in pending(ownership).await? {
+        sweep_status::add(&ownership.context.cell, &departure);
+    }
+
+    Ok(())
+}
+
 /// Announces the shards that have left with these committed definitions.
 pub(crate) fn announce(ownership: &Ownership, committed: &[StoredTableDef]) {
     for departure in committed.iter().filter_map(|entry| entry.departure.as_deref()) {

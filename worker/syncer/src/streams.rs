@@ -153,6 +153,8 @@ impl Streams {
             has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
             ..config
         });
+        Box::pin(crate::departures::show_pending(&ownership)).await?;
+
         let mut control =
             ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
 

@@ -257,8 +257,12 @@ impl<'a> Session<'a> {
 
         // In `Full`, scans and the follower both run, and get half of the budget each.
         let share = if mode == Mode::Full { budget.half() } else { budget };
-        self.context.scan_pace.set_budget(share);
         self.context.change_pace.set_budget(share);
+
+        // The target may have wrong rows until replication's comparisons and the repairs end.
+        let is_awaited = !self.inbox.unanswered.is_empty() || self.jobs.has(&JobKind::Repair);
+        let is_lifted = is_awaited && given_budget.is_none();
+        self.context.scan_pace.set_budget(if is_lifted { Budget::AWAITED } else { share });
 
         // An operator requests a fresh pass by raising `min_pass`.
         if settings.min_pass > self.status.min_pass {

@@ -51,6 +51,8 @@ pub struct Budget(u8);
 
 impl Budget {
     pub const UNLIMITED: Self = Self(100);
+    /// The default for scans while rows are repaired, or replication waits for a comparison.
+    pub const AWAITED: Self = Self(50);
 
     /// `None` unless `percent` is between 1 and 100.
     pub fn from_percent(percent: u32) -> Option<Self> {

@@ -252,7 +252,7 @@ impl Trial<'_> {
 
     /// Whether the table was dropped before the statement, and its target has kept its rows.
     pub fn has_left_rows(&self, table: &TableName) -> bool {
-        self.table_defs.existence_without_def(table) == Some(Existence::RowsLeft)
+        self.table_defs.with_rows_left.contains(table)
     }
 
     /// Whether the table definitions include the DDL already.

@@ -50,7 +50,10 @@ struct Refusal {
 impl Cause {
     pub(super) fn of(outcome: &Result<(), WriteRefusal>, foreseen: &[Unsupported]) -> Self {
         let Err(WriteRefusal::Data { number, .. }) = outcome else { return Self::Other };
-        let is_unsupported = foreseen.iter().any(|reason| reason.explains(*number));
+
+        // The key's other table may yet change, even if the translator has foreseen the error.
+        let is_unsupported = !OF_FOREIGN_KEYS.contains(number)
+            && foreseen.iter().any(|reason| reason.explains(*number));
         if is_unsupported { Self::Unsupported } else { Self::Server(*number) }
     }
 }
