@@ -54,11 +54,14 @@ pub(crate) async fn check(
     let mut unmatched = None;
     let mut may_have_objects = false;
 
+    let with_tables = migration.sources.iter().zip(selected).filter(|(_, it)| !it.is_empty());
+    let in_use: Vec<&str> = with_tables.flat_map(|(it, _)| it.database_patterns()).collect();
+
     for ((source, server), tables) in migration.sources.iter().zip(sources).zip(selected) {
         let mut side = Side::read(server, source.database_patterns(), tables).await?;
         side.plan_source(migration, is_reversible);
         if tables.is_empty() {
-            unmatched = unmatched.or(side.unmatched(source).await?);
+            unmatched = unmatched.or(side.unmatched(source, &in_use).await?);
         }
         may_have_objects |= !migration.copy_only && side.may_have_objects().await?;
         sides.push(side);
@@ -214,8 +217,13 @@ impl<'a> Side<'a> {
     /// privileges.
     ///
     /// # Errors
-    /// [`NO_TABLES`] if the user would see such a database.
-    async fn unmatched(&mut self, source: &Source) -> Result<Option<String>, Report> {
+    /// [`NO_TABLES`] if the user would see such a database, unless the pattern is `in_use` on
+    /// another source: all shards may have moved there.
+    async fn unmatched(
+        &mut self,
+        source: &Source,
+        in_use: &[&str],
+    ) -> Result<Option<String>, Report> {
         let visible = self.server.column("SHOW DATABASES").await?;
         let Some((pattern, similar)) = source.unmatched_pattern(&visible) else { return Ok(None) };
 
@@ -226,6 +234,10 @@ impl<'a> Side<'a> {
         let grants = &self.grants;
         if grants.allow(Duty::ListDatabases) || grants.allow_on_database(Duty::ReadTables, pattern)
         {
+            if in_use.contains(&pattern) {
+                return Ok(None);
+            }
+
             let text = format!("no database of {title} matches `{pattern}`{hint}");
             return Err(
                 refusal(NO_TABLES, text).with_workaround("Correct the name of the database.")

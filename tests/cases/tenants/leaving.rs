@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::{ServerKind, Version};
+use nix::sys::signal::Signal;
 
 use super::{fixture::Tenants, shards::Binlog};
 
@@ -186,4 +187,22 @@ async fn an_unmarked_backup_leaves() -> Result<()> {
 #[tokio::test]
 async fn a_marked_backup_leaves() -> Result<()> {
     Box::pin(a_backup_leaves(MARKED)).await
+}
+
+#[tokio::test]
+async fn migrate_resumes_with_an_empty_source_and_a_failed_sign_up() -> Result<()> {
+    let users = "CREATE TABLE users (id INT PRIMARY KEY); INSERT INTO users VALUES ({t})";
+    let app = Tenants::start(ServerKind::MariaDb, users).await?;
+    app.in_sync("").await?.stop(Signal::SIGTERM).await?;
+
+    app.on(3, "DROP DATABASE t_3").await?;
+    app.shards().create(0, 4, "CREATE TABLE users (id DATE PRIMARY KEY)").await?;
+    let _run = app.migrate("")?.prints("63240").await?;
+
+    app.on(4, "DROP DATABASE t_4; DROP DATABASE t_2").await?;
+    app.shards().create(1, 5, users).await?;
+    app.merged().await?;
+
+    app.on(1, "DROP DATABASE t_1").await?;
+    app.merged().await
 }

@@ -152,10 +152,11 @@ async fn leftover_rows_block_until_they_are_deleted_or_accepted() -> Result<()> 
     // The acceptance does not cover another shard's rows.
     let id = text.find("63280-").and_then(|at| text.get(at..at + 16)).context("the id")?;
     let (is_done, output) = cut_over_after(&app, &["--accept", id], 3, "TRUNCATE sessions").await?;
-    ensure!(!is_done && output.contains("(3 rows)"), "{output}");
+    ensure!(!is_done && output.contains("(3 rows)"), "after the TRUNCATE: {output}");
 
     let (is_done, output) = cut_over_after(&app, &["--accept-items=data"], 3, "DO 0").await?;
-    ensure!(is_done && output.contains("leftover rows"), "{output}");
+    ensure!(is_done, "{output}");
+    says(&app, "cutover status app --output=table", &["leftover rows"]).await?;
     ensure!(app.target().number("SELECT COUNT(*) FROM app.sessions").await? == 4);
 
     Ok(())

@@ -83,6 +83,9 @@ pub(crate) async fn judge(
     if needs_all_shards {
         Box::pin(shards::await_departures(checkout, comparison)).await?;
     }
+    if !job.is_requested {
+        Box::pin(shards::require_checked(checkout, comparison)).await?;
+    }
 
     // A shard was detached during the reads, so the target may merely have been behind.
     if count_detachments(checkout, comparison).await? != n_detachments {

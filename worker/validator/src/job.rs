@@ -30,6 +30,8 @@ pub(crate) type JobId = u64;
 pub(crate) struct Job {
     pub(crate) id: JobId,
     pub(crate) began_at: Instant,
+    /// It is a scan that replication has asked for.
+    pub(crate) is_requested: bool,
     pub(crate) context: Arc<Context>,
     pub(crate) events: mpsc::Sender<(JobId, Event)>,
 }

@@ -35,21 +35,20 @@ pub(crate) const CHUNK_ROWS: u64 = 20_000;
 const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are
-/// gone. If replication has asked for the scan of a child table (`is_requested`), any shard also
-/// looks for extra rows, which a skipped cascade leaves.
+/// gone. If replication has asked for the scan of a child table, any shard also looks for extra
+/// rows, which a skipped cascade leaves.
 pub(crate) async fn run(
     job: Job,
     entry: Arc<Entry>,
     cursor: Option<(usize, Option<RowKey>)>,
     open: Vec<StoredDifference>,
-    is_requested: bool,
 ) -> Result<()> {
     let table = entry.shard.name.clone();
     let mut comparisons: Vec<Arc<Comparison>> = Vec::new();
     let counts = entry.leftovers(&job.context.subtask).is_some_and(|it| !it.omissions.is_pending);
     let all_shards = (entry.is_merged() || counts).then_some(Scope::AllShards);
     for scope in [entry.own_scope()].into_iter().chain(all_shards) {
-        let is_doubted = is_requested
+        let is_doubted = job.is_requested
             && comparisons
                 .iter()
                 .flat_map(|own| &own.plan.sources)

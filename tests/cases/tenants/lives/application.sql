@@ -63,6 +63,30 @@ ALTER TABLE notes ADD CONSTRAINT author FOREIGN KEY (author) REFERENCES users (i
 == rollout add_unique
 ALTER TABLE items ADD UNIQUE line (o, sku)
 
+== rollout drop_unique
+ALTER TABLE users DROP INDEX mail
+
+== rollout backfill
+ALTER TABLE items ADD state ENUM('new', 'paid');
+UPDATE items SET state = 1 + id % 2;
+ALTER TABLE items MODIFY state ENUM('new', 'paid', 'sent') NOT NULL DEFAULT 'new'
+
+== rollout rebuild
+CREATE TABLE sessions_next LIKE sessions;
+ALTER TABLE sessions_next ADD seen INT DEFAULT 3;
+INSERT INTO sessions_next SELECT *, n % 5 FROM sessions;
+RENAME TABLE sessions TO sessions_last, sessions_next TO sessions;
+DROP TABLE sessions_last
+
+== rollout self_reference
+ALTER TABLE users ADD boss INT;
+ALTER TABLE users ADD CONSTRAINT boss FOREIGN KEY (boss) REFERENCES users (id) ON DELETE CASCADE;
+UPDATE users, (SELECT MIN(id) oldest FROM users) one SET boss = oldest
+  WHERE id % 3 = 0 AND id > oldest
+
+== rollout drop_foreign_key cascades
+ALTER TABLE items DROP FOREIGN KEY part
+
 == rollout drop_table keyless
 DROP TABLE log
 

@@ -28,6 +28,7 @@ use crate::{
 };
 
 const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(60));
+const POSTPONEMENT: Duration = Duration::from_secs(1);
 
 /// The caller's next action for table checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +59,8 @@ pub enum CheckResult {
     /// A shard was repaired as far as possible, and validation reports the rest.
     Reported,
     NotInSource,
+    /// The table was not compared, because a sweep has to end first.
+    Postponed,
     Failed(Report),
 }
 
@@ -300,12 +303,14 @@ impl Coordinator {
     /// again.
     pub fn compared(&mut self, comparison: &Comparison, result: CheckResult, now: UnixMillis) {
         let Some(check) = self.checks.get_mut(&comparison.table) else { return };
-        let pause = if matches!(result, CheckResult::Failed(_)) {
-            check.pauses.after_failure()
-        } else {
-            Duration::ZERO
+        let pause = match result {
+            CheckResult::Failed(_) => check.pauses.after_failure(),
+            CheckResult::Postponed => POSTPONEMENT,
+            CheckResult::Equal
+            | CheckResult::Different
+            | CheckResult::Reported
+            | CheckResult::NotInSource => Duration::ZERO,
         };
-
         let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
         check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
         check.last = Some((comparison.version, result));

@@ -48,6 +48,8 @@ pub enum CopyStep {
 #[derive(Debug, Clone, Copy)]
 pub enum CopyWait<'a> {
     Failed(&'a Report),
+    /// The shard-DDL lock has not answered yet.
+    Answer,
     /// The reason given by the shard-DDL lock.
     Lock(&'a str),
     /// Why the shard-DDL lock rejects the table's definition.
@@ -73,7 +75,7 @@ pub(super) struct Attempts {
 #[derive(Debug)]
 enum JoinState {
     Out,
-    Joining { table_def: Table, number: u64, reason: String },
+    Joining { table_def: Table, number: u64, reason: Option<String> },
     Joined(Table),
     Rejected { table_def: Table, reason: String },
 }
@@ -241,8 +243,7 @@ impl Coordinator {
             ) {
                 // The lock remembers the numbers that have passed, so each try has a new one.
                 let number = now.0.unsigned_abs();
-                let reason = "it waits for the answer of the shard-DDL lock".to_owned();
-                *membership = JoinState::Joining { table_def, number, reason };
+                *membership = JoinState::Joining { table_def, number, reason: None };
             }
         }
     }
@@ -341,7 +342,7 @@ pub(super) fn take_verdict_for_copy(
             JoinState::Rejected { table_def: table_def.clone(), reason: reason.clone() }
         }
         (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
-            known.clone_from(reason);
+            *known = Some(reason.clone());
             return true;
         }
         _ => return true,

@@ -122,17 +122,21 @@ struct Sighting {
 }
 
 impl Candidates {
-    /// The entry that ends the stored definition of a candidate that is gone, if it has one.
+    /// The entry that ends a candidate that is gone, if the target has a record that it exists.
     pub fn end_of(
         core: &Coordinator,
         table: &TableName,
         at: SequenceNumber,
     ) -> Option<StoredTableDef> {
-        let stored = core.table_defs.get(table).filter(|it| !it.existence.is_over())?;
+        let at = match core.table_defs.get(table) {
+            Some(stored) if stored.existence.is_over() => return None,
+            Some(stored) => at.max(stored.from_sequence_number),
+            None if core.config.merges.unseen.contains(table) => at,
+            None => return None,
+        };
+
         let had_rows = core.arrival(table) == Some(Arrival::Rejoin);
         let existence = if had_rows { Existence::RowsLeft } else { Existence::Gone };
-        let at = at.max(stored.from_sequence_number);
-
         Some(StoredTableDef::without_table_def(table.clone(), at, existence))
     }
 

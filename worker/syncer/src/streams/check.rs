@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_fence::SequenceNumber;
+use dm_fence::{SequenceNumber, departure::State};
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -77,12 +77,13 @@ impl Streams {
 
         match step {
             Some(CheckStep::Compare(comparison)) => {
-                let mut ancestors = self.core.ancestors(&comparison.table);
-                ancestors.remove(&comparison.table);
+                let mut tables = self.core.ancestors(&comparison.table);
+                tables.insert(comparison.table.clone());
+                let targets = tables.iter().filter_map(|it| self.core.target_of(it)).collect();
 
                 let mut task = JoinSet::new();
                 task.spawn(
-                    Box::pin(check(Arc::clone(&self.ownership), comparison.clone(), ancestors))
+                    Box::pin(check(Arc::clone(&self.ownership), comparison.clone(), targets))
                         .in_current_span(),
                 );
                 self.check = Some(RunningCheck { comparison, task });
@@ -148,19 +149,22 @@ impl Streams {
     }
 }
 
+/// `targets` are those of the table and of its ancestors.
 async fn check(
     ownership: Arc<Ownership>,
     comparison: Comparison,
-    ancestors: BTreeSet<TableName>,
+    targets: BTreeSet<TableName>,
 ) -> Result<CheckResult, Report> {
-    // A leftover parent row would hide that its children are orphans.
-    while !ancestors.is_empty() {
-        let pending = departures::pending(&ownership).await;
-        let pending = pending.map_err(|error| Report::of(&error, Retry::Backoff))?;
-        if !pending.iter().any(|it| it.mark.is_empty() && ancestors.contains(&it.shard)) {
-            break;
+    // A leftover parent row would hide that its children are orphans, and a scan takes the orphans
+    // of a table that is being swept for leftover rows.
+    if comparison.is_child && ownership.config.is_sharded() {
+        let stored = departures::load(&ownership).await;
+        let stored = stored.map_err(|error| Report::of(&error, Retry::Backoff))?;
+
+        let mut pending = stored.iter().filter(|it| it.departure.state == State::Pending);
+        if pending.any(|it| targets.contains(&it.departure.target)) {
+            return Ok(CheckResult::Postponed);
         }
-        sleep(departures::POLL).await;
     }
 
     for _ in 0..MAX_REPAIRS {
@@ -250,6 +254,7 @@ async fn repair_rows(
 
 fn log_result(table: &TableName, result: &CheckResult) {
     let (result, error) = match result {
+        CheckResult::Postponed => return,
         CheckResult::Equal => ("equal", None),
         CheckResult::Different => ("different", None),
         CheckResult::Reported => ("see-validation", None),

@@ -278,6 +278,10 @@ impl SuspendedTables<'_> {
             (None, Some(CopyWait::Failed(error))) => {
                 (DetachedState::Copying, format!("its copy is tried again: {error}"), String::new())
             }
+            (None, Some(CopyWait::Answer)) => {
+                let reason = "it waits for the answer of the shard-DDL lock".to_owned();
+                (DetachedState::Copying, reason, String::new())
+            }
             (None, Some(CopyWait::Lock(reason))) => (
                 DetachedState::WaitingForLock,
                 reason.to_owned(),

@@ -1,4 +1,4 @@
-//! Rules out that rows differ only because a shard is joining or leaving.
+//! Rules out that rows differ only because a shard is joining, leaving or being repaired.
 //!
 //! The validator lists the shards in the sources' catalogs, and replication learns of them later.
 
@@ -9,7 +9,7 @@ use crate::{
     catalog::{Comparison, fold, membership},
     context::Checkout,
     error::{Error, Result},
-    subtask::OWN,
+    subtask::{OWN, Subtask},
 };
 
 /// Fails if a shard has appeared without a logged CREATE, and replication has yet to find it. Its
@@ -19,10 +19,7 @@ pub(crate) async fn require_noticed(
     comparison: &Comparison,
 ) -> Result<()> {
     let subtask = &checkout.context.subtask;
-    if !(subtask.is_replicating()
-        && subtask.config.reconciles_shards()
-        && comparison.entry.is_merged())
-    {
+    if !is_reconciled(subtask, comparison) {
         return Ok(());
     }
 
@@ -34,6 +31,32 @@ pub(crate) async fn require_noticed(
         store.switch_to(&subtask.source(source_idx).id);
         if let Some(name) = store.membership().unnoticed(names).await?.first() {
             return Err(Error::Waiting(format!("replication to find the new shard {name}")));
+        }
+    }
+
+    Ok(())
+}
+
+/// Fails while replication has yet to compare and repair a shard, as after a skipped cascade. Such
+/// rows need no operator, and an extra row on record would stop the table's next sweep.
+pub(crate) async fn require_checked(
+    checkout: &mut Checkout<'_>,
+    comparison: &Comparison,
+) -> Result<()> {
+    let subtask = &checkout.context.subtask;
+    if !is_reconciled(subtask, comparison) {
+        return Ok(());
+    }
+
+    let mut store = Box::pin(ValidationStore::connect(&subtask.config)).await?;
+    for source_idx in comparison.source_idxs() {
+        store.switch_to(&subtask.source(source_idx).id);
+        let unchecked = store.unchecked_tables().await?;
+
+        for shard in comparison.shards.iter().filter(|shard| shard.source_idx == source_idx) {
+            if unchecked.iter().any(|table| fold(table) == fold(&shard.name)) {
+                return Err(Error::Waiting(format!("replication to repair {}", shard.name)));
+            }
         }
     }
 
@@ -74,4 +97,8 @@ pub(crate) async fn await_departures(
     }
 
     Ok(())
+}
+
+fn is_reconciled(subtask: &Subtask, comparison: &Comparison) -> bool {
+    subtask.is_replicating() && subtask.config.reconciles_shards() && comparison.entry.is_merged()
 }

@@ -54,7 +54,13 @@ impl Jobs {
     pub(super) fn new(context: Arc<Context>) -> Self {
         let (events_tx, events) = mpsc::channel(MAX_QUEUED_EVENTS);
         Self {
-            next: Job { id: 0, began_at: Instant::now(), context, events: events_tx },
+            next: Job {
+                id: 0,
+                began_at: Instant::now(),
+                is_requested: false,
+                context,
+                events: events_tx,
+            },
             events,
             running: BTreeMap::new(),
         }

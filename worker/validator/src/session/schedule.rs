@@ -25,7 +25,9 @@ use crate::{
     catalog::{Catalog, Entry},
     compare::MAX_KEYS,
     error::Result,
-    follower, repair,
+    follower,
+    job::Job,
+    repair,
     scan::{self, bundle},
     servers::Servers,
     subtask::OWN,
@@ -290,7 +292,7 @@ impl Session<'_> {
             let cursor = self.begin_scan(&table);
             let is_requested = self.inbox.unanswered.contains_key(&table);
             self.jobs.spawn(JobKind::Scan { table, pass: self.status.pass }, |job| {
-                scan::run(job, entry, cursor, open, is_requested)
+                scan::run(Job { is_requested, ..job }, entry, cursor, open)
             });
         }
 

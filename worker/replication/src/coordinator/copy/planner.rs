@@ -506,7 +506,8 @@ impl<'a> CopyPlanner<'a> {
         let attempts = self.coordinator.copies.get(table)?;
         match (&attempts.error, &attempts.membership) {
             (Some(error), _) => Some(CopyWait::Failed(error)),
-            (None, JoinState::Joining { reason, .. }) => Some(CopyWait::Lock(reason)),
+            (None, JoinState::Joining { reason: None, .. }) => Some(CopyWait::Answer),
+            (None, JoinState::Joining { reason: Some(reason), .. }) => Some(CopyWait::Lock(reason)),
             (None, JoinState::Rejected { reason, .. }) => Some(CopyWait::TableDef(reason)),
             (None, JoinState::Out | JoinState::Joined(_)) => None,
         }

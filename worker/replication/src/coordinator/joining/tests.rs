@@ -220,3 +220,13 @@ fn children_rejoin_with_their_parent_but_not_the_reverse() {
     assert_eq!(leaving("t_1.items"), ["items"]);
     assert_eq!(RejoinPlanner::new(&source.core,).departures(&[name("other.own")]), None);
 }
+
+#[test]
+fn a_candidate_that_was_listed_at_the_start_is_recorded_as_gone() {
+    let Source { mut core, .. } = Source::new(&[("t_4.logs", WIDE), ("t_5.logs", WIDE)]);
+    Arc::make_mut(&mut core.config).merges.unseen = vec![name("t_4.logs")];
+
+    let end_of = |table| Candidates::end_of(&core, &name(table), SequenceNumber(9));
+    assert_eq!(end_of("t_4.logs").map(|it| it.existence), Some(Existence::Gone));
+    assert!(end_of("t_5.logs").is_none());
+}

@@ -87,3 +87,19 @@ fn nothing_is_applied_for_a_shard_that_the_binlog_has_not_created() {
     let stop = Script::new(config, start, CREATE).run(&binlog).unwrap_err();
     assert_eq!((stop.report.code, stop.tables), (63242, vec![TableName::new("s", "a")]));
 }
+
+#[test]
+fn an_origin_that_is_restored_waits_for_its_copy() {
+    let (mut config, start) = tenants(None);
+    let rule = dm_rules::reference::Rule {
+        target_schema: "app".to_owned(),
+        table_pattern: "a".to_owned(),
+        source_id: config.source.to_string(),
+        source_schema: "s".to_owned(),
+    };
+    let case = dm_rules::CaseSensitivity::Sensitive;
+    config.router = config.router.with_references(&[rule], config.source.as_str(), case).unwrap();
+
+    let restore = ["DROP TABLE IF EXISTS a", "CREATE TABLE a (id INT PRIMARY KEY)"];
+    assert_eq!(effects((config, start), &restore), ["wait a"]);
+}

@@ -16,8 +16,8 @@ const MISFIT: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::Medium,
-    "Finish the new shard's migrations, or alter it in its source as the status shows. DM then \
-     copies it automatically. If it is no shard, exclude it from the task.",
+    "Finish the deployment that is under way, or alter the new shard in its source to match the \
+     others. DM then copies it automatically. If it is no shard, exclude it from the task.",
 );
 
 impl SuspendedTables<'_> {
@@ -69,6 +69,12 @@ fn explain_misfit(
     );
 
     let reason = Report::new(MISFIT, Retry::Never, message).to_string();
+
+    // A shard with a further column is probably ahead of the others, and must not lose its values.
+    if misfit.clauses.iter().any(|clause| clause.starts_with("DROP COLUMN")) {
+        return (DetachedState::Suspended, reason, String::new());
+    }
+
     let command = format!("ALTER TABLE {table} {};", misfit.clauses.join(", "));
     (DetachedState::Suspended, reason, command)
 }
