@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use super::fixture::Tenants;
+use super::{fixture::Tenants, shards::Binlog};
 
 /// Tables whose rows have the ids `{t}1` to `{t}3`.
 fn tables(names: &str) -> String {
@@ -166,6 +166,24 @@ async fn unmarked_foreign_keys_follow_in_mariadb() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn unmarked_foreign_keys_follow_in_tidb() -> Result<()> {
     Box::pin(foreign_keys_follow(Version::TIDB, "")).await
+}
+
+#[tokio::test]
+async fn a_foreign_key_is_replaced_whether_or_not_its_index_is_implicit() -> Result<()> {
+    let app = Tenants::start(ServerKind::MariaDb, &tables("users")).await?;
+    app.on_all(&child("posts", "users", "")).await?;
+    let dump = app.shards().dump(1, &[]).await?;
+    app.shards().load(0, 1, &dump, Binlog::On).await?;
+    let _run = app.in_sync("").await?;
+
+    app.on_all(
+        "ALTER TABLE posts DROP FOREIGN KEY posts_p; \
+         ALTER TABLE posts ADD CONSTRAINT owner FOREIGN KEY (p) REFERENCES users (id) \
+         ON DELETE CASCADE; DELETE FROM users WHERE x = 1",
+    )
+    .await?;
+    app.merged().await?;
+    has_no_lock(&app).await
 }
 
 /// The target would number the rows differently, so only a new table can end this rollout.

@@ -40,7 +40,10 @@ async fn play_all(source: Version, target: Version) -> Result<()> {
     scripts.reverse();
     let queue = Mutex::new(scripts);
 
-    let options = ServerOptions::default().with_server_id(3).with("--max-connections=2000");
+    let mut options = ServerOptions::default().with_server_id(3);
+    if target != Version::TIDB {
+        options = options.with("--max-connections=2000");
+    }
     let target = Server::start(target, options).await?;
     let lanes = (0..number("DM_LIVES_AT_ONCE", 3)?).take(n_lives);
     let lanes = lanes.map(|_| Box::pin(play_in_turn(&app, source, &target, &queue)));

@@ -88,6 +88,12 @@ async fn outlives_its_origins(target: impl Into<Version>, flags: &str) -> Result
     app.shards().load(1, 2, &dump, Binlog::On).await?;
     app.shards().on(0, 2, "DROP DATABASE t_2").await?;
     follows(&app, 6).await?;
+
+    // Both tenants get new names, so one RENAME concerns the origin.
+    let rename = "CREATE DATABASE t_1{t}; \
+        RENAME TABLE perms TO t_1{t}.perms, grants TO t_1{t}.grants; DROP DATABASE t_{t}";
+    app.on_all(rename).await?;
+    follows(&app, 5).await?;
     app.target().execute(&["DROP INDEX own ON app.perms"]).await?;
 
     app.on_all("DROP TABLE grants, perms; CREATE TABLE rest (id INT PRIMARY KEY)").await?;
@@ -180,7 +186,7 @@ async fn copies_may_differ_in_times_but_not_in_referenced_ids() -> Result<()> {
     let run = app.in_sync("--shard-column shard --reference-tables django_migrations").await?;
     app.on(1, "DROP DATABASE t_1").await?;
     app.target_has("SELECT MAX(DAY(applied)) FROM app.django_migrations", "2").await?;
-    run.stop(Signal::SIGTERM).await
+    run.prints("`t_1` left the merge").await?.stop(Signal::SIGTERM).await
 }
 
 async fn other_ids_are_reported_and_merged(target: impl Into<Version>) -> Result<()> {

@@ -29,7 +29,10 @@ pub use self::view::{
     OwnershipView, Pause, ProgressView, StatusView, SweepState, SweepView, SyncView, TableView,
     UnitView,
 };
-use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
+use self::{
+    copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows,
+    shard_news::ShardNews,
+};
 use crate::{assignment::Former, counters::SubtaskMetrics, owner_watch};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.
@@ -108,6 +111,8 @@ impl StatusCell {
 pub struct Board {
     cells: Arc<Mutex<BTreeMap<SubtaskId, StatusCell>>>,
     relays: Arc<Mutex<BTreeMap<SourceId, Relay>>>,
+    /// It outlasts a restart of the subtask, which a tenant's leave can cause.
+    shard_news: Arc<Mutex<BTreeMap<SubtaskId, Arc<Mutex<ShardNews>>>>>,
     urgent: Arc<Notify>,
 }
 
@@ -144,11 +149,15 @@ impl Board {
             view.inherit(former, now);
         }
 
+        let mut shard_news = self.shard_news.lock();
+        shard_news.retain(|id, news| cells.contains_key(id) || news.lock().is_recent(now));
+        let recent_ddls = RecentDdls::new(Arc::clone(shard_news.entry(id.clone()).or_default()));
+
         let cell = StatusCell {
             view: Arc::new(Mutex::new(view)),
             metrics: Arc::default(),
             refused_rows: RefusedRows::default(),
-            recent_ddls: RecentDdls::default(),
+            recent_ddls,
             departed: watch::Sender::default(),
             copy_activity: CopyActivity::default(),
             throttle: Throttle::default(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::{EventKind, Piece};
+use dm_ddl::{EventKind, Piece, table::Index};
 use dm_model::TableName;
 
 use super::{Group, TaskSettings};
@@ -11,6 +11,7 @@ use crate::cohort::Cohort;
 use crate::ddl::Text;
 use crate::ddl::parse;
 use crate::draft::{CohortObstacle, Draft, Narrowing, WaitCause};
+use crate::element::is_same_key;
 use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
@@ -247,6 +248,18 @@ impl Group {
         }
 
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
+
+        // A new foreign key renames an implicit index, but not one that a dump has made explicit.
+        let is_only_renamed = |index: &Index| {
+            draft.writers.values().all(|(_, table)| {
+                table.foreign_keys.iter().any(|key| key.is_served_by(index))
+                    && table.indexes.iter().any(|own| is_same_key(own, index))
+            })
+        };
+        if newest.is_absent() && other.as_plain_index().is_some_and(is_only_renamed) {
+            return None;
+        }
+
         let (kind, start) = match element.join(newest, &other) {
             None => (DdlKind::Switch, "No table takes the rows of all shards:"),
             Some(_) if rollout.may_contract => {

@@ -442,8 +442,10 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         for group in groups {
             // The status line counts these. Each table of a new tenant passes through both states.
             let first = &group[0];
-            let is_advancing =
-                matches!(first.state(), DetachedState::Copying | DetachedState::CatchingUp);
+            let has_error =
+                first.state() == DetachedState::Suspended || first.reason.starts_with("[code=");
+            let is_advancing = !has_error
+                && matches!(first.state(), DetachedState::Copying | DetachedState::CatchingUp);
             if is_advancing && first.command.is_empty() && key_wait(&first.reason).is_none() {
                 continue;
             }
@@ -452,7 +454,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
             let verb = if group.len() == 1 { "is" } else { "are" };
             let heading = format!("{names} {verb} {}\n", first.state().as_str_name());
 
-            let text = if first.state() == DetachedState::Suspended {
+            let text = if has_error {
                 format!("{heading}{}\n", view::error::render(&first.reason))
             } else {
                 // The state alternates with each retry, which is no news.

@@ -30,6 +30,10 @@ pub struct RecentDdls {
 }
 
 impl RecentDdls {
+    pub(super) fn new(shards: Arc<Mutex<ShardNews>>) -> Self {
+        Self { entries: Arc::default(), shards }
+    }
+
     /// Records an executed DDL.
     pub fn push(&self, text: String) {
         self.add(text, EventKind::Ddl);

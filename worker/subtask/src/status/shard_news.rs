@@ -37,6 +37,11 @@ impl ShardNews {
         }
     }
 
+    /// Whether a change is not announced yet, and is still worth announcing.
+    pub(super) fn is_recent(&self, now: UnixMillis) -> bool {
+        self.span.is_some_and(|(_, last)| now.0 - last.0 < 2 * MAX_DELAY_MS)
+    }
+
     /// Removes and returns the messages that are complete, as clauses. One about a database is not
     /// while some of its tables are `detached`, because they may be about to join or leave, too.
     pub(super) fn take_due(

@@ -37,7 +37,7 @@ use super::Streams;
 use crate::table_copy::reference::{SOURCE, TARGET, connect, removal};
 
 /// A successor is named only after this time, because that restarts the subtasks. Meanwhile the
-/// origin may return, a DROP TABLE may reach the other shards, and the shard's leave is announced.
+/// origin may return, or a DROP TABLE may reach the other shards.
 const GRACE_MS: i64 = 6_000;
 
 /// Dropping it ends its tasks.

@@ -88,8 +88,8 @@ fn nothing_is_applied_for_a_shard_that_the_binlog_has_not_created() {
     assert_eq!((stop.report.code, stop.tables), (63242, vec![TableName::new("s", "a")]));
 }
 
-#[test]
-fn an_origin_that_is_restored_waits_for_its_copy() {
+/// As [`tenants`], but `s`.`a` is the origin of a reference table.
+fn with_origin() -> (Config, Start) {
     let (mut config, start) = tenants(None);
     let rule = dm_rules::reference::Rule {
         target_schema: "app".to_owned(),
@@ -99,7 +99,19 @@ fn an_origin_that_is_restored_waits_for_its_copy() {
     };
     let case = dm_rules::CaseSensitivity::Sensitive;
     config.router = config.router.with_references(&[rule], config.source.as_str(), case).unwrap();
+    config.block_allow = config.block_allow.without_copies(&config.router);
 
-    let restore = ["DROP TABLE IF EXISTS a", "CREATE TABLE a (id INT PRIMARY KEY)"];
-    assert_eq!(effects((config, start), &restore), ["wait a"]);
+    (config, start)
+}
+
+#[test]
+fn an_origin_that_returns_waits_for_its_copy() {
+    for (history, expected) in [
+        (&["DROP TABLE IF EXISTS a", "CREATE TABLE a (id INT PRIMARY KEY)"][..], &["wait a"][..]),
+        (&["RENAME TABLE a TO z.a"], &[]),
+        (&["RENAME TABLE a TO old.a", "RENAME TABLE old.a TO a"], &["wait a"]),
+        (&["RENAME TABLE a TO old.a, old.restored TO a"], &["wait a"]),
+    ] {
+        assert_eq!(effects(with_origin(), history), expected, "{history:?}");
+    }
 }

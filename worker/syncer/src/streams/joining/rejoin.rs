@@ -75,12 +75,16 @@ pub(in crate::streams) async fn rejoin(
 
 /// Rejoins the members that cannot continue with the rows that they have.
 pub(super) async fn release_stuck_members(streams: &mut Streams) -> Result<(), EarlyEnd> {
-    // The child of a candidate may also hold the key itself, in a row that a cascade has missed.
+    // A child may also hold the key itself, in a row that a cascade has missed. The comparison that
+    // would repair that row waits for the child to catch up.
     let Streams { core, joining, .. } = &*streams;
+    let unchecked = core.tables_to_check();
     let mut blocked = blocked_members(streams);
     blocked.retain(|table| {
+        let ancestors = core.ancestors(table);
         joining.candidates.awaits_sweep(core, table)
-            || core.ancestors(table).iter().any(|ancestor| core.is_candidate(ancestor))
+            || ancestors.iter().any(|ancestor| core.is_candidate(ancestor))
+            || (!ancestors.is_empty() && unchecked.contains_key(table))
     });
     let unknown = RejoinPlanner::new(&streams.core).with_unknown_rows().cloned().collect();
 

@@ -55,6 +55,10 @@ pub(super) fn rename(
     let config = planner.config;
     let Some((from, to)) = piece.target().zip(piece.renamed_to()) else { return Ok(None) };
 
+    if super::origins::moves(planner, &from, &to, plan) {
+        return Ok(Some(Vec::new()));
+    }
+
     let is_special = |table: &TableName| {
         config.router.reference_role(table).is_some()
             || config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real)

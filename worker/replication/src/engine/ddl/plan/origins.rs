@@ -4,6 +4,7 @@
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::TableName;
+use dm_rules::reference::Role;
 
 use super::{DdlPlan, DdlPlanner};
 
@@ -32,6 +33,32 @@ impl DdlPlanner<'_> {
 
         returns
     }
+}
+
+/// Whether a RENAME takes an origin out of the task or brings it back, as when a tenant's tables
+/// move to another database. That counts as its DROP or its CREATE.
+pub(super) fn moves(
+    planner: &DdlPlanner<'_>,
+    from: &TableName,
+    to: &TableName,
+    plan: &mut DdlPlan,
+) -> bool {
+    let config = planner.config;
+    let is_origin = |table| config.router.reference_role(table) == Some(Role::Origin);
+    let is_outside = |table| !config.block_allow.allows_table(table);
+
+    if is_origin(from) && is_outside(to) && !is_outside(from) {
+        lose(from, plan);
+        return true;
+    }
+
+    let was_lost = planner.table_defs.has_left_rows(to) || plan.departures.contains_key(to);
+    let returns = is_origin(to) && is_outside(from) && was_lost;
+    if returns {
+        plan.candidates.push(to.clone());
+    }
+
+    returns
 }
 
 /// The rows are no leftovers: they are neither swept, nor does validation excuse them.
