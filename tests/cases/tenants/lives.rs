@@ -19,23 +19,33 @@ use super::shards::Shards;
 
 #[tokio::test]
 async fn lives_end_merged_in_mariadb() -> Result<()> {
-    Box::pin(play_all(Version::MARIADB_10_11, Version::MARIADB_10_11)).await
+    Box::pin(play_all(Version::MARIADB_10_11, Version::MARIADB_10_11, scripts()?)).await
 }
 
 #[tokio::test]
 async fn lives_end_merged_in_mysql() -> Result<()> {
-    Box::pin(play_all(Version::MYSQL_8_4, Version::MYSQL_8_4)).await
+    Box::pin(play_all(Version::MYSQL_8_4, Version::MYSQL_8_4, scripts()?)).await
 }
 
 #[tokio::test]
 #[ignore = "needs TiDB"]
 async fn lives_end_merged_in_tidb() -> Result<()> {
-    Box::pin(play_all(Version::MARIADB_10_11, Version::TIDB)).await
+    Box::pin(play_all(Version::MARIADB_10_11, Version::TIDB, scripts()?)).await
 }
 
-async fn play_all(source: Version, target: Version) -> Result<()> {
+/// Each of these has failed once. Whether it meets the same race again depends on its timing.
+#[tokio::test]
+async fn lives_that_have_found_bugs_end_merged() -> Result<()> {
+    let mut scripts = Vec::new();
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/cases/tenants/lives/found"))? {
+        scripts.push(Script::parse(&fs::read_to_string(entry?.path())?)?);
+    }
+
+    Box::pin(play_all(Version::MARIADB_10_11, Version::MARIADB_10_11, scripts)).await
+}
+
+async fn play_all(source: Version, target: Version, mut scripts: Vec<Script>) -> Result<()> {
     let app = Application::read()?;
-    let mut scripts = scripts(&app)?;
     let n_lives = scripts.len();
     scripts.reverse();
     let queue = Mutex::new(scripts);
@@ -53,17 +63,18 @@ async fn play_all(source: Version, target: Version) -> Result<()> {
     Ok(())
 }
 
-fn scripts(app: &Application) -> Result<Vec<Script>> {
+fn scripts() -> Result<Vec<Script>> {
     if let Ok(paths) = env::var("DM_LIFE") {
         return paths.split(',').map(|path| Script::parse(&fs::read_to_string(path)?)).collect();
     }
 
+    let app = Application::read()?;
     let first = number("DM_SEED", 1)?;
     let seeds = first..first + number("DM_LIVES", 3)?;
     let n_events = number("DM_LIFE_EVENTS", 6)?.try_into()?;
     let without = env::var("DM_WITHOUT").unwrap_or_default();
     let without: Vec<&str> = without.split(',').collect();
-    Ok(seeds.map(|seed| generator::generate(app, seed, n_events, &without)).collect())
+    Ok(seeds.map(|seed| generator::generate(&app, seed, n_events, &without)).collect())
 }
 
 /// Plays scripts of the queue on two sources, and returns the seeds that failed. Concurrent lives

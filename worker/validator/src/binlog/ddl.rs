@@ -20,6 +20,8 @@ pub(crate) enum Ddl {
     /// An ALTER TABLE that neither renames the table nor removes rows, so the list of tables stays
     /// valid.
     Redefined(TableName),
+    /// A DROP TABLE or TRUNCATE.
+    Emptied(Vec<TableName>),
     Tables(Vec<TableName>),
     Database(String),
     Unparsed(String),
@@ -63,6 +65,9 @@ impl Ddl {
                     {
                         Some(Self::Redefined(table.clone()))
                     }
+                    _ if matches!(statement.kind, DropTable | TruncateTable) => {
+                        Some(Self::Emptied(tables))
+                    }
                     _ => Some(Self::Tables(tables)),
                 }
             }
@@ -75,12 +80,21 @@ impl Ddl {
         match self {
             Self::CreateIfMissing => Vec::new(),
             Self::Redefined(table) => catalog.spellings(table).iter().collect(),
-            Self::Tables(tables) => {
+            Self::Emptied(tables) | Self::Tables(tables) => {
                 tables.iter().flat_map(|table| catalog.spellings(table)).collect()
             }
             Self::Database(_) | Self::Unparsed(_) | Self::Dml(_) => {
                 catalog.tables.keys().filter(|it| self.may_change(it)).collect()
             }
+        }
+    }
+
+    pub(crate) fn may_add_rows(&self) -> bool {
+        match self {
+            Self::CreateIfMissing | Self::Redefined(_) | Self::Emptied(_) | Self::Database(_) => {
+                false
+            }
+            Self::Tables(_) | Self::Unparsed(_) | Self::Dml(_) => true,
         }
     }
 
@@ -92,7 +106,7 @@ impl Ddl {
         match self {
             Self::CreateIfMissing => false,
             Self::Redefined(it) => is(&it.table, &table.table) && is(&it.schema, &table.schema),
-            Self::Tables(tables) => {
+            Self::Emptied(tables) | Self::Tables(tables) => {
                 tables.iter().any(|it| is(&it.table, &table.table) && is(&it.schema, &table.schema))
             }
             Self::Database(name) => is(name, &table.schema),

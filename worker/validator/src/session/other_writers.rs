@@ -71,10 +71,11 @@ impl Session<'_> {
 
     /// `changes`: those of other writers, in the binlog before `until`.
     pub(super) fn on_watched(&mut self, until: TargetPosition, changes: &BTreeSet<Ddl>) {
-        // An ALTER TABLE needs a new scan, but adds no row that a sweep would have to spare.
+        // Every change needs a new scan, but only added rows stop a sweep. DM's own DROP TABLE is
+        // among the changes, because servers log it without its comment.
         for change in changes {
-            let may_add_rows = !matches!(change, Ddl::Redefined(_));
-            let writer = if may_add_rows { OtherWriter::Seen } else { OtherWriter::Possible };
+            let writer =
+                if change.may_add_rows() { OtherWriter::Seen } else { OtherWriter::Possible };
             self.note_other_writer(writer, |target| change.may_change(target));
         }
 
