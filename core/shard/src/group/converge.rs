@@ -222,7 +222,15 @@ pub(crate) fn advance(groups: &mut BTreeMap<String, Group>, task: &TaskSettings)
 
     for group in groups.values_mut() {
         group.convergence.refusal = None;
-        match plan::outlook(group, task) {
+
+        // This step may change no answer, and then no report would cause the next one.
+        let mut outlook = plan::outlook(group, task);
+        if matches!(outlook, Outlook::Due(Step::NoteRestorable)) {
+            take(group, task, Step::NoteRestorable);
+            outlook = plan::outlook(group, task);
+        }
+
+        match outlook {
             Outlook::Idle => {}
             Outlook::Unsettled => is_settled = false,
             Outlook::Differs => drop(unresolvable.insert(group.target.clone())),

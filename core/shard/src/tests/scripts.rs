@@ -206,7 +206,14 @@ impl Stage {
             return;
         }
 
-        deliver(&mut self.locks, source, self.workers.report(&self.world, source));
+        let report = self.workers.report(&self.world, source);
+        deliver(&mut self.locks, source, report.clone());
+
+        // A real worker sends a new report only if something has changed.
+        let mut repeated = self.locks.clone();
+        deliver(&mut repeated, source, report);
+        assert_eq!(repeated.list(), self.locks.list(), "the lock waits for another report");
+
         let answer = self.locks.answer(source);
         if self.is_reconciled {
             self.workers.obey(&mut self.world, source, &answer);
