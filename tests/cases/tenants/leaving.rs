@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::{ServerKind, Version};
+use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 
 use super::{fixture::Tenants, shards::Binlog};
@@ -202,6 +203,32 @@ async fn migrate_resumes_with_an_empty_source_and_a_failed_sign_up() -> Result<(
     app.on(4, "DROP DATABASE t_4; DROP DATABASE t_2").await?;
     app.shards().create(1, 5, users).await?;
     app.merged().await?;
+
+    app.on(1, "DROP DATABASE t_1").await?;
+    app.merged().await
+}
+
+#[tokio::test]
+async fn a_tenant_leaves_between_the_plan_and_the_first_row() -> Result<()> {
+    let create = "CREATE TABLE users (id INT PRIMARY KEY)";
+    let app = Tenants::start(ServerKind::MariaDb, create).await?;
+    app.on_all("INSERT INTO users VALUES ({t})").await?;
+
+    let mut blocker = app.target().session().await?;
+    let block = format!("CREATE DATABASE app; USE app; {create}; LOCK TABLES users READ");
+    blocker.query_drop(block).await?;
+
+    let is_blocked = "SELECT COUNT(*) > 0 FROM information_schema.processlist \
+                     WHERE state LIKE 'Waiting for table%'";
+    let n_planned = "SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table = 'users'";
+    let run = app.migrate("")?;
+    app.target_has(n_planned, "3").await?;
+    drop(run);
+    app.target_has(is_blocked, "0").await?;
+
+    app.on(2, "DROP DATABASE t_2").await?;
+    blocker.disconnect().await?;
+    let _run = app.in_sync("").await?;
 
     app.on(1, "DROP DATABASE t_1").await?;
     app.merged().await

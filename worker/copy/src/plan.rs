@@ -120,6 +120,11 @@ impl Round<'_> {
 
             let old = Vec::from_iter(ledger.tables().cloned());
             let all = Vec::from_iter(view.tables.keys().cloned());
+            let ends = self.ends_of_dropped_shards(&old, view);
+            if !ends.is_empty() {
+                writer.write(&ends).await.map_err(WriteRefusal::into_early_end)?;
+            }
+
             self.plan_tables(view, &old, &all, to, writer).await?;
             self.limit_cascade_restarts();
 
@@ -634,6 +639,28 @@ impl Round<'_> {
 
         drop(ledger);
         *self.copier.estimated.lock() = estimated;
+    }
+
+    /// Ends the stored definitions of the `planned` shards that the view lacks. Replication starts
+    /// at this view and never reads their DROP, so locks and sweeps would wait for them for ever.
+    fn ends_of_dropped_shards(&self, planned: &[TableName], view: &View) -> Vec<SqlWrite> {
+        let ownership = self.ownership;
+        if !ownership.config.is_sharded() {
+            return Vec::new();
+        }
+
+        let dropped = planned.iter().filter(|table| {
+            !view.tables.contains_key(table) && ownership.rules.block_allow.allows_table(table)
+        });
+        let rows = dropped.map(|table| TableDefRow {
+            existence: dm_fence::Existence::Gone,
+            table: table.clone(),
+            from_sequence_number: ownership.takeover.taken.resume.low_watermark,
+            create_sql: String::new(),
+            copied: None,
+        });
+
+        rows.map(|row| table_def::put(&ownership.target, &row)).collect()
     }
 
     fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {
