@@ -3,7 +3,10 @@
 use anyhow::Result;
 use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use super::{fixture::Tenants, shards::Binlog};
 
@@ -210,7 +213,8 @@ async fn migrate_resumes_with_an_empty_source_and_a_failed_sign_up() -> Result<(
 
 #[tokio::test]
 async fn a_tenant_leaves_between_the_plan_and_the_first_row() -> Result<()> {
-    let create = "CREATE TABLE users (id INT PRIMARY KEY)";
+    // A table with a key also has an empty chunk, which would commit despite the lock.
+    let create = "CREATE TABLE users (id INT)";
     let app = Tenants::start(ServerKind::MariaDb, create).await?;
     app.on_all("INSERT INTO users VALUES ({t})").await?;
 
@@ -223,11 +227,16 @@ async fn a_tenant_leaves_between_the_plan_and_the_first_row() -> Result<()> {
     let n_planned = "SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table = 'users'";
     let run = app.migrate("")?;
     app.target_has(n_planned, "3").await?;
+    app.target_has(is_blocked, "1").await?;
+    for pid in run.children()? {
+        kill(Pid::from_raw(pid), Signal::SIGKILL)?;
+    }
     drop(run);
     app.target_has(is_blocked, "0").await?;
 
     app.on(2, "DROP DATABASE t_2").await?;
     blocker.disconnect().await?;
+    app.target_has("SELECT COUNT(*) FROM app.users", "0").await?;
     let _run = app.in_sync("").await?;
 
     app.on(1, "DROP DATABASE t_1").await?;
