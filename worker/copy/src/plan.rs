@@ -28,6 +28,7 @@ use dm_store::fence::{
 use dm_subtask::{
     config::checks_foreign_keys,
     end::{EarlyEnd, UnitEnd},
+    ownership::Ownership,
     target::writer::{WriteRefusal, Writer},
 };
 use dm_translate::shard_column::ShardKeys;
@@ -120,7 +121,7 @@ impl Round<'_> {
 
             let old = Vec::from_iter(ledger.tables().cloned());
             let all = Vec::from_iter(view.tables.keys().cloned());
-            let ends = self.ends_of_dropped_shards(&old, view);
+            let ends = ends_of_dropped_shards(self.ownership, &old, view);
             if !ends.is_empty() {
                 writer.write(&ends).await.map_err(WriteRefusal::into_early_end)?;
             }
@@ -641,28 +642,6 @@ impl Round<'_> {
         *self.copier.estimated.lock() = estimated;
     }
 
-    /// Ends the stored definitions of the `planned` shards that the view lacks. Replication starts
-    /// at this view and never reads their DROP, so locks and sweeps would wait for them for ever.
-    fn ends_of_dropped_shards(&self, planned: &[TableName], view: &View) -> Vec<SqlWrite> {
-        let ownership = self.ownership;
-        if !ownership.config.is_sharded() {
-            return Vec::new();
-        }
-
-        let dropped = planned.iter().filter(|table| {
-            !view.tables.contains_key(table) && ownership.rules.block_allow.allows_table(table)
-        });
-        let rows = dropped.map(|table| TableDefRow {
-            existence: dm_fence::Existence::Gone,
-            table: table.clone(),
-            from_sequence_number: ownership.takeover.taken.resume.low_watermark,
-            create_sql: String::new(),
-            copied: None,
-        });
-
-        rows.map(|row| table_def::put(&ownership.target, &row)).collect()
-    }
-
     fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {
         let row = TableDefRow {
             existence: dm_fence::Existence::Exists,
@@ -673,4 +652,29 @@ impl Round<'_> {
         };
         table_def::put(&self.ownership.target, &row)
     }
+}
+
+/// Ends the stored definitions of the `planned` shards that the view lacks. Replication starts
+/// at this view and never reads their DROP, so locks and sweeps would wait for them for ever.
+fn ends_of_dropped_shards(
+    ownership: &Ownership,
+    planned: &[TableName],
+    view: &View,
+) -> Vec<SqlWrite> {
+    if !ownership.config.is_sharded() {
+        return Vec::new();
+    }
+
+    let dropped = planned.iter().filter(|table| {
+        !view.tables.contains_key(table) && ownership.rules.block_allow.allows_table(table)
+    });
+    let rows = dropped.map(|table| TableDefRow {
+        existence: dm_fence::Existence::Gone,
+        table: table.clone(),
+        from_sequence_number: ownership.takeover.taken.resume.low_watermark,
+        create_sql: String::new(),
+        copied: None,
+    });
+
+    rows.map(|row| table_def::put(&ownership.target, &row)).collect()
 }
