@@ -112,6 +112,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether the lock has dropped the table after these departures. It does so only once, even if
+    /// the table exists again. `departures` is the number in [`ShardReport::unused`].
+    pub fn was_dropped_after(&self, departures: u64) -> bool {
+        self.history.last_drop.is_some_and(|last| last.departures == departures)
+    }
+
     /// Completes this record if it is `planned` as an older worker reports it: without the fields
     /// that it does not know.
     pub(crate) fn restore_from(&mut self, planned: &Self) {

@@ -242,3 +242,20 @@ async fn a_tenant_leaves_between_the_plan_and_the_first_row() -> Result<()> {
     app.on(1, "DROP DATABASE t_1").await?;
     app.merged().await
 }
+
+#[tokio::test]
+async fn a_new_shard_waits_for_no_second_drop() -> Result<()> {
+    let tables = "CREATE TABLE users (id INT PRIMARY KEY); INSERT INTO users VALUES ({t}); \
+                  CREATE TABLE other LIKE users";
+    let app = Tenants::start(ServerKind::MariaDb, tables).await?;
+    let _run = app.in_sync("--shard-column shard").await?;
+
+    app.on_all("DROP TABLE users").await?;
+    let n_tables = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'app'";
+    app.target_has(n_tables, "1").await?;
+
+    // An interrupted copy leaves such a table.
+    app.target().execute(&["CREATE TABLE app.users LIKE app.other"]).await?;
+    app.shards().create(0, 4, tables).await?;
+    app.merged().await
+}

@@ -16,11 +16,10 @@ impl Group {
     /// because it may be outdated later, and the worker repeats it. A second request with the same
     /// `departures` changes nothing.
     pub(crate) fn drop_unused(&mut self, task: &TaskSettings, source: &SourceId, departures: u64) {
-        let last_drop = self.record.as_ref().and_then(|record| record.history.last_drop);
         if !task.silent.is_empty()
             || self.running.is_some()
             || self.waiters(task).iter().filter(|it| it.before.is_none()).count() < self.n_members()
-            || last_drop.is_some_and(|it| it.departures == departures)
+            || self.record.as_ref().is_some_and(|record| record.was_dropped_after(departures))
         {
             return;
         }

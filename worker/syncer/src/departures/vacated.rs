@@ -19,6 +19,7 @@ use dm_replication::{
     table_stream::TableStream,
     tables::renamed_parent::Child,
 };
+use dm_shard::MergedTable;
 use dm_store::{
     fence::{departure, merged_table, table_def, table_stream},
     sweep::SweepStore,
@@ -124,6 +125,14 @@ impl<'a> Census<'a> {
         let Some(create_sql) = schema::create_table(&mut self.conn, target).await? else {
             return Ok(None);
         };
+
+        // A copy may have created the table again, and been interrupted before its shard joined.
+        let stored: Vec<MergedTable> =
+            merged_table::load_of_table(&mut self.conn, &self.ownership.target, target).await?;
+        let mut records = stored.iter().filter_map(|merged| merged.record.as_ref());
+        if records.any(|record| record.was_dropped_after(number)) {
+            return Ok(None);
+        }
 
         let Some(reason) = Box::pin(self.obstacle(target, &shard, create_sql)).await? else {
             return Ok(Some(number));

@@ -30,11 +30,30 @@ pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize)
 }
 
 pub async fn load<S: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<S>> {
-    let sql = format!(
-        "SELECT lock_state FROM {} WHERE {}",
-        target.table(MERGED_TABLE),
-        target.condition()
+    select(conn, target, &target.condition()).await
+}
+
+/// What each source of the task has stored about the target table `table`.
+pub async fn load_of_table<S: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    table: &TableName,
+) -> Result<Vec<S>> {
+    let condition = format!(
+        "task = {} AND target_schema = {} AND target_table = {}",
+        literal(target.subtask.task.as_str()),
+        literal(&table.schema),
+        literal(&table.table)
     );
+    select(conn, target, &condition).await
+}
+
+async fn select<S: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    condition: &str,
+) -> Result<Vec<S>> {
+    let sql = format!("SELECT lock_state FROM {} WHERE {condition}", target.table(MERGED_TABLE));
     let rows: Vec<Row> =
         conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
 
