@@ -224,7 +224,7 @@ impl Error {
             // The table was altered after the view began; the next view has the new table
             // definition.
             Self::Read(mysql_async::Error::Server(error))
-                if matches!(error.code, 1412 | 1146 | 1054) =>
+                if matches!(error.code, 1412 | 1146 | 1049 | 1054) =>
             {
                 Retry::Backoff
             }
