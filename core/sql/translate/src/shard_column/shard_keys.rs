@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use dm_ddl::{
     Error, ParseContext, Piece, SqlMode,
-    table::{ForeignKey, Index, IndexKind, ReferentialAction, Table, parse_create},
+    table::{ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table, parse_create},
 };
 use dm_model::{TableName, quoting::quote_identifier};
 use dm_rules::route::{Router, ShardColumn};
@@ -74,6 +74,26 @@ impl<'a> ShardKeys<'a> {
         );
 
         Cow::Owned(table)
+    }
+
+    /// As [`table`](Self::table), for the translation of `piece`. The index of a column that it
+    /// drops counts as extended, because a former foreign key may have left it so. TiDB drops no
+    /// column in the same statement as such an index.
+    pub fn table_before<'t>(&self, piece: &Piece, source: &'t Table) -> Cow<'t, Table> {
+        let mut table = self.table(source);
+        let Some(name) = self.name() else { return table };
+
+        for index in table.to_mut().indexes.iter_mut().filter(|it| it.kind == IndexKind::Key) {
+            if let [only] = index.parts.as_slice()
+                && let IndexOn::Column(column) = &only.on
+                && piece.column_name_after(column).is_none()
+                && !piece.added_columns().iter().any(|it| it.eq_ignore_ascii_case(column))
+            {
+                index.parts.extend(Index::on_columns(IndexKind::Key, &[name.to_owned()]).parts);
+            }
+        }
+
+        table
     }
 
     /// The statement for the extended table, or `None` if nothing is left of it, and a warning for

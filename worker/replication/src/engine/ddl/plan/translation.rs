@@ -120,8 +120,8 @@ pub(super) fn translate(
     subject: Subject<'_>,
 ) -> Result<Translation, Error> {
     let cleanup = keys.cleanup(piece, subject.before)?;
+    let before = subject.before.map(|table| keys.table_before(piece, table));
     let (piece, warnings) = keys.statement(piece, subject.before)?;
-    let before = subject.before.map(|table| keys.table(table));
     let subject = Subject { before: before.as_deref(), ..subject };
     let mut translation =
         piece.map(|it| config.translator.translate(&it, subject)).transpose()?.unwrap_or_default();
