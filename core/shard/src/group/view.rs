@@ -11,7 +11,6 @@ use crate::cohort::Cohort;
 use crate::ddl::Text;
 use crate::ddl::parse;
 use crate::draft::{CohortObstacle, Draft, Narrowing, WaitCause};
-use crate::element::is_same_key;
 use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
@@ -249,14 +248,15 @@ impl Group {
 
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
 
-        // A new foreign key renames an implicit index, but not one that a dump has made explicit.
-        let is_only_renamed = |index: &Index| {
+        // A new key replaces the implicit index of a foreign key, but not one that a dump has made
+        // explicit. So the shards may differ in it for good, although all have run the same DDL.
+        let is_of_foreign_key = |index: &Index| {
             draft.writers.values().all(|(_, table)| {
-                table.foreign_keys.iter().any(|key| key.is_served_by(index))
-                    && table.indexes.iter().any(|own| is_same_key(own, index))
+                let mut keys = table.foreign_keys.iter();
+                keys.any(|key| key.is_served_by(index) && key.columns.len() == index.parts.len())
             })
         };
-        if newest.is_absent() && other.as_plain_index().is_some_and(is_only_renamed) {
+        if newest.is_absent() && other.as_plain_index().is_some_and(is_of_foreign_key) {
             return None;
         }
 
