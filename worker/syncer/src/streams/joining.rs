@@ -16,7 +16,7 @@ use dm_model::{
 use dm_mysql::connector::background;
 use dm_replication::{
     apply::batch::Metadata,
-    coordinator::{Candidates, Inspection, Join},
+    coordinator::{Candidates, Inspection, Join, RejoinPlanner},
     table_copy::Error,
     table_stream::{Arrival, TableState, TableStream},
 };
@@ -38,7 +38,7 @@ pub(super) use self::rejoin::{kept_rows_error, rejoin};
 use super::{BUG, Streams};
 use crate::{table_copy::CopyEnd, table_defs};
 
-/// The shortest pause between two inspections: while there are candidates, and otherwise.
+/// The shortest pause between two inspections: while a shard waits to join, and otherwise.
 const SHORT_PAUSE: Duration = Duration::from_millis(500);
 const LONG_PAUSE: Duration = Duration::from_secs(3);
 /// On a server with many tables, the pause is this multiple of the last inspection's duration.
@@ -139,8 +139,12 @@ pub(super) fn on_copy_end(
 fn inspect_if_due(streams: &mut Streams) {
     let Streams { core, joining, config, ownership, rounds, .. } = streams;
     let has_candidates = core.candidates().next().is_some();
-    let (pause, factor) =
-        if has_candidates { (SHORT_PAUSE, SHORT_FACTOR) } else { (LONG_PAUSE, LONG_FACTOR) };
+    let awaits_rejoin = RejoinPlanner::new(core).with_unknown_rows().next().is_some();
+    let (pause, factor) = if has_candidates || awaits_rejoin {
+        (SHORT_PAUSE, SHORT_FACTOR)
+    } else {
+        (LONG_PAUSE, LONG_FACTOR)
+    };
 
     let is_due = joining.last.is_none_or(|(at, took)| at.elapsed() >= pause.max(took * factor));
     if !is_due || !joining.inspection.is_empty() || !(has_candidates || config.merges.is_reconciled)
