@@ -21,7 +21,10 @@ use dm_runtime::{
     shared::{Publisher, Subscription, Watches},
 };
 use mysql_async::{Conn, prelude::Queryable};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, timeout},
+};
 use tracing::{debug, info};
 
 use self::channels::ChannelPoll;
@@ -92,8 +95,8 @@ impl LogEnd {
         }
     }
 
-    /// Waits for the next poll, and returns the last reading of the source's replication channels.
-    /// Cancel safe.
+    /// Waits for a new reading of the source's replication channels. The first call may return an
+    /// earlier one, and after a failed poll the last one may be repeated. Cancel safe.
     pub async fn next_channels(&mut self) -> Arc<ChannelReading> {
         while self.polled.values.changed().await.is_ok() {
             if let Some(reading) = &self.polled.values.borrow().channels {
@@ -145,7 +148,7 @@ async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled
                 // They are published together, so that no subtask has caught up before it knows
                 // whether its source has.
                 let channels = Some(channel_poll.read(&source, &facts, &mut conn).await);
-                publisher.values.send_replace(Polled { asked_at, end, channels });
+                publish(&publisher.values, Polled { asked_at, end, channels });
                 continue;
             }
             Ok(Err(error)) => error,
@@ -168,6 +171,18 @@ async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled
             (polled.asked_at, polled.end.error) = (asked_at, Some(report));
         });
     }
+}
+
+/// Wakes the subscribers only for a new reading of the channels. Each start of a subtask causes a
+/// poll, so waking all of them for each poll would cost quadratic time in a failover.
+fn publish(values: &watch::Sender<Polled>, polled: Polled) {
+    values.send_if_modified(|known| {
+        let reading = |polled: &Polled| polled.channels.as_ref().map(Arc::as_ptr);
+        let is_new = reading(known) != reading(&polled);
+
+        *known = polled;
+        is_new
+    });
 }
 
 #[derive(Debug, Default)]
@@ -216,4 +231,26 @@ async fn ask(
         files: Arc::clone(&files.known),
         error: None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_poll_without_a_new_reading_is_visible_and_wakes_nobody() {
+        let reading = || Some(Arc::new(ChannelReading { at: UnixMillis(0), channels: None }));
+        let (sender, mut values) = watch::channel(Polled::default());
+        let first = reading();
+        publish(&sender, Polled { channels: first.clone(), ..Polled::default() });
+        assert!(values.borrow_and_update().has_changed());
+
+        let asked_at = Some(Instant::now());
+        publish(&sender, Polled { asked_at, channels: first, ..Polled::default() });
+        assert!(!values.has_changed().unwrap());
+        assert_eq!(values.borrow().asked_at, asked_at);
+
+        publish(&sender, Polled { channels: reading(), ..Polled::default() });
+        assert!(values.has_changed().unwrap());
+    }
 }
