@@ -115,7 +115,7 @@ impl Ownership {
             let since = Instant::now();
             let takeover = take_over(&target, options).await?;
             context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
-            markers.renew(&target, &context.cell).await?;
+            markers.renew(&target, takeover.facts.run().uuid, &context.cell).await?;
             Ok::<_, EarlyEnd>((supported, takeover))
         });
 

@@ -32,8 +32,7 @@ pub const LOADED_DUMP: Code = Code::new(
 #[derive(Debug)]
 pub(super) struct Markers {
     found: Vec<Marker>,
-    server: String,
-    verdict: MarkerVerdict,
+    is_refused: bool,
 }
 
 impl Markers {
@@ -42,27 +41,28 @@ impl Markers {
         target: &FenceTarget,
         cell: &StatusCell,
     ) -> dm_mysql::Result<Self> {
-        let server = facts(conn).await?.run().uuid;
         let found = marker::read(conn, target).await?;
+
+        // The server's identity is expensive to read, and only matters if a dump was loaded.
+        let has_dump = found.iter().any(|it| it.is_rounded);
+        let server = if has_dump { facts(conn).await?.run().uuid } else { String::new() };
 
         let view = cell.read();
         let last_server = view.ownership.last_server.as_deref();
         let history =
             if view.has_seen_checkpoint() { History::HasRun { last_server } } else { History::New };
-        let verdict = evaluate(&found, &server, history);
+        let is_refused = evaluate(&found, &server, history) == MarkerVerdict::Refuse;
 
-        if verdict == MarkerVerdict::Refuse
-            && let Err(error) = marker::refuse(conn, target).await
-        {
+        if is_refused && let Err(error) = marker::refuse(conn, target).await {
             warn!(error = %Chain(&error), "cannot record in the target that a dump was loaded");
         }
 
-        Ok(Self { found, server, verdict })
+        Ok(Self { found, is_refused })
     }
 
     /// The error that prevents the takeover, if there is one.
     pub(super) fn refusal(&self, target: &FenceTarget) -> Option<Report> {
-        if self.verdict != MarkerVerdict::Refuse {
+        if !self.is_refused {
             return None;
         }
 
@@ -77,19 +77,22 @@ impl Markers {
         Some(Report::new(LOADED_DUMP, Retry::Never, message).with_workaround(workaround))
     }
 
-    /// Leaves one exact marker. Call it after the takeover, and before any applier writes.
+    /// Leaves one exact marker. Call it after the takeover of `server`, and before any applier
+    /// writes.
     pub(super) async fn renew(
         self,
         target: &FenceTarget,
+        server: String,
         cell: &StatusCell,
     ) -> Result<(), EarlyEnd> {
-        if self.verdict == MarkerVerdict::Replace {
+        // The history can only lead to a refusal, which has been ruled out.
+        if evaluate(&self.found, &server, History::New) == MarkerVerdict::Replace {
             let mut conn = target.connector().connect().await?;
-            marker::replace(&mut conn, target, &self.server, &self.found).await?;
+            marker::replace(&mut conn, target, &server, &self.found).await?;
             let _closed = conn.disconnect().await;
         }
 
-        cell.update(|view| view.ownership.last_server = Some(self.server));
+        cell.update(|view| view.ownership.last_server = Some(server));
         Ok(())
     }
 }
@@ -115,5 +118,5 @@ pub async fn is_refused(config: &SubtaskConfig, cell: &StatusCell) -> dm_mysql::
     let markers = Markers::read(&mut conn, &target, cell).await;
     let _closed = conn.disconnect().await;
 
-    Ok(markers?.verdict == MarkerVerdict::Refuse)
+    Ok(markers?.is_refused)
 }

@@ -279,18 +279,20 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
 
     // A listing of the schema grows with the number of tasks, because each has a table with its
     // trailing copy there.
-    let probe = COLUMNS
-        .map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE"))
-        .join(" UNION ALL ");
+    let tables = COLUMNS.map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE"));
+    let columns = ADDED_COLUMNS.map(|(table, column, _)| {
+        format!("SELECT {column} IS NULL FROM {schema}.`{table}` WHERE FALSE")
+    });
+    let probe = [&tables[..], &columns[..]].concat().join(" UNION ALL ");
+
     let probed = conn.query_drop(probe).await;
     match probed {
-        Ok(()) => {}
-        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
-            create_missing(conn, meta_schema).await?;
-        }
+        Ok(()) => return Ok(()),
+        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {}
         Err(source) => return Err(Error::Query { doing: "look for the meta tables", source }),
     }
 
+    create_missing(conn, meta_schema).await?;
     for (table, column, data_type) in ADDED_COLUMNS {
         ensure_column(conn, &format!("{schema}.`{table}`"), column, data_type).await?;
     }
