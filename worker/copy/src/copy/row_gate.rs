@@ -4,12 +4,13 @@
 //! like its previous one, and asks for the admission beforehand. With a row that it did not expect,
 //! it waits before converting it. Readers of tables without large rows never wait.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{pin::pin, sync::atomic::Ordering::Relaxed, task::Poll};
 
 use dm_mysql::{LargeRows, query::large_rows::Admission};
+use futures::poll;
 use tokio::task::unconstrained;
 
-use super::{BatchSender, CopyRound, ReadEnd, TableCopy};
+use super::{Activity, BatchSender, CopyRound, ReadEnd, TableCopy};
 
 /// Lasts for one SELECT.
 pub(super) struct RowGate<'a> {
@@ -60,13 +61,21 @@ impl<'a> RowGate<'a> {
     /// Leaves the unsent rows to the next round if this one expires, so that a stalled target does
     /// not keep the source's view open.
     async fn wait<T>(&self, tx: &BatchSender, room: impl Future<Output = T>) -> Result<T, ReadEnd> {
+        // A task that merely has to yield must not leave, or a round could end without any row.
+        let mut room = pin!(unconstrained(room));
+        if let Poll::Ready(room) = poll!(&mut room) {
+            return Ok(room);
+        }
+
+        // The room is taken by rows that the target has yet to write, so `explain` must not blame
+        // the source for this wait.
+        let _waiting = self.round.cell.copy_activity().begin(Activity::Writing);
         let has_key = self.table.copy.key().is_some() && self.table.one_view.is_none();
         let may_leave = tx.can_resume || (has_key && !tx.has_sent);
 
-        // A task that merely has to yield must not leave, or a round could end without any row.
         tokio::select! {
             biased;
-            room = unconstrained(room) => Ok(room),
+            room = room => Ok(room),
             () = self.round.jobs.expired(), if may_leave => Err(ReadEnd::Expired),
         }
     }

@@ -21,6 +21,7 @@ const MIN_WINDOW: Duration = Duration::from_secs(3);
 pub enum Activity {
     Pair,
     Converting,
+    /// Also a reader's wait for the writes of other pairs, which may overlap with its own pair's.
     Writing,
 }
 
@@ -77,7 +78,7 @@ impl CopyActivity {
         let percent = |activity| (100 * millis(activity)).checked_div(millis(Activity::Pair));
 
         Some(CopyProfile {
-            writing_percent: percent(Activity::Writing)?,
+            writing_percent: percent(Activity::Writing)?.min(100),
             converting_percent: percent(Activity::Converting)?,
             commit_age: moved_at.as_ref()?.elapsed(),
             reads_dump: *reads_dump,
