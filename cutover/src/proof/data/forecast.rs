@@ -62,8 +62,8 @@ impl Forecast<'_> {
         }
 
         Some(format!(
-            ". Tables without a usable index ({}) are compared before the write block, and their \
-             later changes only with `--compare-unindexed`",
+            ". In tables without a usable index ({}), the changes are compared until the write \
+             block, and later ones only with `--compare-unindexed`",
             list(self.unindexed.iter().map(|table| &table.name))?
         ))
     }
