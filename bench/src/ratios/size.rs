@@ -3,7 +3,9 @@
 //!
 //! The start of a task and the large values cost the same at every size. Divided by the rows, that
 //! cost would make the small run look slow, and so hide a slow large one. A third run with hardly
-//! any other rows measures it, and the gates apply to the remainder.
+//! any other rows measures it, and further gates apply to the remainder. The copy's remainder is
+//! one of CPU time: the large values alone leave a core idle, which the other rows then use, so
+//! durations cannot be subtracted.
 
 mod migration;
 mod programs;
@@ -72,16 +74,18 @@ fn judge(runs: [&Costs; 3], verdicts: &mut Verdicts) {
         verdicts.add(format!("size: {what}"), goal, unit, [value].into_iter().collect());
     };
 
-    let copies = runs.map(|it| (it.shop.n_rows, it.copy_seconds));
+    let growth = Goal::AtMost(MAX_GROWTH_PER_ROW);
+    let gross = |[_, small, large]: [(u64, f64); 3]| growth_per_row([(0, 0.0), small, large]);
+
+    let copies = runs.map(|it| (it.shop.n_rows, it.copy.seconds));
+    let cpu_times = runs.map(|it| (it.shop.n_rows, it.copy.cpu_seconds));
+    add("copy per row, large over small", growth, "×", gross(copies));
+    add("its CPU time without the fixed cost", growth, "×", growth_per_row(cpu_times));
+
     let validations =
         runs.map(|it| (it.shop.n_rows - it.shop.n_cascaded_rows(), it.validation_seconds));
-    for (step, times) in [("copy", copies), ("validation", validations)] {
-        let what = format!("{step} per row, large over small");
-        add(&what, Goal::AtMost(MAX_GROWTH_PER_ROW), "×", growth_per_row(times));
-
-        let gross = growth_per_row([(0, 0.0), times[1], times[2]]);
-        add("the same with the fixed cost", Goal::None, "×", gross);
-    }
+    add("validation per row, large over small", growth, "×", gross(validations));
+    add("its duration without the fixed cost", growth, "×", growth_per_row(validations));
 
     let memory = Goal::AtMost(NEGLIGIBLE_MB.max(2.0 * small.peak_mb).floor());
     add("peak memory of the large run", memory, " MB", large.peak_mb);

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::ratios::{
     cutover::{outage_text, steps_text},
-    data,
+    data, process,
 };
 
 const DATA_PER_BUFFER_POOL: u64 = 4;
@@ -34,11 +34,19 @@ const VALIDATION_LIMIT: Duration = Duration::from_secs(360);
 #[derive(Debug)]
 pub(super) struct Costs {
     pub shop: Shop,
-    pub copy_seconds: f64,
+    pub copy: CopyTime,
     /// NaN if the pass has not finished.
     pub validation_seconds: f64,
     pub peak_mb: f64,
     pub pause_ms: f64,
+}
+
+/// The time of the copy, with its index builds.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CopyTime {
+    pub seconds: f64,
+    /// Of the whole machine, so it includes both servers.
+    pub cpu_seconds: f64,
 }
 
 struct Migration<'a> {
@@ -108,14 +116,14 @@ impl Migration<'_> {
         let mut application = pin!(self.shop.write(conn));
 
         let steps = Box::pin(async {
-            let copy_seconds = self.copy().await?;
+            let copy = self.copy().await?;
             self.cascade().await?;
             let validation_seconds = self.validate().await?;
             self.update_large_row().await?;
 
-            anyhow::Ok((copy_seconds, validation_seconds))
+            anyhow::Ok((copy, validation_seconds))
         });
-        let (copy_seconds, validation_seconds) = tokio::select! {
+        let (copy, validation_seconds) = tokio::select! {
             Err(error) = &mut application => return Err(error),
             times = steps => times?,
         };
@@ -124,19 +132,22 @@ impl Migration<'_> {
         let (pause_ms, _refusal) = tokio::try_join!(Box::pin(self.cut_over()), blocked)?;
 
         let shop = self.shop;
-        Ok(Costs { shop, copy_seconds, validation_seconds, peak_mb: self.peak_mb, pause_ms })
+        Ok(Costs { shop, copy, validation_seconds, peak_mb: self.peak_mb, pause_ms })
     }
 
-    async fn copy(&mut self) -> Result<f64> {
+    async fn copy(&mut self) -> Result<CopyTime> {
         self.programs.until_printed("Started").await?;
         let began = Instant::now();
+        let (busy_before, _) = process::machine_cpu_seconds();
 
         self.programs.until_printed("Copied").await?;
         let seconds = began.elapsed().as_secs_f64();
-        self.report(&format!("copy: {seconds:.1} s"))?;
+        let (busy_after, _) = process::machine_cpu_seconds();
+        let cpu_seconds = busy_after - busy_before;
+        self.report(&format!("copy: {seconds:.1} s, {cpu_seconds:.1} s of CPU time"))?;
 
         self.programs.until_printed("In sync").await?;
-        Ok(seconds)
+        Ok(CopyTime { seconds, cpu_seconds })
     }
 
     /// Stops validation, whose scans would count as rows examined.
