@@ -76,9 +76,7 @@ impl<'a> Lookout<'a> {
                 .iter()
                 .map(|source| new(source.side(), &source.config.from))
                 .collect(),
-            Blockers::Target => {
-                migration.targets().into_iter().map(|(side, config)| new(side, config)).collect()
-            }
+            Blockers::Target => vec![new(migration.target_side(), &migration.target)],
         }
     }
 

@@ -23,7 +23,6 @@ mod grants;
 pub mod invoker;
 pub mod line;
 mod missing;
-mod side;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +30,5 @@ pub use self::{
     duty::{Duty, Need, Scope},
     grants::Grants,
     missing::{Databases, Missing},
-    side::{Extent, Side},
 };
 pub use crate::server::Platform;

@@ -2,7 +2,6 @@
 //! report show the same one. An operator accepts findings one by one, each by its [`FindingId`].
 
 mod id;
-mod sources;
 #[cfg(test)]
 mod tests;
 

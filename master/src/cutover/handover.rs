@@ -4,12 +4,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
 use dm_cutover::{
-    Inventory, Migration, Result, checklist, primary,
+    Inventory, Migration, Result,
+    checklist::{self, Fingerprint, ObjectUpdate},
+    primary,
     proof::{self, Drain, Effort, Uncompared},
     repair, reverse,
     write_block::{self, Watch},
@@ -30,11 +31,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::{
-    evaluation::{
-        Evaluation, LocalStatus, Part,
-        comparison::{self, Comparison},
-        data, evaluate, known_findings,
-    },
+    evaluation::{Evaluation, LocalStatus, comparison::Comparison, data, evaluate, known_findings},
     primaries::Primaries,
     problem::DriverProblem,
     proxies,
@@ -51,8 +48,9 @@ const VALIDATION_HEAD_START: Duration = Duration::from_secs(10);
 
 /// What the check has seen.
 pub(super) struct Checked {
-    inventory: Arc<Inventory>,
-    parts: Vec<Part>,
+    inventory: Inventory,
+    fingerprint: Fingerprint,
+    update: ObjectUpdate,
     /// Only in a rollback by comparison, until [`prepare`] takes it.
     comparison: Option<Comparison>,
 }
@@ -68,8 +66,7 @@ pub(super) struct Prepared {
     checked: Checked,
     /// Fenced sessions, in the order of the migration's sources.
     sources: Vec<Inspector>,
-    /// Fenced sessions, in the order of [`Run::per_target`]. There is at least one.
-    pub(super) targets: Vec<Inspector>,
+    pub(super) target: Inspector,
     catch_up: CatchUp,
     watch: Watch,
     primaries: Primaries,
@@ -111,8 +108,9 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         scripts,
         plan,
         programs,
-        parts,
+        update,
         inventory,
+        fingerprint,
         tables,
         strangers,
         absent,
@@ -136,22 +134,19 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     }
 
     run.store(run::STRANGERS, &strangers.join("\n")).await?;
-    let is_comparable = repair::ineligibility(migration, &inventory).is_none();
-    if checklist.is_ready() && migration.options.rollback.is_none() && is_comparable {
-        Box::pin(comparison::store_baselines(run, &inventory, &tables)).await?;
+    if checklist.is_ready() && migration.options.rollback.is_none() {
+        run.store(
+            repair::BASELINE,
+            &Box::pin(repair::baseline(migration, &inventory, &tables)).await?,
+        )
+        .await?;
     }
 
-    let may_return = migration.options.rollback.is_none()
-        && !migration.options.is_rehearsal
-        && (is_comparable || migration.sources.len() == 1);
+    let may_return = migration.options.rollback.is_none() && !migration.options.is_rehearsal;
     if let Some(record) = run.record().filter(|_| checklist.is_ready() && may_return) {
         migration.say("the comparison of the servers for a later rollback");
         match Box::pin(known_findings(run.context, &record, strangers)).await {
-            Ok(files) => {
-                for (name, known) in files {
-                    run.store(&name, &known).await?;
-                }
-            }
+            Ok(known) => run.store(run::KNOWN, &known).await?,
             Err(reason) => {
                 info!(task = %migration.task, %reason, "no findings recorded for a rollback")
             }
@@ -170,7 +165,7 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     }
 
     Ok((
-        Checked { inventory, parts, comparison },
+        Checked { inventory, fingerprint, update, comparison },
         Event::Checked { checklist: checklist.abridged(Audience::Log), plan },
     ))
 }
@@ -186,17 +181,16 @@ pub(super) async fn prepare(
     mut checked: Checked,
 ) -> Result<Prepared> {
     let migration = &run.migration;
-    let mut targets = Vec::new();
-    for (target, part) in run.per_target().iter().zip(&checked.parts) {
-        targets.push(target.migration.located(Box::pin(prepare_target(target, part))).await?);
-    }
+    Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
 
+    let mut target = session::target(run).await?;
+    Box::pin(checked.update.apply(migration, &checked.inventory, &mut target)).await?;
     if !record.cutover.is_rollback() {
-        cutover_id::create(&mut targets[0], &migration.sources[0].config).await?;
+        cutover_id::create(&mut target, &migration.sources[0].config).await?;
         run.store(repair::IDENTITY, &format!("{:016x}", rand::random::<u64>())).await?;
     }
 
-    Box::pin(prepare_record(run, &mut targets)).await?;
+    Box::pin(prepare_record(run, &mut target)).await?;
 
     migration.say("the proxies to connect to the target");
     Box::pin(proxies::prepare(run)).await?;
@@ -205,7 +199,7 @@ pub(super) async fn prepare(
         CatchUp::Comparison(Box::new(comparison))
     } else {
         let drain =
-            Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut targets[0]))
+            Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target))
                 .await?;
         CatchUp::Replication(Box::new(drain))
     };
@@ -222,7 +216,7 @@ pub(super) async fn prepare(
     let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
     let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
 
-    if targets[0].facts().is_tidb {
+    if target.facts().is_tidb {
         Box::pin(tidb_servers::begin(run, &record.cutover, &checked.inventory)).await?;
     }
     tidb_servers::require_planned(run, &record.cutover).await?;
@@ -233,7 +227,7 @@ pub(super) async fn prepare(
     Ok(Prepared {
         checked,
         sources,
-        targets,
+        target,
         catch_up,
         watch,
         primaries,
@@ -244,29 +238,17 @@ pub(super) async fn prepare(
     })
 }
 
-/// Analyzes the tables of one target, and updates its views and routines. Returns its fenced
-/// session.
-async fn prepare_target(run: &Run<'_>, part: &Part) -> Result<Inspector> {
-    let Part { migration, inventory, update, .. } = part;
-    Box::pin(checklist::analyze(migration, inventory)).await?;
-
-    let mut session = session::target(run).await?;
-    Box::pin(update.apply(migration, inventory, &mut session)).await?;
-    Ok(session)
-}
-
 /// Chooses a generation above those that the servers record.
-async fn prepare_record(run: &Run<'_>, targets: &mut [Inspector]) -> Result<()> {
+async fn prepare_record(run: &Run<'_>, target: &mut Inspector) -> Result<()> {
+    let row = session::target_row(run);
+    row.create(target).await?;
+
     let of_sources = run.migration.sources.iter().map(|source| async move {
         let row = Row::of(&source.config, Side::Source);
         row.read(&mut row.connect().await?).await
     });
     let mut records = try_join_all(of_sources).await?;
-    for (target, session) in run.per_target().iter().zip(targets) {
-        let row = session::target_row(target);
-        row.create(session).await?;
-        records.push(row.read(session).await?);
-    }
+    records.push(row.read(target).await?);
 
     let newest = records.iter().flatten().map(|record| record.generation).max().unwrap_or(0);
     run.store(primary::GENERATION, &newest.saturating_add(1).to_string()).await?;
@@ -309,22 +291,21 @@ impl Prepared {
     pub(super) async fn drain(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<()> {
         let migration = &run.migration;
         let status = status(run);
-        let Checked { inventory, parts, .. } = &mut self.checked;
+        let Checked { inventory, fingerprint, .. } = &mut self.checked;
         let drained = Box::pin(async {
             match &mut self.catch_up {
                 CatchUp::Replication(drain) => {
-                    let target = &mut self.targets[0];
-                    Box::pin(drain.run(migration, inventory, &status, &self.ends, target)).await
+                    Box::pin(drain.run(migration, inventory, &status, &self.ends, &mut self.target))
+                        .await
                 }
                 CatchUp::Comparison(comparison) => {
-                    Box::pin(comparison.finish(run, &mut self.targets)).await?;
+                    Box::pin(comparison.finish(run, &mut self.target)).await?;
                     Ok(Uncompared::default())
                 }
             }
         });
 
-        let verified = parts.iter_mut().map(|part| part.fingerprint.verify(&part.migration));
-        let (uncompared, _) = tokio::try_join!(drained, try_join_all(verified))?;
+        let (uncompared, ()) = tokio::try_join!(drained, Box::pin(fingerprint.verify(migration)))?;
         let Uncompared { warnings, tables } = uncompared;
         if warnings.is_empty() {
             return Ok(());
@@ -334,15 +315,13 @@ impl Prepared {
         }
 
         // Both precede the commit point, so that no later leader takes these tables for proven.
-        let mut proposals = vec![run.propose(Event::Found(warnings))];
-        for name in migration.sources.iter().map(repair::baseline_file) {
-            if let Some(baseline) = cutover.files.get(&name) {
-                let text = Secret(repair::baseline_suffix(baseline, &tables));
-                proposals.push(run.propose(Event::File { name, offset: baseline.len(), text }));
-            }
-        }
-
-        try_join_all(proposals).await.map(drop)
+        let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
+        let unproven = Event::File {
+            name: repair::BASELINE.to_owned(),
+            offset: baseline.len(),
+            text: Secret(repair::baseline_suffix(baseline, &tables)),
+        };
+        tokio::try_join!(run.propose(unproven), run.propose(Event::Found(warnings))).map(drop)
     }
 
     /// The task is paused first: a write that passed the block would fire the new triggers a second
@@ -361,14 +340,9 @@ impl Prepared {
         ))
         .await;
         run::succeeded("pause the task", paused.map_err(Into::into))?;
-
-        let targets = run.per_target();
-        let created = targets.iter().zip(&mut self.targets).map(|(target, session)| {
-            target.migration.located(create_triggers(target, session, cutover))
-        });
-        try_join_all(created).await?;
+        create_all(run, &mut self.target, cutover, Role::Trigger).await?;
         if let Some(id) = cutover.files.get(repair::IDENTITY) {
-            cutover_id::write(&mut self.targets[0], &run.migration.sources[0].config, id).await?;
+            cutover_id::write(&mut self.target, &run.migration.sources[0].config, id).await?;
         }
 
         // The verification must include a tidb-server that has returned during the outage.
@@ -376,17 +350,8 @@ impl Prepared {
         run.migration.say("the last check for writes");
 
         let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));
-
-        // This also shows that each of several targets is still alive. They have no common position.
-        let positions = targets
-            .iter()
-            .zip(&mut self.targets)
-            .map(|(target, session)| target.migration.located(reverse::target_position(session)));
-        let ((), positions) = tokio::try_join!(verified, try_join_all(positions))?;
-        let (target, target_timestamp) = match <[_; 1]>::try_from(positions) {
-            Ok([only]) => only,
-            Err(_several) => (None, None),
-        };
+        let ((), (target, target_timestamp)) =
+            tokio::try_join!(verified, Box::pin(reverse::target_position(&mut self.target)))?;
 
         self.primaries.confirm().await?;
         if cutover.starts_reverse() && target.is_none() {
@@ -397,8 +362,13 @@ impl Prepared {
     }
 }
 
-async fn create_triggers(run: &Run<'_>, target: &mut Inspector, cutover: &Cutover) -> Result<()> {
-    for program in run.programs(cutover, Role::Trigger) {
+async fn create_all(
+    run: &Run<'_>,
+    target: &mut Inspector,
+    cutover: &Cutover,
+    role: Role,
+) -> Result<()> {
+    for program in cutover.programs.iter().filter(|it| it.role == role) {
         session::create(run, target, program).await?;
     }
     Ok(())

@@ -10,18 +10,20 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_model::Product;
-use dm_mysql::{Connector, Error, Purpose, ServerFacts, SingleStatement, inspector::Inspector};
+use dm_mysql::{
+    Connector, Error, Purpose, ServerFacts, SingleStatement, error_number, inspector::Inspector,
+};
 use dm_statement::{
     PlainRead, Preparable, Side,
     verdict::{
-        ErrorReply, Hindrance,
+        ErrorReply,
         answer::{Column, ColumnKind, Row},
         plan::Access,
     },
 };
 use dm_workload::{SessionStatement, Settings};
 use mysql_async::{Conn, Value, consts::ColumnType, prelude::Queryable};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 const KILL_AFTER: Duration = Duration::from_secs(4);
@@ -137,25 +139,16 @@ impl TrialConnection {
             Some(link) => link,
             None => Box::pin(Link::connect(&self.connector)).await?,
         };
-
-        // Without its setting, the statement could give another answer.
-        let refused = link.set(&self.settings, mode).await?;
-        if let Some((_, error)) = refused.iter().find(|(_, error)| error.hindrance().is_some()) {
-            return Ok(Err(error.clone()));
-        }
-
-        self.refused_settings.extend(refused);
+        self.refused_settings.extend(link.set(&self.settings, mode).await?);
         link.is_busy = true;
 
-        let sent_at = Instant::now();
-        let reply = match timeout(KILL_AFTER, link.query(statements)).await {
+        let result = timeout(KILL_AFTER, link.query(statements)).await;
+        let reply = match result {
             Ok(Ok(Some(result))) => Ok(result),
-            Ok(Err(mysql_async::Error::Server(error))) => {
-                let error = error_reply(error, sent_at.elapsed());
-                if error.hindrance() == Some(Hindrance::Disconnect) {
-                    return Ok(Err(error));
-                }
-                Err(error)
+            Ok(Err(mysql_async::Error::Server(error)))
+                if !error_number::ends_connection(error.code) =>
+            {
+                Err(ErrorReply { number: error.code, message: error.message })
             }
             // A row that is too large fails the connection. If the server is gone, the next login
             // reports that.
@@ -286,15 +279,6 @@ impl Drop for Link {
             dm_mysql::Result::Ok(())
         });
     }
-}
-
-/// A timeout gets a number that says so.
-fn error_reply(error: mysql_async::ServerError, latency: Duration) -> ErrorReply {
-    let is_timeout = latency >= TIME_LIMIT
-        && Hindrance::after_time_limit(error.code, &error.message) == Some(Hindrance::Timeout);
-    let number = if is_timeout { INTERRUPTED } else { error.code };
-
-    ErrorReply { number, message: error.message }
 }
 
 fn assignments(settings: &Settings) -> impl Iterator<Item = String> + use<> {

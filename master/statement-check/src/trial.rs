@@ -95,9 +95,12 @@ impl<'a> Trial<'a> {
         });
     }
 
-    /// Reports a command that TiDB ignores.
+    /// Reports a command that TiDB ignores. The locks of DM's own copy do not count: its sessions
+    /// have no default database.
     pub(crate) fn judge_command(&mut self, tidb: &TiDb) {
-        if let Some(outcome) = tidb.of_command(self.sample.sql.reveal()) {
+        if !self.kind.database.is_empty()
+            && let Some(outcome) = tidb.of_command(self.sample.sql.reveal())
+        {
             self.outcome = Some((outcome, KNOWN_OF_TIDB.to_owned()));
         }
     }

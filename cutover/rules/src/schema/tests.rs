@@ -167,3 +167,62 @@ fn a_merged_table_serves_every_shard() {
     let (text, sql) = outcome(&shards, "`a` int, `b` int, UNIQUE KEY `u` (`a`)");
     assert_eq!((text.as_str(), sql.as_str()), ("lacks KEY `k` (`b`)", "ADD KEY `k` (`b`)"));
 }
+
+/// The clauses that turn `former` into `current` by phase, and then the losses.
+fn altered(former: &str, current: &str, old: &[&str]) -> Vec<String> {
+    let is_old = |text: &str| old.contains(&text);
+    let mut taken = ["`fk_1`".to_owned()].into();
+    let current = shard(current, current);
+    let mut plan = alteration::Alteration::plan(&current, &table(former), &is_old, &mut taken);
+
+    plan.clauses.sort_by_key(|(phase, _)| *phase);
+    let clauses = plan.clauses.iter().map(|(phase, clause)| format!("{phase:?}: {clause}"));
+    clauses.chain(plan.losses).collect()
+}
+
+#[test]
+fn a_rollback_constrains_after_the_rows_and_drops_last() {
+    let former = "`a` int NOT NULL, UNIQUE KEY `u` (`a`)";
+    let current = "`b` int NOT NULL, UNIQUE KEY `u` (`b`), \
+                   CONSTRAINT `fk_1` FOREIGN KEY (`b`) REFERENCES `p` (`id`)";
+
+    assert_eq!(
+        altered(former, current, &[]),
+        [
+            "Extend: DROP INDEX `u`",
+            "Extend: MODIFY `a` int NULL",
+            "Extend: ADD `b` int NULL FIRST",
+            "Constrain: MODIFY `b` int NOT NULL",
+            "Constrain: ADD UNIQUE KEY `u` (`b`)",
+            "Link: ADD FOREIGN KEY (`b`) REFERENCES `s`.`p` (`id`)",
+            "Drop: DROP COLUMN `a`",
+            "drops the column `a`",
+        ]
+    );
+}
+
+#[test]
+fn a_rollback_keeps_the_differences_of_the_cutover() {
+    let old = ["still has the column `b`", "has an additional CHECK (`a` > 5)"];
+    let former = "`a` int, `b` int, CONSTRAINT `c` CHECK (`a` > 5)";
+    assert_eq!(altered(former, "`a` bigint", &old), ["Extend: MODIFY `a` bigint"]);
+}
+
+#[test]
+fn only_a_conversion_that_may_change_values_is_a_loss() {
+    for (from, to, is_loss) in [
+        ("datetime", "datetime(3)", false),
+        ("datetime(3)", "datetime", true),
+        ("decimal(8,2)", "decimal(10,4)", false),
+        ("decimal(8,2)", "decimal(8,4)", true),
+        ("enum('a','b')", "enum('c','b','a')", false),
+        ("enum('a','b')", "enum('b')", true),
+        ("int", "int unsigned", true),
+        ("text COLLATE latin1_bin", "mediumtext", false),
+        ("text", "text COLLATE latin1_bin", true),
+        ("int", "int AS (2) STORED", true),
+    ] {
+        let lines = altered(&format!("`a` {from}"), &format!("`a` {to}"), &[]);
+        assert_eq!(lines.len(), 1 + usize::from(is_loss), "{lines:?}");
+    }
+}

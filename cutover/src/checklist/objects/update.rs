@@ -194,7 +194,6 @@ impl Change {
             title: change.title(),
             create: Vec::new(),
             drop,
-            source: None,
         });
 
         (change, step)

@@ -46,7 +46,6 @@ pub enum Unchecked {
     Unstable,
     Ties,
     OverLimit,
-    Busy,
     OutOfTime,
 }
 
@@ -160,10 +159,6 @@ impl Unchecked {
             Self::OverLimit => {
                 ("The statements exceed the time or size limit of the check", BY_HAND)
             }
-            Self::Busy => (
-                "A server was busy or unavailable, and has not answered these statements",
-                "Check again at a quieter time.",
-            ),
             Self::OutOfTime => (
                 "The check ran out of time",
                 "Run `dmctl check-statements` with a longer --time-limit, \
