@@ -103,6 +103,13 @@ pub const NO_CONSENT: Code = code(
     "Add --yes to apply the change, or use the former arguments to resume the migration.",
 );
 
+/// A newer release has written the state directory.
+pub const NEWER_STATE: Code = code(
+    61425,
+    "Run the same command with the release that last ran this migration. The directory is \
+     unchanged.",
+);
+
 /// Patterns cannot express the tables that were selected in the wizard.
 pub const AMBIGUOUS_NAME: Code = code(
     61101,

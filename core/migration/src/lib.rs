@@ -23,6 +23,7 @@ pub mod departed_shards;
 pub mod draft;
 pub mod files;
 pub mod start;
+pub mod state_format;
 
 mod migration;
 mod references;

@@ -22,6 +22,7 @@ mod proxy_command;
 mod proxy_port;
 mod proxy_token;
 mod screen;
+mod state_directory;
 mod submit;
 mod validated;
 mod watch;

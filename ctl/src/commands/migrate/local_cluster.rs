@@ -2,16 +2,14 @@
 //! on loopback, as children of dmctl.
 //!
 //! They exit when their standard input is closed, so they never outlive dmctl. They get passwords
-//! over gRPC, unless a URL names a variable or a file. The lock on the state directory is released
-//! by the kernel, so nothing is stale after a crash or a reboot.
+//! over gRPC, unless a URL names a variable or a file.
 //!
 //! Other users of the machine can reach the ports, so each run protects them with new tokens.
 
 use std::{
     env,
-    fs::{self, DirBuilder, File, TryLockError},
+    fs::{self, File},
     net::{Ipv4Addr, TcpListener},
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::Stdio,
     time::{Duration, Instant},
@@ -22,7 +20,7 @@ use dm_access::{new_token, session::link_token};
 use dm_config::db::AllowedPasswords;
 use dm_migration::{
     Migration,
-    code::{LOCAL_CLUSTER, PORT_IN_USE, STATE_IN_USE, refusal},
+    code::{LOCAL_CLUSTER, PORT_IN_USE, refusal},
 };
 use dm_proto::pb::{ListMemberRequest, members::Member};
 use dm_runtime::{
@@ -43,6 +41,7 @@ use super::{
     login::{SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV, allowed_passwords},
     proxy_port::{CERTIFICATE_FILE, ProxyPort},
     proxy_token::ProxyToken,
+    state_directory::StateDirectory,
     submit::{self, Master},
 };
 use crate::{
@@ -58,14 +57,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(40);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// The children of a dmctl that was just killed need a moment to release their ports.
 const PORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Holds the name of the task that the directory belongs to.
-const OWNER_FILE: &str = "task-name";
 /// Exists once the master has bound its port.
 const READY_FILE: &str = "master-ready";
 
 pub(super) struct LocalCluster {
-    task: String,
-    directory: PathBuf,
     port: u16,
     admin_token: String,
     cluster_token: String,
@@ -79,7 +74,8 @@ pub(super) struct LocalCluster {
     pub(super) proxy_port: Option<ProxyPort>,
     /// In the order of their start.
     children: Vec<Program>,
-    _lock: File,
+    /// Last, so that its lock is released after the children are killed.
+    state: StateDirectory,
 }
 
 struct Program {
@@ -100,7 +96,7 @@ impl LocalCluster {
         let task = migration.name.as_str();
         let directory = directory.or_else(|| Some(state_home()?.join("dm/migrate").join(task)));
         let directory = directory.context("there is no home directory; use --state-dir")?;
-        let lock = lock(&directory, task)?;
+        let state = StateDirectory::lock(directory, task)?;
         let deadline = Instant::now() + PORT_TIMEOUT;
 
         for port in [port, port + 1] {
@@ -116,18 +112,16 @@ impl LocalCluster {
         }
 
         Ok(Self {
-            task: task.to_owned(),
-            proxy_token: ProxyToken::new(&directory),
+            proxy_token: ProxyToken::new(state.path()),
             password_pointer: None,
             proxy_port: None,
-            directory,
             port,
             admin_token: new_token(rand::random()),
             cluster_token: new_token(rand::random()),
             passwords: allowed_passwords(migration),
             token_file: None,
             children: Vec::new(),
-            _lock: lock,
+            state,
         })
     }
 
@@ -145,12 +139,12 @@ impl LocalCluster {
     }
 
     pub(super) fn directory(&self) -> &Path {
-        &self.directory
+        self.state.path()
     }
 
     /// Whether a master has run in this directory before.
     pub(super) fn has_run(&self) -> bool {
-        self.directory.join(OWNER_FILE).exists()
+        self.state.is_claimed()
     }
 
     /// Whether the master has bound its port, and is still running.
@@ -161,9 +155,8 @@ impl LocalCluster {
 
     /// Returns when the master accepts requests.
     pub(super) async fn start_master(&mut self, globals: &Globals) -> Result<Master> {
-        fs::write(self.directory.join(OWNER_FILE), &self.task)
-            .context("write to the state directory")?;
-        let name = format!("migrate-{}", self.task);
+        self.state.claim().context("write to the state directory")?;
+        let name = format!("migrate-{}", self.state.task());
         let addr = self.master_addr();
 
         // It has no peers, so any port will do for Raft.
@@ -176,7 +169,7 @@ impl LocalCluster {
             "--data-dir=master",
         ];
 
-        let ready = self.directory.join(READY_FILE);
+        let ready = self.directory().join(READY_FILE);
         if ready.exists() {
             fs::remove_file(&ready).context("write to the state directory")?;
         }
@@ -204,7 +197,7 @@ impl LocalCluster {
             return Ok(file);
         }
 
-        let path = self.directory.join("token");
+        let path = self.directory().join("token");
         out::complain(&format!(
             "Warning: no writable home directory; other dmctl commands need --token-file {}
 ",
@@ -258,7 +251,7 @@ impl LocalCluster {
 
     fn spawn(&mut self, name: &'static str, flags: &[&str]) -> Result<()> {
         let path = env::current_exe()?.with_file_name(name);
-        let log = self.directory.join(format!("{name}.log"));
+        let log = self.directory().join(format!("{name}.log"));
         let file =
             File::options().create(true).append(true).open(&log).context("open the log file")?;
         // The children must not inherit the passwords in dmctl's arguments and variables.
@@ -274,7 +267,7 @@ impl LocalCluster {
             .args(
                 self.passwords.paths.iter().map(|path| format!("--allowed-password-paths={path}")),
             )
-            .current_dir(&self.directory)
+            .current_dir(self.directory())
             .env_clear()
             .envs(environment)
             .envs(self.passwords.env.iter().filter_map(|name| Some((name, env::var_os(name)?))))
@@ -307,7 +300,7 @@ impl LocalCluster {
     async fn wait_until<T>(&mut self, mut ready: impl AsyncFnMut() -> Option<T>) -> Result<T> {
         let late = refusal(
             LOCAL_CLUSTER,
-            format!("the cluster in {} did not start in time", self.directory.display()),
+            format!("the cluster in {} did not start in time", self.directory().display()),
         );
         let poll = async {
             loop {
@@ -321,31 +314,6 @@ impl LocalCluster {
 
         timeout(START_TIMEOUT, poll).await.map_err(|_| late)?
     }
-}
-
-fn lock(directory: &Path, task: &str) -> Result<File> {
-    let shown = directory.display();
-    let unusable = |error: std::io::Error| {
-        refusal(LOCAL_CLUSTER, format!("cannot use {shown}: {error}"))
-            .with_workaround("Choose another --state-dir.")
-    };
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(unusable)?;
-
-    let file =
-        File::options().create(true).append(true).open(directory.join("lock")).map_err(unusable)?;
-    file.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => {
-            refusal(STATE_IN_USE, format!("another dmctl migrate is running in {shown}"))
-        }
-        TryLockError::Error(error) => unusable(error),
-    })?;
-
-    let owner = fs::read_to_string(directory.join(OWNER_FILE)).unwrap_or_default();
-    if !owner.is_empty() && owner != task {
-        bail!(refusal(STATE_IN_USE, format!("{shown} belongs to task {owner}")));
-    }
-
-    Ok(file)
 }
 
 /// Empty if the master does not answer.
