@@ -212,7 +212,7 @@ upgrade-test: setup
 # Records the stored formats of a new release in tests/releases, once. docs/development/releasing.md.
 ## Release: Record the stored formats of a new release
 freeze-formats: setup
-	@tests/releases/freeze.sh
+	@tests/releases/freeze.sh $(RECORDING)
 
 # Tasks read through a binlog file of more than 4 GiB, and resume at its end. Needs 10 GB in TMPDIR.
 .PHONY: large-binlog

@@ -8,12 +8,10 @@
 //! | `dump` | finished |
 //! | `load` | paused in the load of that dump |
 
-use std::{env, path::Path};
-
 use anyhow::{Result, ensure};
-use dm_tests::server::mysqldump;
 
 use crate::upgrade::{
+    archive::{pack, unpack},
     releases,
     site::{Site, isolated},
 };
@@ -62,13 +60,9 @@ mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], loader: 
     syncer: {worker-count: 2}}]
 routes: {r: {schema-pattern: stock, target-schema: loaded}}";
 
-/// `make freeze-formats` keeps the recording by naming a folder in `DM_RECORD_TO`.
 #[tokio::test(flavor = "multi_thread")]
 async fn this_build_continues_from_its_own_recording_in_a_namespace() -> Result<()> {
     isolated(async |site| {
-        let temporary = tempfile::tempdir()?;
-        let folder =
-            env::var_os("DM_RECORD_TO").map_or_else(|| temporary.path().to_owned(), Into::into);
         dump(site).await?;
         replicate(site).await?;
 
@@ -81,8 +75,8 @@ async fn this_build_continues_from_its_own_recording_in_a_namespace() -> Result<
         }
 
         leave_work_pending(site).await?;
-        archive(site, &folder).await?;
-        site.unpack(&folder).await?;
+        let archive = pack(site, releases::ARCHIVE, "store backup.dmb relay dump").await?;
+        unpack(site, &archive).await?;
 
         releases::continue_tasks(site).await
     })
@@ -148,32 +142,4 @@ async fn leave_work_pending(site: &mut Site) -> Result<()> {
     ];
 
     site.source.execute(&missed).await
-}
-
-async fn archive(site: &mut Site, folder: &Path) -> Result<()> {
-    let args = ["--hex-blob", "--skip-comments", "--databases", "shop", "stock"];
-    mysqldump::run(&site.source, &site.path("source.sql"), &args).await?;
-    mysqldump::run(
-        &site.target,
-        &site.path("target.sql"),
-        &[&args[..], &["loaded", "dm_meta"]].concat(),
-    )
-    .await?;
-
-    // The dump stands for the target's data files. It has rounded the markers, so DM would
-    // otherwise refuse it (63100).
-    let marker = "SELECT CAST(MIN(exact_float) AS UNSIGNED) FROM dm_meta.dm_applier_marker";
-    let exact = site.target.text(marker).await?;
-    let restore = format!("UPDATE dm_meta.dm_applier_marker SET exact_float = {exact};");
-    site.shell(&format!("echo '{restore}' >>target.sql")).await?;
-
-    site.source.stop().await?;
-    site.shell(&format!(
-        r#"mkdir binlog; cp "$SOURCE_DATA"/mysql-bin.* binlog
-        set -C; tar --exclude='LOG*' --exclude=reserve -cz store backup.dmb relay dump binlog source.sql target.sql >'{}/cluster.tar.gz'"#,
-        folder.display()
-    ))
-    .await?;
-
-    site.source.start_again().await
 }

@@ -13,8 +13,9 @@ use dm_tests::{
 };
 
 use crate::upgrade::{
-    releases,
-    site::{isolated, release},
+    archive::unpack,
+    releases::{self, ARCHIVE, release},
+    site::isolated,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,7 +46,7 @@ async fn a_newer_worker_gets_no_session() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
     isolated(async |site| {
-        site.unpack(&release("0.1.0")).await?;
+        unpack(site, &release("0.1.0").join(ARCHIVE)).await?;
         site.target
             .execute(&[
                 "UPDATE dm_meta.dm_applier_progress SET meta_version = 99 WHERE task = 'shop'",
@@ -90,7 +91,7 @@ async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_or_newer_dump_is_refused_in_a_namespace() -> Result<()> {
     isolated(async |site| {
-        site.unpack(&release("0.1.0")).await?;
+        unpack(site, &release("0.1.0").join(ARCHIVE)).await?;
         site.start_cluster().await?;
 
         let task = config_text::task_head("again", "load", &config_text::database(4000))

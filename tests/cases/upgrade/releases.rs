@@ -3,18 +3,43 @@
 //! If one of these tests fails, fix the program: users have such files. The recordings never
 //! change.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Result, ensure};
 use dm_store::fence::{ensure_meta_tables, meta_version::META_VERSION};
-use dm_tests::{contents, wait};
+use dm_tests::{Server, contents, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::upgrade::site::{LIMIT, Site, isolated, release};
+use crate::upgrade::{
+    archive::unpack,
+    site::{LIMIT, Site, isolated},
+};
+
+pub(crate) const ARCHIVE: &str = "cluster.tar.gz";
 
 /// Each release with the checksum that `make freeze-formats` has printed. Entries are only added.
-const RELEASES: [(&str, &str); 1] =
-    [("0.1.0", "511602d515f31b10f21791d8171858241febd22633de764146d066b07119de80")];
+const RELEASES: [(&str, &str); 2] = [
+    ("0.1.0", "511602d515f31b10f21791d8171858241febd22633de764146d066b07119de80"),
+    ("17bfe219", "ce3d8a7274e410ea50e0cadda791608699691fca8ae332d552be57efe4e98450"),
+];
+
+/// The folder with the recordings of a release.
+pub(crate) fn release(version: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(version)
+}
+
+/// The archives of this name, oldest first. A release that did not store such data has none.
+pub(crate) fn archives(name: &str) -> Result<Vec<PathBuf>> {
+    let paths = RELEASES.iter().map(|(version, _)| release(version).join(name));
+    let found: Vec<_> = paths.filter(|path| path.exists()).collect();
+    ensure!(!found.is_empty(), "no release has recorded {name}");
+
+    Ok(found)
+}
 
 #[test]
 fn recordings_are_never_regenerated() -> Result<()> {
@@ -42,8 +67,8 @@ fn recordings_are_never_regenerated() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_continue_from_the_store_in_a_namespace() -> Result<()> {
     isolated(async |site| {
-        for (version, _) in RELEASES {
-            site.unpack(&release(version)).await?;
+        for archive in archives(ARCHIVE)? {
+            unpack(site, &archive).await?;
             continue_tasks(site).await?;
         }
         Ok(())
@@ -54,8 +79,8 @@ async fn tasks_continue_from_the_store_in_a_namespace() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_continue_from_the_backup_in_a_namespace() -> Result<()> {
     isolated(async |site| {
-        for (version, _) in RELEASES {
-            site.unpack(&release(version)).await?;
+        for archive in archives(ARCHIVE)? {
+            unpack(site, &archive).await?;
             let restored = site.restore().await?;
             ensure!(restored.code == Some(0), "{restored:?}");
             continue_tasks(site).await?;
@@ -89,7 +114,7 @@ pub(crate) async fn continue_tasks(site: &mut Site) -> Result<()> {
         "the task has copied its tables again"
     );
 
-    check_meta_tables(site).await?;
+    check_meta_tables(&site.target).await?;
     site.kill_cluster()
 }
 
@@ -118,19 +143,22 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
 }
 
 /// Upgraded meta tables must equal new ones, including those that the recorded tasks leave empty.
-async fn check_meta_tables(site: &Site) -> Result<()> {
-    let mut conn = site.target.connect().await?;
+/// A cutover creates three more when it needs them; the rollback of a recorded cutover uses those.
+pub(crate) async fn check_meta_tables(target: &Server) -> Result<()> {
+    let mut conn = target.connect().await?;
     ensure_meta_tables(&mut conn, "new_meta").await?;
 
     let sql = "SELECT CONCAT_WS(' ', MIN(table_schema), table_name, column_name, column_type) \
                FROM information_schema.columns WHERE table_schema IN ('dm_meta', 'new_meta') \
-               AND LEFT(table_name, 3) = 'dm_' GROUP BY table_name, column_name, column_type, \
-               is_nullable, column_key HAVING COUNT(*) = 1";
+               AND LEFT(table_name, 3) = 'dm_' \
+               AND table_name NOT IN ('dm_cutover', 'dm_primary', 'dm_synced_object') \
+               GROUP BY table_name, column_name, column_type, is_nullable, column_key \
+               HAVING COUNT(*) = 1";
     let unmatched: Vec<String> = conn.query(sql).await?;
     ensure!(unmatched.is_empty(), "{unmatched:#?}");
 
     let version =
-        site.target.number("SELECT MIN(meta_version) FROM dm_meta.dm_applier_progress").await?;
+        target.number("SELECT MIN(meta_version) FROM dm_meta.dm_applier_progress").await?;
     ensure!(version == u64::from(META_VERSION));
 
     Ok(())

@@ -1,11 +1,7 @@
-//! One master, one worker and two MariaDB servers at fixed addresses, because a frozen store
+//! One master, one worker and two MariaDB servers at fixed addresses, because a recorded store
 //! contains them. Each test therefore runs in a network namespace of its own.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{env, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -24,6 +20,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
     process::Command,
 };
+
+use crate::migrate::fixture::Run;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 const IS_INSIDE: &str = "DM_TEST_IN_NAMESPACE";
@@ -81,11 +79,6 @@ pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) ->
     Ok(())
 }
 
-/// The frozen files of a release.
-pub(crate) fn release(version: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(version)
-}
-
 /// A source and a target.
 pub(crate) async fn servers(target: Version) -> Result<(Server, Server)> {
     let start = |version, id| Server::start(version, ServerOptions::default().with_server_id(id));
@@ -99,22 +92,6 @@ impl Site {
             tokio::spawn(forward(TcpListener::bind(("127.0.0.1", port)).await?, server.port()));
         }
         Ok(Self { processes: Vec::new(), source, target, folder: tempfile::tempdir()? })
-    }
-
-    /// Replaces the files and the databases with those that a release has recorded.
-    pub(crate) async fn unpack(&mut self, release: &Path) -> Result<()> {
-        self.source.stop().await?;
-        self.shell(&format!(
-            "rm -rf ./*; tar --no-same-owner -xzf '{}/cluster.tar.gz'",
-            release.display()
-        ))
-        .await?;
-        self.shell(r#"rm "$SOURCE_DATA"/mysql-bin.*; cp binlog/* "$SOURCE_DATA""#).await?;
-        self.source.start_again().await?;
-
-        let client =
-            "mariadb --no-defaults -h127.0.0.1 -uroot --init-command='SET sql_log_bin = 0'";
-        self.shell(&format!("{client} -P3306 <source.sql; {client} -P4000 <target.sql")).await
     }
 
     pub(crate) async fn start_cluster(&mut self) -> Result<()> {
@@ -141,11 +118,23 @@ impl Site {
     /// Replaces the store with one from `backup.dmb`.
     pub(crate) async fn restore(&self) -> Result<Output> {
         self.shell("rm -rf store").await?;
-        let args: Vec<_> = ["restore", "--from=backup.dmb", "--resume"]
-            .into_iter()
-            .chain(MASTER.split(' '))
-            .collect();
+        self.restore_with(&format!("--from=backup.dmb {MASTER}")).await
+    }
+
+    /// Runs `dm-master restore --resume` with flags that are separated by spaces.
+    pub(crate) async fn restore_with(&self, flags: &str) -> Result<Output> {
+        let args: Vec<_> = ["restore", "--resume"].into_iter().chain(flags.split(' ')).collect();
         run_program("dm-master", &args, "", self.folder.path()).await
+    }
+
+    /// Starts `dmctl migrate`, whose state directories are in `dm/migrate`.
+    pub(crate) fn migrate(&self, arguments: &str) -> Result<Run> {
+        let args: Vec<_> =
+            ["migrate"].into_iter().chain(arguments.split(' ')).map(str::to_owned).collect();
+        let env = [("XDG_STATE_HOME".to_owned(), self.folder.path().display().to_string())];
+        let name = format!("dmctl-{}", rand::random::<u32>());
+
+        Process::start(self.folder.path(), &name, "dmctl", &args, &env).map(Run)
     }
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {
@@ -155,10 +144,7 @@ impl Site {
     /// Runs a script in the folder of the programs.
     pub(crate) async fn shell(&self, script: &str) -> Result<()> {
         let mut command = Command::new("sh");
-        command
-            .args(["-ec", script])
-            .current_dir(&self.folder)
-            .env("SOURCE_DATA", self.source.dir().join("data"));
+        command.args(["-ec", script]).current_dir(&self.folder);
         let output = command.output().await?;
         ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
 

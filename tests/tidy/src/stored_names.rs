@@ -11,10 +11,6 @@ use syn::{Attribute, Fields, Item, Type, ext::IdentExt};
 
 use crate::tree::Source;
 
-/// These have all types that are stored or sent between members. Task and source files are stored,
-/// too.
-const FOLDERS: [&str; 5] =
-    ["core/", "cutover/machine/", "master/raft/", "master/state/", "worker/"];
 /// Attributes that change how a type is represented.
 const REPRESENTATION: [&str; 5] = ["tag", "content", "untagged", "transparent", "try_from"];
 
@@ -72,7 +68,7 @@ fn shapes(sources: &[Source]) -> BTreeSet<(String, Shape)> {
     for source in sources.iter().filter(|it| it.text.contains("Deserialize") && !it.is_test()) {
         let path = source.path.to_string_lossy();
         let Some((folder, _)) = path.split_once("/src/") else { continue };
-        if FOLDERS.iter().any(|it| path.starts_with(it)) && !path.ends_with("_tests.rs") {
+        if !path.ends_with("_tests.rs") {
             let items = syn::parse_file(&source.text).into_iter().flat_map(|file| file.items);
             let found =
                 items.flat_map(|item| shapes_of(&item)).filter(|(_, shape)| !shape.is_empty());
