@@ -10,6 +10,7 @@ mod rescan;
 mod settings;
 mod status;
 mod target_watch;
+mod urgency;
 
 pub use self::{
     cascade::{CASCADE_NOTE, Cascade},
@@ -24,4 +25,5 @@ pub use self::{
         Replicated, Status, TableCounts, TableState, TableStatus, Verdict,
     },
     target_watch::{OtherWriter, TargetPosition, TargetWatch},
+    urgency::Urgency,
 };

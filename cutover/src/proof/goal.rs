@@ -10,6 +10,7 @@ use dm_cutover_machine::checklist::Severity;
 use dm_model::Location;
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
+use dm_validation::record::Urgency;
 use dm_validation::record::{ChangeCounts, TargetPosition};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
@@ -20,7 +21,6 @@ use crate::{
         TaskStatus, lag, membership,
         problem::{ProofProblem, list},
         rollout,
-        urgency::URGENT_FOR,
         validator::{End, Validator, missing_changes},
     },
 };
@@ -88,7 +88,8 @@ impl Proof {
     ) -> Result<Vec<ProofProblem>> {
         let target_end =
             if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
-        let max_wait = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
+        let max_wait =
+            Duration::from_millis(migration.options.timeout_ms).max(Urgency::Checklist.lease());
         let began = Instant::now();
         let mut advanced_at = Instant::now();
         let mut unlocked_at = Instant::now();

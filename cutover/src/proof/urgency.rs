@@ -1,38 +1,28 @@
 //! What a cutover asks of the validators, through their settings in the target.
-//!
-//! While a validator is *urgent*, it runs in mode `full` without its load limit. The setting
-//! expires unless it is renewed, so the limit returns even if the leader dies.
 
-use std::{convert::Infallible, time::Duration};
+use std::convert::Infallible;
 
 use dm_model::error::Chain;
 use dm_store::validation::{Setting, ValidationStore};
+use dm_validation::record::Urgency;
 use tokio::time::sleep;
 
 use crate::{Migration, Result};
 
-/// How long validators stay urgent after the last renewal.
-pub(crate) const URGENT_FOR: Duration = Duration::from_secs(10);
-/// The interval between renewals.
-const RENEWAL: Duration = Duration::from_secs(2);
-
 /// Keeps the validators in mode `full` without their load limit (`budget`), until some seconds
 /// after the future is dropped.
-pub async fn keep_urgent(migration: &Migration) -> Infallible {
+pub async fn keep_urgent(migration: &Migration, urgency: Urgency) -> Infallible {
     loop {
         for source in &migration.sources {
             let renewal = async {
-                ValidationStore::connect(&source.config)
-                    .await?
-                    .set(Setting::UrgentFor(URGENT_FOR))
-                    .await
+                ValidationStore::connect(&source.config).await?.set(Setting::Urgency(urgency)).await
             };
             if let Err(error) = Box::pin(renewal).await {
                 tracing::warn!(error = %Chain(&error), "cannot lift the validation budget");
             }
         }
 
-        sleep(RENEWAL).await;
+        sleep(Urgency::RENEWAL).await;
     }
 }
 

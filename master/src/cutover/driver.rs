@@ -23,6 +23,7 @@ use dm_mysql::connector::attempts;
 use dm_runtime::clock;
 use dm_state::record::CutoverRecord;
 use dm_traffic::Endpoints;
+use dm_validation::record::Urgency;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{Instrument, error_span, info, warn};
 
@@ -397,7 +398,7 @@ async fn keep_urgent(run: &Run<'_>) -> Infallible {
     tokio::select! {
         biased;
         () = until(run, is_over) => std::future::pending().await,
-        never = proof::keep_urgent(&run.migration) => never,
+        never = proof::keep_urgent(&run.migration, Urgency::Cutover) => never,
     }
 }
 

@@ -32,6 +32,7 @@ use dm_state::{
     command::{BeginCutover, ForgetCutover},
     record::{CutoverRecord, SubtaskFiles},
 };
+use dm_validation::record::Urgency;
 use prost::Message;
 use tokio::{
     sync::watch,
@@ -149,7 +150,7 @@ pub(super) async fn dry_run(
             biased;
             data = Box::pin(data(&status, &migration, Effort::Compare)) => Some(data),
             () = sleep(COMPARE_WAIT) => None,
-            never = Box::pin(proof::keep_urgent(&migration)) => match never {},
+            never = Box::pin(proof::keep_urgent(&migration, Urgency::Checklist)) => match never {},
             never = Box::pin(dm_cutover::name_blockers(&migration)) => match never {},
         }
     } else {

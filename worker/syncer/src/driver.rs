@@ -323,7 +323,7 @@ impl Driver {
     }
 
     async fn next(&mut self, stop: &Stop, [ticks, reports]: &mut [Interval; 2]) -> DriverEvent {
-        let is_urgent = self.stream == StreamId::MAIN && self.ownership.validator.is_urgent();
+        let is_urgent = self.stream == StreamId::MAIN && self.ownership.validator.delays_cutover();
         let wants_binlog =
             if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
         let binlog = async {

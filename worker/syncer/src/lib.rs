@@ -126,7 +126,7 @@ pub async fn run(
     // last write takes time for each table, so it is skipped during the outage of a cutover. That
     // checkpoint then stays behind, as after a crash.
     if let Some(trailing) = trailing
-        && !ownership.validator.is_urgent()
+        && !ownership.validator.delays_cutover()
     {
         trailing.end(&ended, stop).await;
     }

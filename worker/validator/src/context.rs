@@ -18,7 +18,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_model::TableName;
 use dm_mysql::LargeRows;
-use dm_validation::table_results::CascadeTracker;
+use dm_validation::{record::Urgency, table_results::CascadeTracker};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -37,7 +37,9 @@ use crate::{
 
 /// The pause between two iterations of a job while a cutover waits. It is short because it adds to
 /// the outage.
-const URGENT_PAUSE: Duration = Duration::from_millis(10);
+const CUTOVER_PAUSE: Duration = Duration::from_millis(10);
+/// The same while only a checklist waits.
+const CHECKLIST_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Context {
     pub(crate) subtask: Arc<Subtask>,
@@ -58,8 +60,7 @@ pub(crate) struct Context {
     /// One permit for each piece of a scan that may run at the same time (`worker-count`).
     scan_permits: Semaphore,
     replication: ReplicationWait,
-    /// Whether a cutover waits for the validator's result.
-    is_urgent: watch::Receiver<bool>,
+    urgency: watch::Receiver<Urgency>,
     catalog: Mutex<Arc<Catalog>>,
     given_up: Mutex<BTreeSet<TableName>>,
     /// The tables whose changes the follower only counts.
@@ -77,7 +78,7 @@ impl Context {
             change_pace: Pace::new(),
             scan_permits: Semaphore::new(subtask.parallelism()),
             replication: ReplicationWait::new(Arc::clone(&subtask), inbox.progress.clone()),
-            is_urgent: inbox.is_urgent.subscribe(),
+            urgency: inbox.urgency.subscribe(),
             cascades: Mutex::default(),
             catalog: Mutex::default(),
             given_up: Mutex::default(),
@@ -106,13 +107,13 @@ impl Context {
         self.check_out(&self.change_pace, None).await
     }
 
-    /// Pauses a job between two iterations for the time `usual`. A cutover that waits, or begins
-    /// to, cuts the pause short.
+    /// Pauses a job between two iterations for the time `usual`. An urgency cuts the pause short,
+    /// also if it begins during the pause.
     pub(crate) async fn rest(&self, usual: Duration) {
-        let mut is_urgent = self.is_urgent.clone();
-        let becomes_urgent = async { is_urgent.wait_for(|is_urgent| *is_urgent).await.is_ok() };
-        if let Ok(true) = timeout(usual, becomes_urgent).await {
-            sleep(URGENT_PAUSE).await;
+        let mut urgency = self.urgency.clone();
+        let becomes_urgent = async { urgency.wait_for(|it| it.is_urgent()).await.map(|it| *it) };
+        if let Ok(Ok(urgency)) = timeout(usual, becomes_urgent).await {
+            sleep(if urgency == Urgency::Cutover { CUTOVER_PAUSE } else { CHECKLIST_PAUSE }).await;
         }
     }
 

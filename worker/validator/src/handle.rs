@@ -14,7 +14,7 @@ mod progress;
 
 use dm_feed::row_permits::RowPermits;
 use dm_model::TableName;
-use dm_validation::record::{Status, TableState};
+use dm_validation::record::{Status, TableState, Urgency};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::progress::{Progress, covers};
@@ -27,7 +27,7 @@ pub struct Handle {
     progress: watch::Sender<Progress>,
     requests: mpsc::UnboundedSender<ScanRequest>,
     status: watch::Receiver<Status>,
-    is_urgent: watch::Receiver<bool>,
+    urgency: watch::Receiver<Urgency>,
     row_permits: RowPermits,
 }
 
@@ -55,7 +55,7 @@ impl Handle {
             progress: progress_tx,
             requests: requests_tx,
             status: inbox.status.subscribe(),
-            is_urgent: inbox.is_urgent.subscribe(),
+            urgency: inbox.urgency.subscribe(),
             row_permits: RowPermits::default(),
         };
 
@@ -108,8 +108,8 @@ impl Handle {
 
     /// Whether a cutover waits for the validator. Every delay then adds to the outage, so the
     /// caller should call [`set_applied`](Self::set_applied) within milliseconds of each commit.
-    pub fn is_urgent(&self) -> bool {
-        *self.is_urgent.borrow()
+    pub fn delays_cutover(&self) -> bool {
+        *self.urgency.borrow() == Urgency::Cutover
     }
 
     /// The permits for large rows, which replication shares with the validator. Only before such a

@@ -29,7 +29,7 @@ use dm_model::{Location, TableName};
 use dm_runtime::clock;
 use dm_store::validation::{ValidationStore, configured_mode};
 use dm_validation::{
-    record::{Budget, Mode, Replicated, Settings, Status, TableState, TargetWatch},
+    record::{Budget, Mode, Replicated, Settings, Status, TableState, TargetWatch, Urgency},
     table_results::{CascadeTracker, TableResults},
 };
 use tokio::{
@@ -201,7 +201,7 @@ impl<'a> Session<'a> {
                         || self.status.postponed != self.saved.postponed
                         || self.status.watched != self.saved.watched
                 };
-                if self.is_urgent && !was_scanning && has_advanced() {
+                if settings.urgency == Urgency::Cutover && !was_scanning && has_advanced() {
                     next_step = stepped_at + PROMPT_STEP;
                 }
             }
@@ -210,7 +210,7 @@ impl<'a> Session<'a> {
 
     async fn step(&mut self, settings: &Settings) -> Result<()> {
         // A cutover may request new scans of the tables that cascades have changed.
-        let may_rescan = settings.is_urgent
+        let may_rescan = settings.urgency.is_urgent()
             && self.table_results.tables().any(|table| !table.cascades.is_empty());
         let rescans = if may_rescan { self.store.rescans().await? } else { Vec::new() };
         self.table_results.set_rescans(rescans);
@@ -246,13 +246,16 @@ impl<'a> Session<'a> {
     /// are no longer wanted.
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
-        self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
+        let is_idle = self.subtask.replication == Replication::Idle;
+        let urgency =
+            if is_idle { settings.urgency.max(Urgency::Checklist) } else { settings.urgency };
+        let was_urgent = self.inbox.urgency.send_replace(urgency).is_urgent();
+        let is_urgent = urgency.is_urgent();
+        self.is_urgent = is_urgent;
 
-        let is_urgent = self.is_urgent;
         // When a cutover begins or ends, the target's binlog is tried again at once. When one
         // begins, the tables are also listed again.
-        if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent)
-        {
+        if is_urgent != was_urgent {
             self.watch_failures = WatchFailures::default();
             self.is_listed &= !is_urgent;
         }

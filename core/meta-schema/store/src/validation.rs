@@ -26,7 +26,7 @@ use dm_model::{
     quoting::{literal, literal_or_null, quote_identifier},
 };
 use dm_mysql::{Connector, Error, Purpose, Result, change_log::Change, error_number, query::typed};
-use dm_validation::record::{Budget, Mode, Rescan, Settings, Status, TableStatus};
+use dm_validation::record::{Budget, Mode, Rescan, Settings, Status, TableStatus, Urgency};
 use mysql_async::{
     Conn,
     prelude::{FromRow, Queryable},
@@ -53,11 +53,11 @@ use crate::{
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-const SETTINGS: &str =
-    "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";
+const SETTINGS: &str = "mode, budget, is_stopped, min_round, \
+                        urgent_until - CAST(UNIX_TIMESTAMP() AS SIGNED), cutover, is_cut_over";
 
 /// The columns of [`SETTINGS`].
-type SettingsRow = (Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
+type SettingsRow = (Option<String>, Option<u32>, bool, u64, i64, Option<String>, bool);
 
 /// A connection to the validation records of one subtask.
 ///
@@ -85,9 +85,8 @@ pub enum Setting {
     Stopped(bool),
     /// The results of passes with a lower number are discarded.
     MinPass(u64),
-    /// Expires by itself, so that an interrupted cutover does not leave the budget lifted. Zero
-    /// ends it.
-    UrgentFor(Duration),
+    /// Expires by itself, so that an interrupted cutover does not leave the budget lifted.
+    Urgency(Urgency),
     Cutover(Option<Location>),
     /// [`Settings::is_cut_over`].
     CutOver(bool),
@@ -142,14 +141,14 @@ impl ValidationStore {
 
     /// A running validator notices the change within a second.
     pub async fn set(&mut self, setting: Setting) -> Result<()> {
-        let is_lease = matches!(setting, Setting::UrgentFor(_));
+        let is_lease = matches!(setting, Setting::Urgency(_));
         let (column, value) = match setting {
             Setting::Mode(mode) => ("mode", literal(mode.as_str())),
             Setting::Budget(budget) => ("budget", budget.percent().to_string()),
             Setting::Stopped(is_stopped) => ("is_stopped", is_stopped.to_string()),
             Setting::MinPass(pass) => ("min_round", pass.to_string()),
-            Setting::UrgentFor(time) => {
-                ("urgent_until", format!("UNIX_TIMESTAMP() + {}", time.as_secs()))
+            Setting::Urgency(urgency) => {
+                ("urgent_until", format!("UNIX_TIMESTAMP() + {}", urgency.lease().as_secs()))
             }
             Setting::CutOver(is_cut_over) => ("is_cut_over", is_cut_over.to_string()),
             Setting::Rescans(rescans) => ("rescans", literal(&encode(&rescans))),
@@ -315,7 +314,7 @@ impl RecordScope {
 }
 
 fn decode_settings(row: SettingsRow) -> Result<Settings> {
-    let (mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) = row;
+    let (mode, budget, is_stopped, min_pass, lease_seconds, cutover, is_cut_over) = row;
     let corrupt = |column, text| StoreError::CorruptMeta { table: VALIDATION, column, text };
     let mode = mode.map(|text| Mode::parse(&text).ok_or_else(|| corrupt("mode", text)));
     let budget = budget.map(|percent| {
@@ -327,7 +326,7 @@ fn decode_settings(row: SettingsRow) -> Result<Settings> {
         budget: budget.transpose()?,
         is_stopped,
         min_pass,
-        is_urgent,
+        urgency: Urgency::of_lease(Duration::from_secs(lease_seconds.max(0).unsigned_abs())),
         is_cut_over,
         cutover: cutover.map(|text| decode(VALIDATION, "cutover", &text)).transpose()?,
     })

@@ -5,6 +5,8 @@ use std::time::Duration;
 use dm_model::Location;
 use serde::{Deserialize, Serialize};
 
+use super::Urgency;
+
 /// What a validator compares. A *pass* is one comparison of all rows of all tables.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -90,9 +92,7 @@ pub struct Settings {
     pub is_stopped: bool,
     /// Results of passes with a lower number are discarded. Passes count from 1.
     pub min_pass: u64,
-    /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the
-    /// other settings are, and does not scan tables that already have a result.
-    pub is_urgent: bool,
+    pub urgency: Urgency,
     /// The location that `validation update --cutover-binlog-pos` or `--cutover-binlog-gtid` has
     /// given. The validator only shows it in its status; it is unrelated to `dmctl cutover`.
     pub cutover: Option<Location>,

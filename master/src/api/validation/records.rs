@@ -123,10 +123,11 @@ impl Records {
 }
 
 /// The status as it will be once the validator has read `settings`, so that a command shows at
-/// once, also in a paused task. Results that the validator will discard are left out. `is_urgent`
+/// once, also in a paused task. Results that the validator will discard are left out. An urgency
 /// means that a cutover is waiting, which overrides the mode, the budget and a stop.
 fn with_settings(mut status: Status, settings: Settings) -> Status {
-    let mode = if settings.is_urgent { Mode::Full } else { settings.mode.unwrap_or_default() };
+    let mode =
+        if settings.urgency.is_urgent() { Mode::Full } else { settings.mode.unwrap_or_default() };
     if settings.min_pass > status.min_pass
         || (mode.follows_changes() && !status.mode.follows_changes())
     {
@@ -138,8 +139,12 @@ fn with_settings(mut status: Status, settings: Settings) -> Status {
     let budget = settings.budget.or(status.is_first_pass().then_some(status.budget));
     Status {
         mode,
-        budget: if settings.is_urgent { Budget::UNLIMITED } else { budget.unwrap_or_default() },
-        is_stopped: settings.is_stopped && !settings.is_urgent,
+        budget: if settings.urgency.is_urgent() {
+            Budget::UNLIMITED
+        } else {
+            budget.unwrap_or_default()
+        },
+        is_stopped: settings.is_stopped && !settings.urgency.is_urgent(),
         cutover: settings.cutover,
         ..status
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use dm_model::TableName;
-use dm_validation::record::{Status, TableState};
+use dm_validation::record::{Status, TableState, Urgency};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Progress, ScanRequest, covers};
@@ -33,8 +33,7 @@ pub struct Inbox {
     /// The requests that were received and whose scan has not finished, by table.
     pub(crate) unanswered: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
     pub(crate) status: watch::Sender<Status>,
-    /// Whether a cutover waits for the validator.
-    pub(crate) is_urgent: watch::Sender<bool>,
+    pub(crate) urgency: watch::Sender<Urgency>,
     /// A server has refused a connection because of a limit. Scans that use headroom take more
     /// connections, and would fail in the same way after each restart, so they keep to the budget
     /// from then on.
@@ -63,7 +62,7 @@ impl Inbox {
             requests,
             unanswered: BTreeMap::new(),
             status: watch::Sender::default(),
-            is_urgent: watch::Sender::new(false),
+            urgency: watch::Sender::default(),
             lacks_connections: false,
             has_had_session: false,
             seen_detachments: BTreeMap::new(),

@@ -43,7 +43,7 @@ impl ValidationStore {
     /// Reads the records of all subtasks in this store's meta schema.
     pub async fn overview(&mut self) -> Result<Overview> {
         type Row =
-            (String, String, Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
+            (String, String, Option<String>, Option<u32>, bool, u64, i64, Option<String>, bool);
 
         let mut overview = Overview::default();
         let sql = format!(
@@ -54,14 +54,14 @@ impl ValidationStore {
         );
 
         for row in self.rows::<Row>(&sql).await? {
-            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, ..) = row;
+            let (task, source, mode, budget, is_stopped, min_pass, lease_seconds, ..) = row;
             let (.., cutover, is_cut_over) = row;
             let settings = decode_settings((
                 mode,
                 budget,
                 is_stopped,
                 min_pass,
-                is_urgent,
+                lease_seconds,
                 cutover,
                 is_cut_over,
             ))?;
