@@ -24,7 +24,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::remove_file(entry?.path())?;
     }
 
-    fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    fs::write(out.join("commented-descriptors.bin"), descriptors.encode_to_vec())?;
+
+    // Each run of dmctl decodes the descriptors, and the comments are most of their size.
+    let mut bare = descriptors.clone();
+    for file in &mut bare.file {
+        file.source_code_info = None;
+    }
+    fs::write(out.join("descriptors.bin"), bare.encode_to_vec())?;
+
     tonic_prost_build::configure().build_transport(true).bytes(".").compile_fds(descriptors)?;
 
     Ok(())

@@ -140,8 +140,8 @@ fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>)
 
 /// Translates the spellings that the original DM accepts into those of clap: long options with one
 /// dash, and `--switch=true` or `--switch=false`.
-fn normalize(words: Vec<String>) -> Vec<String> {
-    let (all, switches) = long_options(&definition());
+fn normalize(definition: &clap::Command, words: Vec<String>) -> Vec<String> {
+    let (all, switches) = long_options(definition);
     let known: Vec<&str> =
         all.iter().map(String::as_str).chain(LONG_FLAGS.iter().copied()).collect();
     let mut only_values = false;
@@ -207,10 +207,15 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
             .is_some_and(|(before, _)| !before.trim().contains(char::is_whitespace))
     };
 
-    let masked = words
+    let masked: Vec<String> = words
         .iter()
-        .map(|word| if is_url(word) { redact::url_passwords(word) } else { word.clone() });
-    let (mut app, output) = parse_app(masked.collect())?;
+        .map(|word| if is_url(word) { redact::url_passwords(word) } else { word.clone() })
+        .collect();
+    if masked == words {
+        return parse_app(words);
+    }
+
+    let (mut app, output) = parse_app(masked)?;
     match (&mut app.command, parse_app(words).ok().and_then(|(typed, _)| typed.command)) {
         (Some(CtlCommand::Migrate(args)), Some(CtlCommand::Migrate(typed))) => {
             args.urls = typed.urls
@@ -230,7 +235,10 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
 
 fn parse_app(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     let words = std::iter::once("dmctl".to_owned()).chain(words).collect();
-    let matches = definition().try_get_matches_from(normalize(words))?;
+    let definition = definition();
+    let words = normalize(&definition, words);
+    let matches = definition.try_get_matches_from(words)?;
+
     Ok((App::from_arg_matches(&matches)?, Output::of(&matches)))
 }
 

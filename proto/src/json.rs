@@ -13,7 +13,7 @@ pub use self::{
     render::render,
 };
 
-/// The descriptors of all messages and services, with their comments.
+/// The descriptors of all messages and services.
 pub fn descriptors() -> &'static DescriptorPool {
     static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
         DescriptorPool::decode(crate::DESCRIPTORS).expect("invariant: the build script wrote them")

@@ -73,6 +73,9 @@ pub use pass_through::PassedOn;
 
 /// Descriptors of all messages, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+/// The same with the comments of the `.proto` files.
+pub const COMMENTED_DESCRIPTORS: &[u8] =
+    include_bytes!(concat!(env!("OUT_DIR"), "/commented-descriptors.bin"));
 
 /// The connection attribute by which a proxy marks its logins. Its value is the UUID and the
 /// address of the proxy's `Hello`, separated by a space.

@@ -1,8 +1,10 @@
 //! Schemas for protobuf messages, as `dm_proto::json` reads and writes them. Descriptions are the
 //! `.proto` comments.
 
+use std::sync::LazyLock;
+
 use dm_proto::json::UnknownFields;
-use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
 use crate::schema::reference;
@@ -53,6 +55,12 @@ pub(super) fn response(message: &MessageDescriptor, schemas: &mut Value) -> Valu
 /// The `.proto` comments before and after an element, on one line. `path` locates the element in
 /// the file's descriptor.
 pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
+    static COMMENTED: LazyLock<DescriptorPool> = LazyLock::new(|| {
+        DescriptorPool::decode(dm_proto::COMMENTED_DESCRIPTORS)
+            .expect("invariant: the build script wrote them")
+    });
+
+    let file = COMMENTED.get_file_by_name(file.name()).expect("invariant: the files are the same");
     let locations =
         file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
     let comments = locations
