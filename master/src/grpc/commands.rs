@@ -10,7 +10,7 @@
 
 use dm_access::audit::Outcome;
 use dm_proto::pb;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::BoxFuture, stream};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
@@ -62,12 +62,23 @@ macro_rules! commands {
                     &self,
                     request: Request<pb::$request>,
                 ) -> Result<Response<pb::$response>, Status> {
-                    $kind!(self, request, Rpc::$rpc, $rpc, $method, $handler)
+                    $method(self, request).await
                 }
             )*
 
             $($by_hand)*
         }
+
+        // The methods of `async_trait` have lifetime bounds, under which rustc proves anew for each
+        // method that its whole call graph is `Send`. Functions without bounds share that work.
+        $(
+            fn $method(
+                api: &ApiService,
+                request: Request<pb::$request>,
+            ) -> BoxFuture<'_, Result<Response<pb::$response>, Status>> {
+                Box::pin(async move { $kind!(api, request, Rpc::$rpc, $rpc, $method, $handler) })
+            }
+        )*
     };
 }
 
