@@ -163,5 +163,7 @@ coredns) from_conda coredns ;;
 seaweedfs) from_conda seaweedfs=4.18 ;;
 *) cannot "is none of the versions at the top of $0" ;;
 esac
+# The data files are mostly zeros, and each server of a test gets a copy. Not every file system has holes.
+[ ! -d "$FOLDER/data" ] || find "$FOLDER/data" -type f -size +1M -exec fallocate --dig-holes {} \; 2>/dev/null
 touch "$FOLDER/complete"
 echo "$FOLDER"

@@ -27,7 +27,7 @@ const OTHER_SESSION: &str = "\t\t     9 Connect\tjob@localhost on wiki using TCP
 
 async fn start(target: impl Into<Version>, source: &str) -> Result<Environment> {
     let env = Environment::start(target.into(), 1).await?;
-    let server = if source == "maria" { &env.maria } else { &env.mysql };
+    let server = if source == "maria" { &env.maria } else { env.mysql().await? };
     server.execute(&[&format!("CREATE DATABASE wiki {UTF8}")]).await?;
     server
         .execute(&[

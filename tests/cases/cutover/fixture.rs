@@ -1,5 +1,6 @@
-//! A cluster with a MariaDB source, a MySQL source and a target. In each of them, DM's account has
-//! exactly the grants that `dmctl migrate` prints for the tasks that have been started.
+//! A cluster with a MariaDB source, a target, and a MySQL source that starts at its first use. In
+//! each server, DM's account has exactly the grants that `dmctl migrate` prints for the tasks that
+//! have been started.
 
 use std::{fs::File, time::Duration};
 
@@ -15,7 +16,7 @@ use dm_tests::{
 use mysql_async::{Conn, prelude::Queryable};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::process::Command;
+use tokio::{process::Command, sync::OnceCell};
 
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 pub(crate) const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
@@ -23,7 +24,7 @@ pub(crate) const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"
 pub(crate) struct Environment {
     pub(crate) cluster: Cluster,
     pub(crate) maria: Server,
-    pub(crate) mysql: Server,
+    mysql: OnceCell<Server>,
     pub(crate) target: Server,
     pub(crate) folder: TempDir,
 }
@@ -43,26 +44,38 @@ impl Environment {
         options: Options,
     ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let (maria, mysql, target) = tokio::try_join!(
-            Server::start(ServerKind::MariaDb, ServerOptions::default()),
-            Server::start(ServerKind::MySql, ServerOptions::default()),
-            target,
-        )?;
+        let (maria, target) =
+            tokio::try_join!(Server::start(ServerKind::MariaDb, ServerOptions::default()), target)?;
 
         tokio::try_join!(
             Box::pin(printed_grants::for_source(&maria, &[])),
-            Box::pin(printed_grants::for_source(&mysql, &[])),
             Box::pin(printed_grants::for_target(&target, &[])),
         )?;
 
         let cluster = Cluster::start(folder.path(), options).await?;
-        let env = Self { cluster, maria, mysql, target, folder };
+        let env = Self { cluster, maria, mysql: OnceCell::new(), target, folder };
         let by_position =
             config_text::source("maria", &config_text::database(env.maria.port()), false);
-        env.with_file(&["operate-source", "create"], &by_position).await?;
-        env.with_file(&["operate-source", "create"], &source_text("mysql", &env.mysql)).await?;
+        env.submit(&["operate-source", "create"], &by_position).await?;
 
         Ok(env)
+    }
+
+    /// The source `mysql`. The first call starts it, and adds it to the cluster.
+    pub(crate) async fn mysql(&self) -> Result<&Server> {
+        let start = async || {
+            let mysql = Server::start(ServerKind::MySql, ServerOptions::default()).await?;
+            printed_grants::for_source(&mysql, &[]).await?;
+            self.submit(&["operate-source", "create"], &source_text("mysql", &mysql)).await?;
+            Ok(mysql)
+        };
+
+        self.mysql.get_or_try_init(|| Box::pin(start())).await
+    }
+
+    /// The source `mysql`, for killing or restarting it.
+    pub(crate) fn started_mysql(&mut self) -> Result<&mut Server> {
+        self.mysql.get_mut().context("the test has not used the source `mysql` yet")
     }
 
     pub(crate) async fn with_file(&self, command: &[&str], text: &str) -> Result<()> {
@@ -70,6 +83,10 @@ impl Environment {
             Box::pin(self.grant_for(&TaskConfig::parse(text)?.0)).await?;
         }
 
+        self.submit(command, text).await
+    }
+
+    async fn submit(&self, command: &[&str], text: &str) -> Result<()> {
         std::fs::write(self.folder.path().join("given.yaml"), text)?;
         let answer = self.cluster.dmctl().json(&[command, &["given.yaml"]].concat()).await?;
         ensure!(answer["result"] == true, "{answer}");
@@ -80,7 +97,8 @@ impl Environment {
     /// privileges.
     pub(crate) async fn grant_for(&self, task: &TaskConfig) -> Result<()> {
         let is_target = |server: &&Server| task.target.port == Some(server.port());
-        let target = [&self.maria, &self.mysql].into_iter().find(is_target).unwrap_or(&self.target);
+        let sources = [Some(&self.maria), self.mysql.get()];
+        let target = sources.into_iter().flatten().find(is_target).unwrap_or(&self.target);
 
         for instance in &task.instances {
             let databases: Vec<&str> =
@@ -96,7 +114,7 @@ impl Environment {
 
             let source = match instance.source_id.as_str() {
                 "maria" => &self.maria,
-                "mysql" => &self.mysql,
+                "mysql" => self.mysql().await?,
                 _ => continue,
             };
             printed_grants::for_source(source, &databases).await?;

@@ -36,13 +36,13 @@ async fn the_application_works(env: &Environment) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
     let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    migrate_library(env, "mysql", &env.mysql).await?;
+    migrate_library(env, "mysql", env.mysql().await?).await?;
     let views = [
         "CREATE VIEW lib.own AS SELECT n FROM lib.book, LATERAL (SELECT id AS n) d",
         "CREATE VIEW lib.on_own AS SELECT n FROM lib.own",
         "CREATE VIEW lib.`w\x1b[2J\x1b[32m` AS SELECT 1",
     ];
-    env.mysql.execute_as_root(&[ACCOUNTS, views].concat()).await?;
+    env.mysql().await?.execute_as_root(&[ACCOUNTS, views].concat()).await?;
     let text = env.shown("cutover lib --dry-run").await?;
 
     ensure!(
@@ -63,8 +63,8 @@ async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
 #[ignore = "needs TiDB"]
 async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
-    migrate_library(env, "mysql", &env.mysql).await?;
-    env.mysql.execute_as_root(&ACCOUNTS).await?;
+    migrate_library(env, "mysql", env.mysql().await?).await?;
+    env.mysql().await?.execute_as_root(&ACCOUNTS).await?;
     prepare(env).await?;
 
     // The application may insert into the view `z_ids`, and the source records no statements.

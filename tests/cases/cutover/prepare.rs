@@ -144,7 +144,7 @@ async fn from_mariadb_to_mysql_the_password_and_one_consent_suffice() -> Result<
 #[ignore = "needs TiDB"]
 async fn from_mysql_to_tidb_the_password_and_one_consent_suffice() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
-    migrate_desk(env, "mysql", &env.mysql, &[]).await?;
+    migrate_desk(env, "mysql", env.mysql().await?, &[]).await?;
     let report =
         env.json("prepare desk --yes --admin root --passwords passwords --change-settings").await?;
     ensure!(report["complete"] == true, "{report}");

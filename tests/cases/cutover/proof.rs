@@ -56,7 +56,7 @@ async fn recompare(env: &Environment, arguments: &str, codes: &[u64]) -> Result<
 }
 
 async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Result<()> {
-    for server in [&env.maria, &env.mysql, &env.target] {
+    for server in [&env.maria, env.mysql().await?, &env.target] {
         server.execute(&[&format!("CREATE DATABASE types {UTF8}")]).await?;
     }
 
@@ -70,7 +70,8 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
             ])
             .await?;
 
-        env.mysql
+        env.mysql()
+            .await?
             .execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")])
             .await?;
         env.target.execute(&[&create(to)]).await?;
@@ -110,7 +111,8 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     ];
 
     env.maria.execute(&in_maria).await?;
-    env.mysql
+    env.mysql()
+        .await?
         .execute(&[
             &schema,
             "CREATE TABLE shop.orders_03 (id INT PRIMARY KEY, v INT)",
@@ -410,7 +412,7 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
     let mut env = Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    for (source, id) in [(&env.maria, 1), (&env.mysql, 2)] {
+    for (source, id) in [(&env.maria, 1), (env.mysql().await?, 2)] {
         let database = format!("CREATE DATABASE app {UTF8}");
         let row = format!("INSERT INTO app.t VALUES ({id})");
         source.execute(&[&database, "CREATE TABLE app.t (id INT PRIMARY KEY)", &row]).await?;
@@ -525,6 +527,6 @@ on_targets! { env:
     types => the_smallest_difference_of_each_type_is_found(env),
     shards => shards_chunks_and_filters(env),
     writes_in_mariadb => lag_counters_and_a_late_write(env, "maria", &env.maria),
-    writes_in_mysql => lag_counters_and_a_late_write(env, "mysql", &env.mysql),
+    writes_in_mysql => lag_counters_and_a_late_write(env, "mysql", env.mysql().await?),
     counters => the_target_gives_out_no_id_twice(env),
 }

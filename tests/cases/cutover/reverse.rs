@@ -31,7 +31,7 @@ async fn succeeds(env: &Environment, line: &str) -> Result<()> {
 async fn migrate_from_mysql() -> Result<Environment> {
     let env = Environment::start(ServerKind::MariaDb.into(), 1).await?;
     env.target.execute_as_root(&["SET GLOBAL event_scheduler = ON"]).await?;
-    migrate_library(&env, "mysql", &env.mysql).await?;
+    migrate_library(&env, "mysql", env.mysql().await?).await?;
     Ok(env)
 }
 
@@ -45,7 +45,8 @@ async fn converges(env: &Environment, source: &Server) -> Result<()> {
 async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     let mut env = migrate_from_mysql().await?;
     let there = ("cutover", &env.target, "moved");
-    for (n_books, (verb, server, db)) in (2..).zip([there, ("rollback", &env.mysql, "lib"), there])
+    for (n_books, (verb, server, db)) in
+        (2..).zip([there, ("rollback", env.mysql().await?, "lib"), there])
     {
         env.move_application(&format!("{verb} lib {ACROSS_FLAVORS}"), &[]).await?;
         server.execute(&[&format!("CALL {db}.add_book({n_books})")]).await?;
@@ -68,8 +69,8 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     );
     refuses(&env, "cutover lib-back", "dmctl rollback lib").await?;
     refuses(&env, "rollback lib --method discard", "To lose nothing").await?;
-    converges(&env, &env.mysql).await?;
-    ensure!(env.mysql.number(ENABLED_EVENTS).await? == 0);
+    converges(&env, env.mysql().await?).await?;
+    ensure!(env.mysql().await?.number(ENABLED_EVENTS).await? == 0);
 
     env.target.kill();
     let status = env.json("cutover status lib").await?["cutover"].take();
@@ -84,9 +85,9 @@ async fn objects_move_there_and_back_until_the_target_dies() -> Result<()> {
     );
 
     succeeds(&env, "rollback lib --method discard --yes").await?;
-    env.mysql.execute(&["CALL lib.add_book(5)"]).await?;
-    ensure!(env.mysql.number("SELECT COUNT(*) FROM lib.audit").await? == 5);
-    ensure!(env.mysql.number(ENABLED_EVENTS).await? == 1);
+    env.mysql().await?.execute(&["CALL lib.add_book(5)"]).await?;
+    ensure!(env.mysql().await?.number("SELECT COUNT(*) FROM lib.audit").await? == 5);
+    ensure!(env.mysql().await?.number(ENABLED_EVENTS).await? == 1);
 
     let status = env.cluster.dmctl().json(&["query-status", "lib-back"]).await?;
     ensure!(status["result"] == false, "the reverse task still exists: {status}");
@@ -109,7 +110,8 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     // The target has a task of its own.
     printed_grants::for_source(&env.target, &["moved"]).await?;
     env.with_file(&["operate-source", "create"], &source_text("middle", &env.target)).await?;
-    let head = config_text::task_head("tail", "all", &config_text::database(env.mysql.port()));
+    let head =
+        config_text::task_head("tail", "all", &config_text::database(env.mysql().await?.port()));
     let rest = "mysql-instances: [{source-id: middle, block-allow-list: b}]\n\
                 block-allow-list: {b: {do-dbs: [moved]}}";
     env.with_file(&["start-task"], &format!("{head}{rest}")).await?;
@@ -138,12 +140,13 @@ async fn a_cutover_is_abandoned_and_a_later_reverse_task_loses_nothing() -> Resu
     env.maria.execute_as_root(&["INSERT INTO lib.visit (n) VALUES (100)"]).await?;
     converges(env, &env.maria).await?;
 
-    let compare =
-        || async { contents::same((&env.target, "moved"), (&env.mysql, "moved")).await.map(Some) };
+    let compare = || async {
+        contents::same((&env.target, "moved"), (env.mysql().await?, "moved")).await.map(Some)
+    };
     wait::until("the end of the chain", SOON, compare).await?;
 
     let totals = "SELECT CONCAT(SUM(n), ' ', (SELECT COUNT(*) FROM moved.audit)) FROM moved.visit";
-    ensure!(env.mysql.text(totals).await? == "111 4");
+    ensure!(env.mysql().await?.text(totals).await? == "111 4");
     Box::pin(falls_back_before_the_task_is_stopped(&mut owned)).await
 }
 
@@ -216,7 +219,7 @@ async fn is_abandoned_after_a_purge(env: &Environment) -> Result<()> {
 async fn a_trigger_of_mysql_keeps_its_meaning_or_stays() -> Result<()> {
     let env = &migrate_from_mysql().await?;
     let head = "CREATE TRIGGER lib.g BEFORE INSERT ON lib.book FOR EACH ROW SET";
-    let mut author = env.mysql.session().await?;
+    let mut author = env.mysql().await?.session().await?;
     author.query_drop("SET NAMES sjis").await?;
     author
         .query_drop(
@@ -229,11 +232,11 @@ async fn a_trigger_of_mysql_keeps_its_meaning_or_stays() -> Result<()> {
 
     let commented =
         format!("{head} NEW.id = 2 /*M!999999 + 100 */ /*M!999999 ; CREATE DATABASE owned; */ + 0");
-    env.mysql.execute(&["DROP TRIGGER lib.g", &commented]).await?;
+    env.mysql().await?.execute(&["DROP TRIGGER lib.g", &commented]).await?;
     env.cutover(&format!("lib {ACROSS_FLAVORS}"), &[]).await?;
     env.stop("lib-back").await?;
-    env.run_script("lib-restore-source.sql", &env.mysql).await?;
-    for (server, db) in [(&env.mysql, "lib"), (&env.target, "moved")] {
+    env.run_script("lib-restore-source.sql", env.mysql().await?).await?;
+    for (server, db) in [(env.mysql().await?, "lib"), (&env.target, "moved")] {
         server.execute(&[&format!("CALL {db}.add_book(9)"), "CREATE DATABASE owned"]).await?;
         ensure!(server.number(&format!("SELECT MAX(id) FROM {db}.book")).await? == 2);
     }

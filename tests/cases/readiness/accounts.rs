@@ -165,7 +165,7 @@ async fn compare(kind: ServerKind, target: Version) -> Result<()> {
     let env = &Environment::start(target, 1).await?;
     let (id, source) = match kind {
         ServerKind::MariaDb => ("maria", &env.maria),
-        ServerKind::MySql => ("mysql", &env.mysql),
+        ServerKind::MySql => ("mysql", env.mysql().await?),
     };
     let users = users(kind);
     migrate(env, id, source, &users).await?;

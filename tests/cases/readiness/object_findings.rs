@@ -59,7 +59,7 @@ async fn only_what_gets_worse_in_mysql_blocks() -> Result<()> {
                 WHERE constraint_schema = 'shop'";
     ensure!(env.target.number(keys).await? == 2);
 
-    old_views_do_not_block(env, "mysql", &env.mysql).await
+    old_views_do_not_block(env, "mysql", env.mysql().await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -76,7 +76,7 @@ async fn compare(target: Version) -> Result<()> {
 async fn try_seed(env: &Environment, seed: u64) -> Result<()> {
     let (id, source, own_collation, own_call) = match seed % 2 {
         0 => ("maria", &env.maria, "utf8mb4_uca1400_ai_ci", "JSON_COMPACT('[1]')"),
-        _ => ("mysql", &env.mysql, "utf8mb4_0900_ai_ci", "IS_UUID('a')"),
+        _ => ("mysql", env.mysql().await?, "utf8mb4_0900_ai_ci", "IS_UUID('a')"),
     };
     let mut app = Application {
         name: format!("app{seed}"),

@@ -58,16 +58,16 @@ const OF_WORKERS: [&str; 9] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn every_change_is_logged_without_its_secrets() -> Result<()> {
     let env = &Environment::start(Version::MYSQL_8_4, 1).await?;
-    env.mysql.execute(&[&format!("CREATE DATABASE app {UTF8}")]).await?;
-    env.mysql.execute_as_root(&ACCOUNT).await?;
-    env.mysql.execute(&APPLICATION).await?;
+    env.mysql().await?.execute(&[&format!("CREATE DATABASE app {UTF8}")]).await?;
+    env.mysql().await?.execute_as_root(&ACCOUNT).await?;
+    env.mysql().await?.execute(&APPLICATION).await?;
     env.migrate("app", &["mysql"], "", "").await?;
-    for server in [&env.mysql, &env.target] {
+    for server in [env.mysql().await?, &env.target] {
         server.execute_as_root(&["SET GLOBAL log_output = 'TABLE', general_log = ON"]).await?;
     }
 
     env.cluster.dmctl().ok(&["prepare", "app", "--yes", "--admin=root"]).await?;
-    let session = Conn::new(env.mysql.opts_as("app", "hush-password")).await?;
+    let session = Conn::new(env.mysql().await?.opts_as("app", "hush-password")).await?;
     succeeds(env, &format!("cutover app --no-reverse {ACCEPTED}")).await?;
 
     let release = [
@@ -81,7 +81,7 @@ async fn every_change_is_logged_without_its_secrets() -> Result<()> {
 
     let log = env.cluster.log_lines_with("server change");
     let mut unlogged = Vec::new();
-    for server in [&env.mysql, &env.target] {
+    for server in [env.mysql().await?, &env.target] {
         let address = format!("127.0.0.1:{}", server.port());
         let mut lines: Vec<_> = log.iter().filter(|line| line.contains(&address)).collect();
         let changes = changes(server).await?;
@@ -103,8 +103,8 @@ async fn every_change_is_logged_without_its_secrets() -> Result<()> {
     ensure!(log.iter().all(|line| line.contains("[duration_ms=") && line.contains("[result=")));
 
     let of_app = |column: &str| format!("SELECT {column} FROM mysql.user WHERE user = 'app'");
-    let hash = env.mysql.text(&of_app("RIGHT(authentication_string, 20)")).await?;
-    let in_hex = env.mysql.text(&of_app("HEX(RIGHT(authentication_string, 20))")).await?;
+    let hash = env.mysql().await?.text(&of_app("RIGHT(authentication_string, 20)")).await?;
+    let in_hex = env.mysql().await?.text(&of_app("HEX(RIGHT(authentication_string, 20))")).await?;
     for secret in [SECRET, &hash, &in_hex, &in_hex.to_lowercase()] {
         assert_eq!(env.cluster.log_lines_with(secret), [""; 0]);
     }

@@ -50,13 +50,13 @@ type Sales = Arc<Mutex<Vec<(u32, u16)>>>;
 #[ignore = "needs TiDB"]
 async fn no_fault_loses_a_write_or_locks_the_application_out() -> Result<()> {
     let mut env = Environment::start(Version::TIDB, 3).await?;
-    let former = Trap::start(env.mysql.port()).await?;
+    let former = Trap::start(env.mysql().await?.port()).await?;
     let tidb = Trap::start(env.target.port()).await?;
     cut_over(&env, &former, &tidb).await?;
     env.target.execute(&RELEASE).await?;
 
     let sales = Sales::default();
-    let logins = [&env.mysql, &env.target].map(|server| server.opts_as("app", ""));
+    let logins = [env.mysql().await?, &env.target].map(|server| server.opts_as("app", ""));
     let application = tokio::spawn(sell(logins, Arc::clone(&sales)));
 
     let consent = losses(&env.json("rollback app --dry-run").await?);
@@ -79,23 +79,25 @@ async fn no_fault_loses_a_write_or_locks_the_application_out() -> Result<()> {
     }
 
     hit(&mut env, &line, &former, "GLOBAL read_only = OFF", Fault::FreezeLeader, "Done").await?;
-    sells_in(&sales, &env.mysql).await?;
+    sells_in(&sales, env.mysql().await?).await?;
     application.abort();
 
     let sales = sales.lock().unwrap().clone();
-    let stored: Vec<u32> = env.mysql.root().await?.query("SELECT id FROM app.sale").await?;
+    let stored: Vec<u32> =
+        env.mysql().await?.root().await?.query("SELECT id FROM app.sale").await?;
     let stored: BTreeSet<_> = stored.into_iter().collect();
     ensure!(sales.iter().all(|(id, _)| stored.contains(id)), "a sale is lost");
-    ensure!(sales.is_sorted_by_key(|(_, port)| *port == env.mysql.port()), "both sides were open");
+    let former_port = env.mysql().await?.port();
+    ensure!(sales.is_sorted_by_key(|(_, port)| *port == former_port), "both sides were open");
 
     // The trigger has fired once for each sale since the rollback, and for no repaired row.
     let unaudited = "SELECT COUNT(*) - (SELECT COUNT(*) FROM app.audit) FROM app.sale";
     let n_in_tidb = env.target.number("SELECT COUNT(*) FROM app.sale").await?;
-    assert_eq!(env.mysql.number(unaudited).await?, n_in_tidb);
+    assert_eq!(env.mysql().await?.number(unaudited).await?, n_in_tidb);
 
-    assert_eq!(env.mysql.number("SELECT SUM(code) FROM app.item").await?, 60);
-    env.mysql.execute(&["INSERT INTO app.item VALUES (4, 40)"]).await?;
-    ensure!(env.mysql.execute(&["INSERT INTO app.item VALUES (5, 40)"]).await.is_err());
+    assert_eq!(env.mysql().await?.number("SELECT SUM(code) FROM app.item").await?, 60);
+    env.mysql().await?.execute(&["INSERT INTO app.item VALUES (4, 40)"]).await?;
+    ensure!(env.mysql().await?.execute(&["INSERT INTO app.item VALUES (5, 40)"]).await.is_err());
 
     Ok(())
 }
@@ -103,11 +105,11 @@ async fn no_fault_loses_a_write_or_locks_the_application_out() -> Result<()> {
 /// DM reaches both servers only through their traps.
 async fn cut_over(env: &Environment, former: &Trap, tidb: &Trap) -> Result<()> {
     let database = format!("CREATE DATABASE app {UTF8}");
-    for server in [&env.mysql, &env.target] {
+    for server in [env.mysql().await?, &env.target] {
         let grant = "GRANT SELECT, INSERT ON app.* TO app";
         server.execute_as_root(&[&database, "CREATE USER app", grant]).await?;
     }
-    env.mysql.execute(&APPLICATION).await?;
+    env.mysql().await?.execute(&APPLICATION).await?;
 
     env.cluster.dmctl().ok(&["operate-source", "stop", "mysql"]).await?;
     let source = config_text::source("mysql", &config_text::database(former.port), true);

@@ -39,12 +39,12 @@ async fn a_long_pause_and_a_merge_block_until_they_are_accepted() -> Result<()> 
     let env = &Environment::start(ServerKind::MySql.into(), 1).await?;
     let account = ["CREATE USER app", "GRANT INSERT ON app.* TO app"];
     let table = ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"];
-    for server in [&env.mysql, &env.target] {
+    for server in [env.mysql().await?, &env.target] {
         server.execute_as_root(&account).await?;
         server.execute_as_root(&["SET GLOBAL information_schema_stats_expiry = 0"]).await?;
     }
 
-    env.mysql.execute(&table).await?;
+    env.mysql().await?.execute(&table).await?;
     env.migrate("app", &["mysql"], "", "").await?;
     let report = succeeds(env, "cutover app --dry-run --no-reverse --recompare").await?;
     ensure!(report.to_string().contains("that takes about 1"), "{report}");
@@ -52,7 +52,10 @@ async fn a_long_pause_and_a_merge_block_until_they_are_accepted() -> Result<()> 
     let mut texts = Vec::new();
     for n_rows in [10_000_000, 1_000_000_000] {
         let growth = format!("UPDATE mysql.innodb_table_stats SET n_rows = {n_rows}");
-        env.mysql.execute_as_root(&["SET sql_log_bin = 0", &growth, "FLUSH TABLES app.t"]).await?;
+        env.mysql()
+            .await?
+            .execute_as_root(&["SET sql_log_bin = 0", &growth, "FLUSH TABLES app.t"])
+            .await?;
 
         let report = env.cutover("app --no-reverse --dry-run", &[62616]).await?;
         let finding = findings(&report, "rollback")[0];
@@ -66,7 +69,7 @@ async fn a_long_pause_and_a_merge_block_until_they_are_accepted() -> Result<()> 
 
     let database = format!("CREATE DATABASE m {UTF8}");
     let shards = [&database, "CREATE TABLE m.t1 LIKE app.t", "CREATE TABLE m.t2 LIKE app.t"];
-    env.mysql.execute(&shards).await?;
+    env.mysql().await?.execute(&shards).await?;
     let routes = "routes: {r: {schema-pattern: m, table-pattern: 't*', target-schema: m, \
                   target-table: t}}";
     env.migrate("m", &["mysql"], "route-rules: [r]", routes).await?;

@@ -91,7 +91,7 @@ async fn run_batch(
 ) -> Result<()> {
     let env = &Environment::start(target, 1).await?;
     let (id, former) = match copy.kind() {
-        ServerKind::MySql => ("mysql", &env.mysql),
+        ServerKind::MySql => ("mysql", env.mysql().await?),
         ServerKind::MariaDb => ("maria", &env.maria),
     };
 

@@ -197,7 +197,7 @@ async fn a_release_returns(env: &Environment, id: &str, former: &Server) -> Resu
 #[ignore = "needs TiDB"]
 async fn a_release_in_tidb_returns_to_mysql() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
-    a_release_returns(env, "mysql", &env.mysql).await
+    a_release_returns(env, "mysql", env.mysql().await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,7 +229,7 @@ async fn replaced_triggers_and_events_do_not_return_beside_their_successors() ->
         &event("edited"),
         &event("kept"),
     ];
-    cut_over(env, "mysql", &env.mysql, &setup).await?;
+    cut_over(env, "mysql", env.mysql().await?, &setup).await?;
 
     let release = [
         "USE app",
@@ -247,21 +247,24 @@ async fn replaced_triggers_and_events_do_not_return_beside_their_successors() ->
 
     // A printed fix works under DM's own block, and leaves it in force.
     let [off, on] = ["OFF", "ON"].map(|value| format!("SET GLOBAL super_read_only = {value}"));
-    env.mysql.execute_as_root(&[&off, "USE app", &trigger("stray", "", "x"), &on]).await?;
+    env.mysql().await?.execute_as_root(&[&off, "USE app", &trigger("stray", "", "x"), &on]).await?;
     let report = env.json("rollback app --dry-run").await?;
     let fix = findings(&report, 62648).find_map(|finding| finding["command"].as_str());
-    env.mysql.execute_as_root(&[fix.with_context(|| report.to_string())?]).await?;
-    assert_eq!(env.mysql.number("SELECT @@super_read_only").await?, 1);
+    env.mysql().await?.execute_as_root(&[fix.with_context(|| report.to_string())?]).await?;
+    assert_eq!(env.mysql().await?.number("SELECT @@super_read_only").await?, 1);
 
     succeeds(env, "rollback app --yes").await?;
-    env.mysql.execute(&["INSERT INTO app.sale VALUES (2, '')"]).await?;
-    assert_eq!(env.mysql.text("SELECT GROUP_CONCAT(trace) FROM app.sale").await?, "AbC,AbC");
-    env.mysql.execute(&["INSERT INTO app.refund VALUES (-5)"]).await?;
-    assert_eq!(env.mysql.number("SELECT n = 5 FROM app.refund").await?, 1);
+    env.mysql().await?.execute(&["INSERT INTO app.sale VALUES (2, '')"]).await?;
+    assert_eq!(
+        env.mysql().await?.text("SELECT GROUP_CONCAT(trace) FROM app.sale").await?,
+        "AbC,AbC"
+    );
+    env.mysql().await?.execute(&["INSERT INTO app.refund VALUES (-5)"]).await?;
+    assert_eq!(env.mysql().await?.number("SELECT n = 5 FROM app.refund").await?, 1);
 
     let events = "SELECT CONCAT_WS(' ', event_name, status, event_definition) \
                   FROM information_schema.events";
-    let events: Vec<_> = lines(&env.mysql, events).await?.into_iter().collect();
+    let events: Vec<_> = lines(env.mysql().await?, events).await?.into_iter().collect();
     assert_eq!(events, ["edited ENABLED DO 2", "kept ENABLED DO 1"]);
 
     Ok(())

@@ -67,7 +67,7 @@ async fn everything_returns(target: Version) -> Result<()> {
     ensure!(fix(&report, "tenant_chosen")?.ends_with("CHARACTER SET utf8mb4;"), "{report}");
 
     let [off, on] = ["OFF", "ON"].map(|value| format!("SET GLOBAL super_read_only = {value}"));
-    env.mysql.execute(&[&off, fix(&report, "tenant_chosen")?, &on]).await?;
+    env.mysql().await?.execute(&[&off, fix(&report, "tenant_chosen")?, &on]).await?;
     env.maria.execute(&[shared]).await?;
     env.target.execute(&["ALTER TABLE tenant_b.item DROP FOREIGN KEY link"]).await?;
 
@@ -107,14 +107,14 @@ async fn has_each_object_once(env: &Environment) -> Result<()> {
          tenant_shared.of_a tenant_shared.view_of_a"
     );
     assert_eq!(
-        env.mysql.text(listing).await?,
+        env.mysql().await?.text(listing).await?,
         "app.audit app.fresh app.note app.sale tenant_b.ids tenant_b.item tenant_chosen.item \
          tenant_shared.event_of_b tenant_shared.of_b tenant_shared.routine_of_b"
     );
 
     assert_eq!(env.maria.number("SELECT SUM(price) FROM tenant_a.item").await?, 14);
     assert_eq!(env.maria.number("SELECT COUNT(*) FROM tenant_shared.chosen").await?, 1);
-    assert_eq!(env.mysql.number("SELECT COUNT(*) FROM tenant_chosen.item").await?, 1);
+    assert_eq!(env.mysql().await?.number("SELECT COUNT(*) FROM tenant_chosen.item").await?, 1);
 
     Ok(())
 }
@@ -134,12 +134,12 @@ async fn prepare_brings_a_new_account_to_each_server_that_needs_it() -> Result<(
         ensure!(report["result"] == is_last, "{report}");
     }
 
-    assert_eq!(env.mysql.number("SELECT @@super_read_only").await?, 1);
+    assert_eq!(env.mysql().await?.number("SELECT @@super_read_only").await?, 1);
 
     let granted =
         "SELECT GROUP_CONCAT(db) FROM mysql.db WHERE user = 'report' AND db NOT LIKE 'dm:%'";
     assert_eq!(env.maria.text(granted).await?, "app");
-    assert_eq!(env.mysql.text(granted).await?.replace('\\', ""), "tenant_b");
+    assert_eq!(env.mysql().await?.text(granted).await?.replace('\\', ""), "tenant_b");
     succeeds(env, "rollback app --yes --accounts app").await.map(drop)
 }
 

@@ -2,6 +2,17 @@
 
 use super::ServerKind;
 
+/// Most of the CPU time of a start goes into memory that a test's few rows never need. A server
+/// that is given a buffer pool of its own, as in the benchmarks, keeps the usual sizes.
+const SMALL_BUFFERS: [&str; 5] = [
+    "--innodb-log-buffer-size=2M",
+    "--innodb-buffer-pool-load-at-startup=OFF",
+    "--key-buffer-size=8M",
+    "--loose-aria-pagecache-buffer-size=16M",
+    // MySQL's dedicated threads spin while they wait for commits.
+    "--loose-innodb-log-writer-threads=OFF",
+];
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerOptions {
     /// MySQL: `gtid_mode`; MariaDB: strict mode (its GTIDs are always there).
@@ -92,6 +103,10 @@ impl ServerOptions {
                     arguments.push("--enforce-gtid-consistency=ON".to_owned());
                 }
             }
+        }
+
+        if !self.extra.iter().any(|argument| argument.starts_with("--innodb-buffer-pool-size")) {
+            arguments.extend(SMALL_BUFFERS.map(str::to_owned));
         }
 
         arguments.extend(self.extra.iter().cloned());

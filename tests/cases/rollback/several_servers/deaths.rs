@@ -50,19 +50,19 @@ async fn a_server_dies(target: Version) -> Result<()> {
     sell(&tenants.env, 10).await?;
 
     // No server is repaired unless all can be surveyed.
-    tenants.env.mysql.kill();
+    tenants.env.started_mysql()?.kill();
     let line: Vec<&str> = "rollback app --yes --accounts app".split(' ').collect();
     let refused = tenants.env.cluster.dmctl().run(&line).await?;
     ensure!(refused.code == Some(1), "{refused:?}");
     assert_eq!(tenants.env.maria.number("SELECT COUNT(*) FROM app.sale").await?, 1);
-    tenants.env.mysql.start_again().await?;
+    tenants.env.started_mysql()?.start_again().await?;
 
     let _dmctl = kill_server_at(&mut tenants, BEFORE_COMMIT).await?;
     reaches(&tenants.env, "Undoing").await?;
     opens(&tenants.env.target).await?;
     ensure!(!is_open(&tenants.env.maria).await, "both sides are open");
 
-    tenants.env.mysql.start_again().await?;
+    tenants.env.started_mysql()?.start_again().await?;
     reaches(&tenants.env, "Undone").await?;
     assert_eq!(tenants.open_servers().await, [false, false]);
     sell(&tenants.env, 20).await?;
@@ -78,7 +78,7 @@ async fn a_server_dies(target: Version) -> Result<()> {
     ensure!(status["findings"].to_string().contains(STILL_CLOSED), "{status}");
     ensure!(!is_open(&tenants.env.target).await, "both sides are open");
 
-    tenants.env.mysql.start_again().await?;
+    tenants.env.started_mysql()?.start_again().await?;
     reaches(&tenants.env, "Done").await?;
     is_rolled_back(&tenants).await
 }
@@ -106,8 +106,8 @@ async fn a_discard_after_a_repair_waits_for_no_dead_server() -> Result<()> {
 
     let _dmctl = start(&tenants.env, "--method discard --accept-partial-repair", &[])?;
     opens(&tenants.env.maria).await?;
-    tenants.env.mysql.start_again().await?;
-    opens(&tenants.env.mysql).await?;
+    tenants.env.started_mysql()?.start_again().await?;
+    opens(tenants.env.mysql().await?).await?;
 
     tenants.have_their_triggers().await
 }
@@ -120,7 +120,7 @@ async fn kill_server_at(tenants: &mut Tenants, text: &str) -> Result<Process> {
     let dmctl = start(&tenants.env, &format!("--accounts app {LIMITS}"), &commands)?;
 
     let held = tokio::time::timeout(SOON, caught).await.with_context(|| dmctl.log_tail(200))??;
-    tenants.env.mysql.kill();
+    tenants.env.started_mysql()?.kill();
     drop(held);
 
     Ok(dmctl)
@@ -160,6 +160,6 @@ async fn is_rolled_back(tenants: &Tenants) -> Result<()> {
     tenants.have_the_targets_rows().await?;
 
     let events = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
-    assert_eq!(tenants.env.mysql.number(events).await?, 1);
+    assert_eq!(tenants.env.mysql().await?.number(events).await?, 1);
     tenants.have_their_triggers().await
 }

@@ -41,21 +41,22 @@ const EACH_SERVER: [&str; 11] = [
 
 pub(super) struct Tenants {
     pub(super) env: Environment,
-    /// DM reaches the second source, `env.mysql`, only through it.
+    /// DM reaches the second source, the MySQL, only through it.
     pub(super) trap: Trap,
 }
 
 impl Tenants {
     pub(super) async fn cut_over(target: Version, n_masters: usize) -> Result<Self> {
         let env = Environment::start(target, n_masters).await?;
-        let trap = Trap::start(env.mysql.port()).await?;
-        tokio::try_join!(fill(&env.maria, "a", "1"), fill(&env.mysql, "b", "2"))?;
+        let trap = Trap::start(env.mysql().await?.port()).await?;
+        let mysql = env.mysql().await?;
+        tokio::try_join!(fill(&env.maria, "a", "1"), fill(mysql, "b", "2"))?;
 
         let view = "CREATE VIEW tenant_shared.view_of_a AS SELECT id FROM tenant_shared.of_a";
         env.maria.execute(&[view]).await?;
         let routine = "CREATE PROCEDURE tenant_shared.routine_of_b() DO 1";
         let event = "CREATE EVENT tenant_shared.event_of_b ON SCHEDULE EVERY 1 DAY DO DO 1";
-        env.mysql.execute(&[routine, event]).await?;
+        env.mysql().await?.execute(&[routine, event]).await?;
         if target != Version::TIDB {
             env.target.execute_as_root(&["SET GLOBAL event_scheduler = ON"]).await?;
         }
@@ -80,12 +81,13 @@ impl Tenants {
 
     /// For each former source, whether the application can write to it.
     pub(super) async fn open_servers(&self) -> [bool; 2] {
-        [is_open(&self.env.maria).await, is_open(&self.env.mysql).await]
+        let mysql = self.env.mysql().await.expect("invariant: `start` has started it");
+        [is_open(&self.env.maria).await, is_open(mysql).await]
     }
 
     /// These have the same name, and different bodies. It adds a sale to each server.
     pub(super) async fn have_their_triggers(&self) -> Result<()> {
-        for (server, expected) in [(&self.env.maria, 1_000), (&self.env.mysql, 2_000)] {
+        for (server, expected) in [(&self.env.maria, 1_000), (self.env.mysql().await?, 2_000)] {
             server.execute(&["INSERT INTO app.sale VALUES (1000)"]).await?;
             assert_eq!(server.number("SELECT MAX(id) FROM app.audit").await?, expected);
         }
@@ -94,8 +96,8 @@ impl Tenants {
     }
 
     pub(super) async fn have_the_targets_rows(&self) -> Result<()> {
-        let Environment { maria, mysql, target, .. } = &self.env;
-        for (server, letter) in [(maria, "a"), (mysql, "b")] {
+        let Environment { maria, target, .. } = &self.env;
+        for (server, letter) in [(maria, "a"), (self.env.mysql().await?, "b")] {
             let own = format!("tenant_{letter}");
             contents::same((server, "app"), (target, &format!("app_{letter}"))).await?;
             contents::same((server, &own), (target, &own)).await?;
