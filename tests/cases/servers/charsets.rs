@@ -73,7 +73,7 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn text_arrives_in_mariadb() -> Result<()> {
-    text_arrives(Version::MYSQL_9_7, Version::MARIADB_10_11).await
+    text_arrives(Version::newest_mysql(), Version::MARIADB_10_11).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,7 +179,7 @@ const UNMAPPED_BYTES: [&str; 3] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_copy_keeps_bytes_that_are_no_character() -> Result<()> {
-    let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
+    let mut pair = Pair::start(Version::MARIADB_10_11, Version::newest_mysql(), true).await?;
     pair.mode = "all";
     pair.on_source(&UNMAPPED_BYTES).await?;
 

@@ -180,7 +180,7 @@ fn condition(translator: &Translator, create: &str, alter: &str) -> Result<Strin
 async fn a_value_that_may_convert_differently_stops_the_task_and_both_workarounds_work()
 -> Result<()> {
     stop_and_go_on(Version::MARIADB_10_11, "TIME_ROUND_FRACTIONAL").await?;
-    stop_and_go_on(Version::MYSQL_9_7, "STRICT_TRANS_TABLES").await?;
+    stop_and_go_on(Version::newest_mysql(), "STRICT_TRANS_TABLES").await?;
 
     stop_and_go_on(Version::MYSQL_5_7, "STRICT_TRANS_TABLES").await
 }

@@ -72,7 +72,7 @@ async fn alters_arrive(source: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()> {
-    let mut pair = Pair::start(Version::MYSQL_9_7, Version::MARIADB_10_11, true).await?;
+    let mut pair = Pair::start(Version::newest_mysql(), Version::MARIADB_10_11, true).await?;
     pair.mode = "all";
 
     for sql in ["CREATE DATABASE app", "CREATE TABLE app.t (s CHAR(1) PRIMARY KEY)"] {

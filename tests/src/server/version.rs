@@ -55,6 +55,12 @@ impl Version {
         Self::MYSQL_9_7,
     ];
 
+    /// MySQL 9.7, or 8.4 in the suites that must not depend on Debian unstable (`tests/run`).
+    pub fn newest_mysql() -> Self {
+        let is_stable = std::env::var_os("DM_STABLE_SERVERS").is_some();
+        if is_stable { Self::MYSQL_8_4 } else { Self::MYSQL_9_7 }
+    }
+
     /// Puts the server into the cache folder, if it is not there yet. Takes seconds to a minute
     /// then.
     ///
