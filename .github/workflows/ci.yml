@@ -32,7 +32,21 @@ jobs:
         with:
           init-shell: none
       - run: rustup component add clippy rustfmt
+      # Cargo compiles our own crates again in any case, because a checkout renews their modification times. So an entry is
+      # only worth replacing when a dependency, the compiler or a server changes.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/dm
+            /usr/local/cargo/registry
+          key: test-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/rocksdb', '.ci/tools', 'tests/servers/get.sh', '.github/workflows/ci.yml') }}
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: test-results
+          path: target/test-results
+          overwrite: true
 
   rustdoc:
     runs-on: ubuntu-24.04

@@ -50,6 +50,12 @@ jobs:
       - run: chmod +x "$TIDB_SERVER"
       # A re-run keeps its ID, so it cannot pass by drawing another seed.
       - run: .ci/nightly "$((GITHUB_RUN_ID % 1000000000))"
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: nightly-test-results
+          path: target/test-results
+          overwrite: true
       - run: make jepsen PROFILE=proxies SEED="$((GITHUB_RUN_ID % 1000000000))"
         if: ${{ !cancelled() }}
       - run: make applications

@@ -416,6 +416,7 @@ pub const OUTSIDE: &[&str] = &[
     "dm-sim",
     "dm-tests",
     "dm-tidy",
+    "dm-timer",
     "dm-manual",
     "dm-bench",
     "dm-demo",
