@@ -10,26 +10,26 @@ use crate::code::{NEWER_STATE, refusal};
 /// Raise it whenever the previous release would misread the directory.
 pub const VERSION: u32 = 1;
 
-/// Checks the text of the file with the version. `None` means that the file does not exist, which
-/// is the case in a new directory and in one of version 1 that an early build has written.
+/// Checks the `text` of the version's `file`. `None` means that the file does not exist, which is
+/// the case in a new directory and in one of version 1 that an early build has written.
 ///
 /// # Errors
 /// The version is newer than [`VERSION`], or the text is not a version.
-pub fn check(directory: &str, text: Option<&str>) -> Result<(), Report> {
+pub fn check(file: &str, text: Option<&str>) -> Result<(), Report> {
     let Some(text) = text else { return Ok(()) };
 
-    let found = match text.trim().parse::<u32>() {
-        Ok(1..=VERSION) => return Ok(()),
-        Ok(version) => format!("format {version}"),
-        Err(_) => "an unknown format".to_owned(),
-    };
-
-    Err(refusal(
-        NEWER_STATE,
-        format!(
-            "the state directory {directory} has {found}, and this dmctl reads format {VERSION}"
-        ),
-    ))
+    match text.trim_start_matches('\u{feff}').trim().parse::<u32>() {
+        Ok(1..=VERSION) => Ok(()),
+        Ok(version) if version > VERSION => Err(refusal(
+            NEWER_STATE,
+            format!("the state directory has format {version}, and this dmctl reads {VERSION}"),
+        )),
+        Ok(_) | Err(_) => Err(refusal(NEWER_STATE, format!("{file} contains no format version"))
+            .with_workaround(
+                "Delete that file, and run the same command with the release that last ran this \
+                 migration.",
+            )),
+    }
 }
 
 #[cfg(test)]
@@ -38,16 +38,16 @@ mod tests {
 
     #[test]
     fn only_known_versions_are_opened() {
-        for text in [None, Some("1"), Some("1\n"), Some("1\r\n")] {
+        for text in [None, Some("1"), Some("1\n"), Some("\u{feff}1\r\n")] {
             assert!(check("d", text).is_ok(), "{text:?}");
         }
 
         for (text, expected) in [
             ("2\n", "has format 2,"),
-            ("0", "has format 0,"),
-            ("", "has an unknown format"),
-            ("1.1", "has an unknown format"),
-            ("1\nlayout = 2", "has an unknown format"),
+            ("0", "contains no format version"),
+            ("", "contains no format version"),
+            ("1.1", "contains no format version"),
+            ("1\nlayout = 2", "contains no format version"),
         ] {
             let report = check("d", Some(text)).unwrap_err();
             assert!(report.message.contains(expected), "{text:?}: {}", report.message);

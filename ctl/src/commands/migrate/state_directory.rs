@@ -47,8 +47,9 @@ impl StateDirectory {
             TryLockError::Error(error) => unusable(error),
         })?;
 
-        let format = read_if_present(&path.join(FORMAT_FILE)).map_err(unusable)?;
-        state_format::check(&shown, format.as_deref())?;
+        let format_file = path.join(FORMAT_FILE);
+        let format = read_if_present(&format_file).map_err(unusable)?;
+        state_format::check(&format_file.display().to_string(), format.as_deref())?;
 
         let owner = read_if_present(&path.join(OWNER_FILE)).map_err(unusable)?;
         if let Some(owner) = owner.filter(|owner| !owner.is_empty() && owner != task) {
