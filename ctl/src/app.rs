@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser};
+use dm_access::browser::is_loopback;
 use dm_config::{
     ctl::{Config as Connection, LONG_FLAGS, MASTER_ADDR_ENV},
     duration::GoDuration,
@@ -14,11 +15,12 @@ use dm_config::{
 };
 use dm_runtime::{
     tls::{self, Tls},
-    token::{self, Bearer},
+    token::{self, Bearer, file::Found},
 };
 
 use crate::{
     args::{CtlCommand, Output},
+    client::{self, local_token},
     help, out,
 };
 
@@ -44,6 +46,30 @@ impl Globals {
     /// cluster.
     pub(crate) fn names_master(&self) -> bool {
         self.connection.master_addr.is_some()
+    }
+
+    /// The token of a local `dmctl migrate` or of the owner's token file, unless the user has given
+    /// a token.
+    ///
+    /// # Errors
+    /// The file that `DM_TOKEN_FILE` names is unusable.
+    pub(crate) fn found_token(&self) -> Result<Option<Found>, token::Error> {
+        if self.token.is_some() {
+            return Ok(None);
+        }
+
+        match local_token::find(&self.master_addrs) {
+            Some(found) => Ok(Some(found)),
+            None => token::file::find(&self.master_addrs),
+        }
+    }
+
+    /// A link that logs this user in to the console of a cluster on this machine. Other hosts get
+    /// none, because such output is often shared.
+    pub(crate) fn console_link(&self) -> Option<String> {
+        let Found { addrs, token } = self.found_token().ok()??;
+        let addr = addrs.iter().find(|addr| is_loopback(addr))?;
+        self.tls.is_none().then(|| client::console_link(addr, &token))
     }
 
     /// The beginning of a command line that reaches the same masters.

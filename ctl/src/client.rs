@@ -73,6 +73,11 @@ pub(crate) async fn connect(
     bail!("can't connect to {}: {}", addrs.join(","), failures.join("; "))
 }
 
+/// A link that logs its visitor in to the console of the master at `addr`.
+pub(crate) fn console_link(addr: &str, admin_token: &str) -> String {
+    format!("http://{addr}/dashboard/?token={}", dm_access::session::link_token(admin_token))
+}
+
 async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, String> {
     let answered = async {
         let channel = dialer.connect(addr).await.map_err(|error| Chain(&error).to_string())?;

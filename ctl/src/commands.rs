@@ -23,7 +23,7 @@ use dm_proto::pb::{
     QueryStatusListRequest, QueryStatusListResponse, RelayOp, RelayOpV2, TaskOp,
     master_client::MasterClient,
 };
-use dm_runtime::token::TokenChannel;
+use dm_runtime::token::{Bearer, TokenChannel};
 use prost::Message;
 
 use self::operate_source::relay;
@@ -226,16 +226,10 @@ async fn finished_migrations(
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
-    // Without credentials of the user's, the token of a local `dmctl migrate` is tried.
-    let local = if globals.token.is_none() && globals.tls.is_none() {
-        client::local_token::find(&globals.master_addrs)
-    } else {
-        None
+    let (addrs, bearer) = match globals.found_token()? {
+        Some(found) => (found.addrs, Bearer::new(&found.token)),
+        None => (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default()),
     };
-
-    let (addrs, bearer) = local.unwrap_or_else(|| {
-        (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default())
-    });
     let connected = client::connect(&addrs, globals.tls.clone(), bearer, globals.rpc_timeout).await;
     if connected.is_err() && !globals.names_master() {
         bail!(

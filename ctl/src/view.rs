@@ -17,3 +17,8 @@ pub(crate) mod statements;
 pub(crate) mod status;
 pub(crate) mod throttle;
 pub(crate) mod validation;
+
+/// Ends a page with the link to the console, if there is one.
+pub(crate) fn with_console(text: String, link: Option<String>) -> String {
+    layout::page([text, link.map(|link| format!("Console: {link}")).unwrap_or_default()])
+}

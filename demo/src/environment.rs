@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_access::session::link_token;
 use dm_proto::pb::{QueryStatusResponse, Stage, UnitType, sub_task_status::Status};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
@@ -129,7 +130,7 @@ impl Environment {
     /// Masters or workers do not come up.
     pub async fn start_cluster(&mut self) -> Result<()> {
         let options = cluster::Options { raft_profile: "lan", ..cluster::Options::default() };
-        let cluster = Cluster::start(&self.folder().join("cluster"), options).await?;
+        let cluster = Cluster::start(&self.folder().join("cluster"), options.closed()).await?;
         self.cluster = Some(cluster);
         Ok(())
     }
@@ -157,15 +158,17 @@ impl Environment {
         Ok(self.proxy.insert(proxy))
     }
 
-    /// The address of each master's web console, on indented lines.
+    /// The link to each master's web console, on indented lines.
     ///
     /// # Errors
     /// The cluster has not been started.
     pub fn console_urls(&mut self) -> Result<String> {
-        let addrs = self.cluster()?.master_addrs();
-        Ok(addrs
+        let cluster = self.cluster()?;
+        let token = link_token(fs::read_to_string(cluster.token_file())?.trim());
+        Ok(cluster
+            .master_addrs()
             .iter()
-            .map(|addr| format!("  http://{addr}/dashboard/"))
+            .map(|addr| format!("  http://{addr}/dashboard/?token={token}"))
             .collect::<Vec<_>>()
             .join("\n"))
     }
@@ -289,9 +292,10 @@ impl Environment {
         let mut folders = vec![folder.display().to_string()];
         let cluster = self.cluster.as_mut().context("find the cluster")?;
         let dmctl = format!(
-            "{} --master-addr={}",
+            "{} --master-addr={} --token-file={}",
             process::binary("dmctl")?.display(),
-            cluster.master_addrs().join(",")
+            cluster.master_addrs().join(","),
+            cluster.token_file().display()
         );
 
         for name in cluster.master_names().into_iter().chain(cluster.worker_names()) {

@@ -28,6 +28,8 @@ add_service() {
 add_config() {
   local name=$1
   install -D -m 644 -t "$name/etc/dm" "$deploy/debian/$name.toml"
+  sed "s/@NAME@/$name/g" "$deploy/debian/preinst" >"$name/DEBIAN/preinst"
+  chmod 755 "$name/DEBIAN/preinst"
   mkdir -p "$name/etc/logrotate.d"
   sed "s/@NAME@/$name/g" "$deploy/debian/logrotate" >"$name/etc/logrotate.d/$name"
 }

@@ -1,4 +1,4 @@
-# Three masters and two workers. Workers need no volume: the progress is in the target.
+# Three masters and two workers. Workers keep no data: the progress is in the target.
 # Keep each command on one line: `make package-test` runs them.
 name: dm
 
@@ -9,22 +9,25 @@ x-member: &member
   stop_grace_period: 75s
   environment:
     DM_MASTER_ADDR: master1:8261,master2:8261,master3:8261
+    # The first process creates this file. It admits the members and dmctl.
+    DM_TOKEN_FILE: /var/lib/dm-token/token
+  volumes: ["token:/var/lib/dm-token"]
 
 services:
   master1:
     <<: *member
     command: dm-master --name=master1 --master-addr=master1:8261 --peer-urls=http://master1:8291 --initial-cluster=master1=http://master1:8291,master2=http://master2:8291,master3=http://master3:8291
-    volumes: ["master1:/var/lib/dm"]
+    volumes: ["master1:/var/lib/dm", "token:/var/lib/dm-token"]
     ports: ["127.0.0.1:8261:8261"]
   master2:
     <<: *member
     command: dm-master --name=master2 --master-addr=master2:8261 --peer-urls=http://master2:8291 --initial-cluster=master1=http://master1:8291,master2=http://master2:8291,master3=http://master3:8291
-    volumes: ["master2:/var/lib/dm"]
+    volumes: ["master2:/var/lib/dm", "token:/var/lib/dm-token"]
     ports: ["127.0.0.1:8361:8261"]
   master3:
     <<: *member
     command: dm-master --name=master3 --master-addr=master3:8261 --peer-urls=http://master3:8291 --initial-cluster=master1=http://master1:8291,master2=http://master2:8291,master3=http://master3:8291
-    volumes: ["master3:/var/lib/dm"]
+    volumes: ["master3:/var/lib/dm", "token:/var/lib/dm-token"]
     ports: ["127.0.0.1:8461:8261"]
   worker1:
     <<: *member
@@ -37,3 +40,4 @@ volumes:
   master1:
   master2:
   master3:
+  token:

@@ -101,7 +101,7 @@ impl Caller {
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
     }
 
-    /// The role when the request arrived; admin in a cluster without rules.
+    /// The role when the request arrived; admin in an open cluster.
     pub fn role(&self) -> Option<Role> {
         self.role
     }

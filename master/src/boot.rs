@@ -20,7 +20,7 @@ mod tidb_operator;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use axum::Router;
-use dm_access::{Digest, browser};
+use dm_access::{browser, owner::Start};
 use dm_config::{
     SecretKey,
     master::{InitialMembership, RaftProfile, ResolvedMaster},
@@ -129,12 +129,17 @@ impl BootOptions {
             }
         };
 
-        // Only to refuse an invalid value at the start.
-        token::from_env(token::CLUSTER_TOKEN_ENV)?;
+        let settings = token::member::establish(Start {
+            addrs: &[config.master_addr.clone(), first_authority(&config.peer_urls)],
+            is_master: true,
+            has_tls: tls.is_some(),
+            trusts_network: config.trusts_network,
+            ..Start::default()
+        })?;
         dm_mysql::password::allow(&config.allowed_passwords);
 
         let access = AccessOptions {
-            admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
+            settings,
             allowed_hosts: config.allowed_hosts,
             operator_pod: Pod::from_env(),
             web_addr: config.web_addr,
@@ -217,6 +222,10 @@ impl RunningMaster {
         let api_addr = listener
             .local_addr()
             .map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
+        if options.access.settings.owner_token.is_some() && options.access.is_loopback {
+            // dmctl would prefer the token that a killed `dmctl migrate` has left for this port.
+            let _absent = token::file::of_migration(api_addr.port()).map(std::fs::remove_file);
+        }
         let web = serve::listen_if_set(options.access.web_addr.as_deref()).await?;
 
         let proxies =
@@ -479,6 +488,7 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
     raft.listen = Listen::Bound(peer);
     raft.profile = options.profile;
     raft.tls = options.tls.clone();
+    raft.access = options.access.settings;
 
     let node = Node::open(raft).await?;
     if is_pod && let Err(error) = tidb_operator::mark_as_member(&options.data_dir) {

@@ -148,7 +148,7 @@ impl Context {
     /// A new connection to a worker. It is not cached, because every ephemeral worker has another
     /// address.
     pub(crate) fn worker_channel(&self, addr: &str) -> Result<Channel, Error> {
-        let dialer = Dialer::new(ChannelLimits::default(), self.worker_tls());
+        let dialer = Dialer::to_workers(ChannelLimits::default(), self.worker_tls());
         dialer.lazy(addr).map_err(|source| Error::Forward { addr: addr.to_owned(), source })
     }
 

@@ -61,7 +61,7 @@ pub enum Error {
     #[error(transparent)]
     Denied(#[from] dm_access::Denial),
     #[error(transparent)]
-    Token(#[from] dm_runtime::token::InvalidToken),
+    Token(#[from] dm_runtime::token::Error),
     #[error("the command did not run, because its audit record cannot be written: {reason}")]
     NotAudited { reason: String },
     #[error(
@@ -362,11 +362,7 @@ impl Coded for Error {
                 master(60316, Level::Medium, "Please split the task or the source file.")
             }
             Self::Denied(denial) => denial.code(),
-            Self::Token(_) => master(
-                61036,
-                Level::High,
-                "Generate a token with `openssl rand -hex 32`, or unset the variable.",
-            ),
+            Self::Token(error) => error.code(),
             Self::NotAudited { .. } => master(
                 61037,
                 Level::High,

@@ -2,7 +2,7 @@
 //! over the same setting in the file. With `restore` or `unsafe-recover` as the first word it
 //! repairs a cluster instead of running, see [`crate::boot::restore`].
 
-use clap::Parser;
+use clap::{Parser, builder::BoolishValueParser};
 use dm_config::{
     Error, Warning,
     duration::GoDuration,
@@ -12,6 +12,7 @@ use dm_config::{
     program::secrets::RawSecrets,
     server_tls::RawTls,
 };
+use dm_runtime::token::TRUSTED_NETWORK_ENV;
 
 /// Flags as clap reads them after [`normalize_args`].
 #[derive(Debug, Parser)]
@@ -116,6 +117,12 @@ struct Flags {
     /// directories and files that `password-file` may name, comma separated
     #[arg(long, value_delimiter = ',')]
     allowed_password_paths: Option<Vec<String>>,
+    /// admit every caller while no admin token or access rule is set, and permit databases without
+    /// TLS
+    #[arg(long, env = TRUSTED_NETWORK_ENV, value_name = "BOOL", require_equals = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    trusted_network: Option<bool>,
     // They belong to the embedded etcd of DM. They are accepted so that scripts still work.
     #[arg(long, hide = true)]
     max_txn_ops: Option<String>,
@@ -333,6 +340,7 @@ fn with_command(
             secret_key_path: flags.secret_key_path,
             allowed_password_env: flags.allowed_password_env,
             allowed_password_paths: flags.allowed_password_paths,
+            trusted_network: flags.trusted_network,
         },
         raft: None,
         webhook: None,

@@ -157,7 +157,7 @@ async fn send<T: DeserializeOwned>(
 
     // A busy worker may be silent for as long as its lease lasts, so the connection's limits are
     // the lease's duration.
-    let dialer = Dialer::new(
+    let dialer = Dialer::to_workers(
         ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL },
         context.worker_tls(),
     );

@@ -128,7 +128,7 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
 
-    let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
+    let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new);
     let recording = Recording::start(!flags.no_workload && store.has_lost_statements())
         .context("start a thread")?;
     let certificates = CertificateSource { tls: cluster_tls(flags)?, fixed: listener_certificates };

@@ -9,6 +9,7 @@
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use dm_access::owner::Purpose;
 use dm_model::ExponentialBackoff;
 use dm_proto::proxy::{
     Goodbye, Hello, LeaderMessage, ProxyMessage, Welcome, leader_message::Body as Down,
@@ -58,8 +59,8 @@ pub(crate) struct Leader {
     dialer: Dialer,
     certificates: CertificateSource,
     token_file: Option<String>,
-    /// Sent if there is no `token_file`.
-    bearer: Bearer,
+    /// From `DM_PROXY_TOKEN`. It is sent if there is no `token_file`.
+    bearer: Option<Bearer>,
     stream: Option<Stream>,
     /// From now on, a refusal must not end the process.
     is_serving: bool,
@@ -80,7 +81,7 @@ impl Leader {
         hello: Hello,
         flags: &Flags,
         certificates: CertificateSource,
-        bearer: Bearer,
+        bearer: Option<Bearer>,
     ) -> Self {
         let dialer = Dialer::new(
             ChannelLimits { connect: SILENCE, ..ChannelLimits::default() },
@@ -304,20 +305,9 @@ impl Leader {
     }
 
     async fn open(&self, addr: &str, reach_by: Instant) -> Result<(Down, Stream)> {
-        // `dmctl migrate` removes the file while it does not run, because its port may then be
-        // somebody else's.
-        let bearer = match &self.token_file {
-            Some(path) => {
-                let text = tokio::fs::read_to_string(path)
-                    .await
-                    .with_context(|| format!("read --token-file {path}"))?;
-                Bearer::new(&token::parse(path, text.trim())?)
-            }
-            None => self.bearer.clone(),
-        };
-
+        let (addr, bearer) = self.credential(addr).await?;
         let channel =
-            timeout_at(reach_by, self.dialer.connect(addr)).await.context("no answer")??;
+            timeout_at(reach_by, self.dialer.connect(&addr)).await.context("no answer")??;
         let mut client = ProxiesClient::with_interceptor(channel, bearer)
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let (outbox, queue) = mpsc::channel(OUTBOX);
@@ -335,6 +325,29 @@ impl Leader {
             .context("the master has closed the stream")?;
 
         Ok((first, Stream { outbox, inbox }))
+    }
+
+    /// The address to dial for the master at `addr`, and the token for it.
+    async fn credential(&self, addr: &str) -> Result<(String, Bearer)> {
+        // `dmctl migrate` removes the file while it does not run, because its port may then be
+        // somebody else's.
+        if let Some(path) = &self.token_file {
+            let text = tokio::fs::read_to_string(path)
+                .await
+                .with_context(|| format!("read --token-file {path}"))?;
+            return Ok((addr.to_owned(), Bearer::new(&token::parse(path, text.trim())?)));
+        }
+        if let Some(bearer) = &self.bearer {
+            return Ok((addr.to_owned(), bearer.clone()));
+        }
+
+        let addrs = [addr.to_owned()];
+        let found = tokio::task::spawn_blocking(move || token::file::find(&addrs)).await??;
+        let of_owner = found.and_then(|mut found| {
+            Some((found.addrs.pop()?, Bearer::new(&Purpose::Proxy.token(&found.token))))
+        });
+
+        Ok(of_owner.unwrap_or_else(|| (addr.to_owned(), Bearer::default())))
     }
 
     fn on_welcome(&mut self, addr: String, welcome: &Welcome, stream: Stream) {

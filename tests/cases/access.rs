@@ -4,5 +4,6 @@ mod browsers;
 mod certificates;
 pub(crate) mod fixture;
 mod migrate;
+mod owner;
 mod proxies;
 mod tokens;

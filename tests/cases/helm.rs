@@ -53,7 +53,10 @@ fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
 #[test]
 fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
     let shell = Shell::new()?;
-    for values in ["--set image.repository=dm,proxy.task=shop", "-f \"$CASE/values.yaml\""] {
+    for values in [
+        "--set image.repository=dm,proxy.task=shop,proxy.tokenSecret=a",
+        "-f \"$CASE/values.yaml\"",
+    ] {
         shell.run(&format!("helm lint --strict \"$CHART\" {values}"))?;
     }
 
@@ -62,7 +65,9 @@ fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
         ("master.replicas=2", "at least 3"),
         ("tls.masterSecret=a", "set both"),
         ("proxy.task=shop,tls.masterSecret=a,tls.workerSecret=b", "set tls.proxySecret"),
-        ("proxy.task=shop,adminTokenSecret=a", "set proxy.tokenSecret"),
+        ("proxy.task=shop", "set proxy.tokenSecret"),
+        ("master.replicas=3 --is-upgrade", "DM_TRUSTED_NETWORK"),
+        ("adminTokenSecret=a,trustedNetwork=true --is-upgrade", "DM_CLUSTER_TOKEN"),
         ("master.antiAffinity=soft", "required or preferred"),
     ] {
         shell.fails(

@@ -29,6 +29,8 @@ runuser -u "$user" -- /bin/sh -c 'set -euo pipefail; source /dev/null; [[ $RANDO
 
 # Each service gets an address of its own.
 sed -n '/^services:/,/^volumes:/s/^  \([a-z0-9]*\):$/\1/p' $files/compose.yaml | awk '{ print "127.0.1." NR, $0 }' >/etc/hosts
+DM_TOKEN_FILE=$(sed -n 's/^ *DM_TOKEN_FILE: //p' $files/compose.yaml)
+export DM_TOKEN_FILE
 while read -r command; do
   runuser -u "$user" -- $command >>/tmp/members.log 2>&1 &
 done < <(sed -n 's/^ *command: //p' $files/compose.yaml)
@@ -40,6 +42,7 @@ has() {
 }
 eventually has 3 '"alive": true' list-member
 eventually has 2 '"stage": "free"' list-member
+(unset DM_TOKEN_FILE && has 1 61030 list-member)
 for name in master1 master2 master3 worker1 worker2; do
   # A master tells its address a moment after its start.
   eventually has 1 "advertise-addr = ..$name:" config "${name%?}" $name

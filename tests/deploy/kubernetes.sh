@@ -74,11 +74,9 @@ ctr --namespace k8s.io images tag localhost/dm:{1,2} >/dev/null
   kubectl label namespace dm pod-security.kubernetes.io/enforce=restricted
   kubectl config set-context --current --namespace dm
   kubectl create secret generic dm-passwords --from-literal=db=dm
-  kubectl create secret generic dm-admin --from-literal=token="$(openssl rand -hex 32)"
-  kubectl create secret generic dm-members --from-literal=token="$(openssl rand -hex 32)"
   # The default requests exceed a node with two cores.
   helm install dm "$chart" --wait --timeout 10m --set image.repository=localhost/dm,image.tag=1,master.antiAffinity=preferred \
-    --set passwordSecret=dm-passwords,adminTokenSecret=dm-admin,clusterTokenSecret=dm-members \
+    --set passwordSecret=dm-passwords \
     --set={master,worker,proxy}.resources.requests.cpu=100m
 } >/dev/null
 settle

@@ -27,9 +27,14 @@ sql 3306 'CREATE DATABASE app; CREATE TABLE app.t (n INT); INSERT INTO app.t VAL
 echo '{source-id: one, from: {host: 127.0.0.1, port: 3306, user: root}}' >source.yaml
 echo '{name: app, task-mode: all, target-database: {host: 127.0.0.1, port: 4000, user: root},
   mysql-instances: [{source-id: one}]}' >task.yaml
-says() { [[ $(dmctl --master-addr=:8261 "${@:2}") == *"$1"* ]]; }
+says() { [[ $(dmctl --master-addr=127.0.0.1:8261 "${@:2}") == *"$1"* ]]; }
 is_equal() { [ "$(sql 3306 'SELECT n FROM app.t ORDER BY n')" = "$(sql 4000 'SELECT n FROM app.t ORDER BY n')" ]; }
 eventually says edited list-member
+# The group decides who may use the cluster.
+useradd other
+[[ $(runuser -u other -- dmctl list-member 2>&1) == *61030* ]]
+usermod --append --groups dm-admin other
+[[ $(runuser -u other -- dmctl list-member) == *edited* ]]
 says '"result": true' operate-source create source.yaml
 says '"result": true' start-task task.yaml
 eventually says '"synced": true' query-status app
@@ -41,7 +46,14 @@ eventually says forwarding list-member --proxy
 (n=0; until [ -e enough ]; do sql 6033 "INSERT INTO app.t VALUES ($((++n)))"; sleep 0.05; done) &
 writer=$!
 cp /run/dm-*.pid .
+# The units of a release without tokens do not name this file.
+sed -i /members.env/d /lib/systemd/system/dm-{master,worker}.service
+[[ $(dpkg --no-triggers -i 2/dm-{master,worker}_*.deb 2>&1) == *DM_TRUSTED_NETWORK=true* ]]
+cmp dm-master.pid /run/dm-master.pid
+cmp dm-worker.pid /run/dm-worker.pid
+echo DM_TRUSTED_NETWORK=true >>/etc/dm/members.env
 dpkg --no-triggers -i 2/*.deb
+rm /etc/dm/members.env
 touch enough
 wait $writer
 sql 3306 'INSERT INTO app.t VALUES (-1)'

@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use dm_runtime::token::TRUSTED_NETWORK_ENV;
 
 use crate::{
     http,
@@ -78,6 +79,14 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Does not trust the network, so that only the token file admits a caller, as by default.
+    pub fn closed(mut self) -> Self {
+        let setting = (TRUSTED_NETWORK_ENV.to_owned(), "false".to_owned());
+        self.master_env.push(setting.clone());
+        self.worker_env.push(setting);
+        self
+    }
+
     /// One master, one worker and dmctl from the absolute path `programs`. They get their default
     /// settings, and only flags that the original DM has too.
     pub fn plain(programs: &Path) -> Self {
@@ -192,6 +201,11 @@ impl Cluster {
 
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// The file of the owner token, which the first master has created.
+    pub fn token_file(&self) -> PathBuf {
+        self.folder.join("dm/token")
     }
 
     pub fn master_names(&self) -> Vec<String> {

@@ -1,6 +1,8 @@
 //! Our own processes in tests: they are started from the build folder and ended by their ids, and
 //! their logs are kept until the folder is removed.
 
+pub mod namespaces;
+
 use std::{
     fs::{self, File},
     net::TcpListener,
@@ -15,6 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use dm_runtime::token::TRUSTED_NETWORK_ENV;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -83,6 +86,9 @@ impl Process {
         let child = command
             .args(args)
             .env("DM_PROXY_DATA_DIR", "proxy-data")
+            .env("XDG_STATE_HOME", folder)
+            // Most tests call the HTTP and gRPC interfaces without a token.
+            .env(TRUSTED_NETWORK_ENV, "true")
             .envs(env.iter().map(|(k, v)| (k, v)))
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use dm_access::owner::Start;
 use dm_config::{
     SecretKey,
     server_tls::TlsPaths,
@@ -51,8 +52,13 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     });
     let tls = tls.transpose().context("set up TLS")?;
 
-    // Only checks the variable, so that an invalid token fails the start.
-    token::from_env(token::CLUSTER_TOKEN_ENV)?;
+    token::member::establish(Start {
+        addrs: &[std::slice::from_ref(&config.worker_addr), &config.join].concat(),
+        has_tls: tls.is_some(),
+        trusts_network: config.trusts_network,
+        ..Start::default()
+    })
+    .context("authenticate to the masters")?;
     dm_mysql::password::allow(&config.allowed_passwords);
     dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;

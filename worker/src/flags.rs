@@ -1,6 +1,6 @@
 //! dm-worker's command line. Flags win over the file.
 
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{CommandFactory, FromArgMatches, Parser, builder::BoolishValueParser};
 use dm_config::{
     duration::GoDuration,
     flags::normalize_args,
@@ -9,6 +9,7 @@ use dm_config::{
     server_tls::RawTls,
     worker::{Config, LONG_FLAGS, SAMPLE},
 };
+use dm_runtime::token::TRUSTED_NETWORK_ENV;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -81,6 +82,12 @@ struct Flags {
     /// directories and files that `password-file` may name, comma separated
     #[arg(long, value_delimiter = ',')]
     allowed_password_paths: Option<Vec<String>>,
+    /// admit every caller while no admin token or access rule is set, and permit databases without
+    /// TLS
+    #[arg(long, env = TRUSTED_NETWORK_ENV, value_name = "BOOL", require_equals = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    trusted_network: Option<bool>,
     /// endpoints that may receive the S3 credentials of this process, comma separated
     #[arg(long, value_delimiter = ',')]
     allowed_s3_endpoints: Option<Vec<String>>,
@@ -165,6 +172,7 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
             secret_key_path: flags.secret_key_path,
             allowed_password_env: flags.allowed_password_env,
             allowed_password_paths: flags.allowed_password_paths,
+            trusted_network: flags.trusted_network,
         },
         allowed_s3_endpoints: flags.allowed_s3_endpoints,
     };

@@ -33,9 +33,15 @@ fn main() -> ExitCode {
     match boot::start(file, flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let coded = error.chain().find_map(|cause| cause.downcast_ref::<dm_config::Error>());
-            match coded {
-                Some(coded) => eprintln!("dm-worker: {error}: {}", Report::of(coded, Retry::Never)),
+            let report = error.chain().find_map(|cause| {
+                let of_config = cause.downcast_ref::<dm_config::Error>();
+                let of_token = cause.downcast_ref::<dm_runtime::token::Error>();
+                of_config
+                    .map(|coded| Report::of(coded, Retry::Never))
+                    .or_else(|| of_token.map(|coded| Report::of(coded, Retry::Never)))
+            });
+            match report {
+                Some(report) => eprintln!("dm-worker: {error}: {report}"),
                 None => eprintln!("dm-worker: {error:#}"),
             }
             tracing::error!(error = format!("{error:#}"), "dm-worker ends");

@@ -13,6 +13,8 @@ use crate::role::Role;
 pub enum Denial {
     #[error("the token is missing, wrong or revoked")]
     Unauthenticated,
+    #[error("this dm-master admits no client, because it has neither a token nor a rule for one")]
+    NoAdmin,
     #[error("the session has expired")]
     Expired,
     #[error("{caller} does not have the {needed} role, which this request needs")]
@@ -46,6 +48,17 @@ pub enum RuleError {
     LocksOut { member: String, name: String },
     #[error("cannot read the certificate name of {member}, so the change might lock it out")]
     MemberUnreachable { member: String },
+    #[error("the change would lock out the workers and masters, which have no credential")]
+    NoMemberCredential,
+}
+
+/// A master or worker does not start, because it could not tell other members from strangers.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{addr} is not a loopback address, and this process has no token or certificate for its cluster"
+)]
+pub struct Exposed {
+    pub addr: String,
 }
 
 const fn code(number: u32, workaround: &'static str) -> Code {
@@ -57,8 +70,14 @@ impl Coded for Denial {
         match self {
             Self::Unauthenticated => code(
                 61030,
-                "Pass a token: to dmctl in DM_TOKEN or --token-file, over HTTP as \
+                "Run dmctl as the user of dm-master, or in the group `dm-admin` of the packages. \
+                 Otherwise pass a token: to dmctl in DM_TOKEN or --token-file, over HTTP as \
                  `Authorization: Bearer`. An admin creates one with `dmctl access create-token`.",
+            ),
+            Self::NoAdmin => code(
+                61048,
+                "Restart the masters with the same output of `openssl rand -hex 32` in \
+                 DM_ADMIN_TOKEN, and pass it to dmctl in DM_TOKEN.",
             ),
             Self::Expired => code(61031, "Log in again."),
             Self::Role { .. } => code(
@@ -68,8 +87,8 @@ impl Coded for Denial {
             ),
             Self::NotMember { .. } => code(
                 61032,
-                "Start it with the masters' DM_CLUSTER_TOKEN, or give its certificate the role \
-                 with `dmctl access grant`.",
+                "Start it with a copy of the masters' token file in DM_TOKEN_FILE, or with their \
+                 DM_CLUSTER_TOKEN, or give its certificate the role with `dmctl access grant`.",
             ),
             Self::CrossSite => code(
                 61033,
@@ -102,7 +121,7 @@ impl Coded for RuleError {
             Self::NoAdmin => code(
                 61040,
                 "Run `dmctl access create-token NAME --role admin` first, then repeat this \
-                 command. DM_ADMIN_TOKEN and the token of `dmctl migrate` do not count.",
+                 command. DM_ADMIN_TOKEN and the token file do not count.",
             ),
             Self::Exists { .. } => {
                 code(61041, "Choose another name, or run `dmctl access revoke` first.")
@@ -119,6 +138,23 @@ impl Coded for RuleError {
             Self::MemberUnreachable { .. } => {
                 code(61045, "Start that master, or remove it with `dmctl offline-member`.")
             }
+            Self::NoMemberCredential => code(
+                61046,
+                "Restart each master and worker with a copy of one token file in DM_TOKEN_FILE, \
+                 and repeat this command.",
+            ),
         }
+    }
+}
+
+impl Coded for Exposed {
+    fn code(&self) -> Code {
+        code(
+            61047,
+            "Run `export DM_TOKEN_FILE=~/dm-token`, and start again. The first master creates that \
+             file; copy it to the other hosts before you start DM there. Where everybody who can \
+             connect may have the database passwords, set DM_TRUSTED_NETWORK=true instead, and no \
+             DM_ADMIN_TOKEN.",
+        )
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The report carries no role, because the leader applies its own rules, and no expiry, because
 //! clocks may differ. It is signed with the key of the rules, or else with the digest of
-//! `DM_ADMIN_TOKEN`. An *open* cluster has neither, and treats every client as an admin.
+//! the admin token. An *open* cluster has neither, and treats every client as an admin.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ impl Client {
     pub fn sign(&self, policy: &Policy<'_>) -> String {
         let claim =
             hex::encode(serde_json::to_vec(self).expect("invariant: a client consists of strings"));
-        let key = policy.rules.key.or(policy.admin_token).unwrap_or_default();
+        let key = policy.rules.key.or(policy.admin_token()).unwrap_or_default();
         format!("{claim}.{}", key.sign("forward", &claim))
     }
 
@@ -38,7 +38,7 @@ impl Client {
     /// The sender is not a master, or the signature is wrong.
     pub fn on_behalf_of(&self, policy: &Policy<'_>, header: &str) -> Result<Self, Denial> {
         let (claim, signature) = header.split_once('.').ok_or(Denial::Forwarder)?;
-        let key = policy.rules.key.or(policy.admin_token);
+        let key = policy.rules.key.or(policy.admin_token());
         let is_signed = key.is_none_or(|key| key.has_signed("forward", claim, signature));
         if !is_signed || !policy.allows(&self.identity, Role::Master) {
             return Err(Denial::Forwarder);

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     digest::Digest,
-    error::Denial,
+    error::{Denial, RuleError},
+    owner::Purpose,
     role::Role,
     rules::{Grant, Rules},
 };
@@ -26,42 +27,97 @@ pub enum Identity {
     Certificate(Vec<String>),
     /// The name of a token in the rules.
     Token(String),
-    /// Holds `DM_ADMIN_TOKEN`.
+    /// Holds `DM_ADMIN_TOKEN`, or the owner token while that stands in for it.
     AdminToken,
-    /// Holds `DM_CLUSTER_TOKEN`.
+    /// Holds `DM_CLUSTER_TOKEN`, or the member token while that stands in for it.
     ClusterToken,
     /// The named master, acting on its own behalf.
     Master(String),
+    /// Holds the proxy token that is derived from the owner token. It serves every task.
+    OwnersProxy,
+}
+
+/// What a master was started with. None of it is replicated.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Settings {
+    /// `DM_ADMIN_TOKEN`.
+    pub admin_token: Option<Digest>,
+    /// `DM_CLUSTER_TOKEN`.
+    pub cluster_token: Option<Digest>,
+    /// The content of the [token file](crate::owner).
+    pub owner_token: Option<Digest>,
+    /// Every connection has a client certificate.
+    pub has_tls: bool,
+    /// `trusted-network`.
+    pub trusts_network: bool,
 }
 
 /// Everything that decisions depend on.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy<'a> {
     pub rules: &'a Rules,
-    pub admin_token: Option<Digest>,
-    pub cluster_token: Option<Digest>,
-    pub has_tls: bool,
+    pub settings: Settings,
 }
 
 impl Policy<'_> {
-    /// Whether every client is an admin, as in the original DM.
+    /// Whether every client that can connect is an admin, as in the original DM.
     pub fn is_open(&self) -> bool {
-        !self.rules.has_admin() && self.admin_token.is_none()
+        (self.settings.trusts_network || self.settings.has_tls) && !self.has_admin()
     }
 
-    /// Whether workers and masters must prove their membership.
+    /// Whether workers and masters must prove their membership with more than a connection.
     pub fn authenticates_members(&self) -> bool {
-        self.cluster_token.is_some() || (self.has_tls && self.rules.has_admin())
+        let Settings { cluster_token, owner_token, has_tls, .. } = self.settings;
+        // A certificate admits a member until the first rule gives the members their roles.
+        let has_only_certificates = has_tls && owner_token.is_none();
+
+        cluster_token.is_some()
+            || if has_only_certificates { self.rules.has_admin() } else { !self.is_open() }
+    }
+
+    /// Checks that the members stay admitted if this policy replaces an open one.
+    ///
+    /// # Errors
+    /// They would need a credential, and have none.
+    pub fn keeps_members(&self) -> Result<(), RuleError> {
+        let Settings { cluster_token, owner_token, has_tls, .. } = self.settings;
+        if self.is_open() || has_tls || cluster_token.or(owner_token).is_some() {
+            Ok(())
+        } else {
+            Err(RuleError::NoMemberCredential)
+        }
+    }
+
+    /// The digest of the token that makes its holder an admin without a rule. The owner token does
+    /// so only until the cluster has another admin, and a trusted network does not ask for it.
+    pub fn admin_token(&self) -> Option<Digest> {
+        let Settings { admin_token, owner_token, trusts_network, .. } = self.settings;
+        if trusts_network || self.rules.has_admin() {
+            admin_token
+        } else {
+            admin_token.or(owner_token)
+        }
     }
 
     /// The holder of a token; `None` if the token is unknown.
     pub fn identify(&self, token: &str) -> Option<Identity> {
         let digest = Some(Digest::of(token));
-        if digest == self.cluster_token {
+        let is_derived = |purpose: Purpose| {
+            self.settings.owner_token.is_some_and(|owner| purpose.is_token_of(&owner, token))
+        };
+
+        let is_member = match self.settings.cluster_token {
+            Some(cluster_token) => digest == Some(cluster_token),
+            None => is_derived(Purpose::Member),
+        };
+        if is_member {
             return Some(Identity::ClusterToken);
         }
-        if digest == self.admin_token {
+        if digest == self.admin_token() {
             return Some(Identity::AdminToken);
+        }
+        if is_derived(Purpose::Proxy) {
+            return Some(Identity::OwnersProxy);
         }
 
         let (name, _) = self.rules.grants().iter().find(|(_, grant)| grant.token == digest)?;
@@ -89,7 +145,8 @@ impl Policy<'_> {
             | Identity::Anonymous
             | Identity::AdminToken
             | Identity::ClusterToken
-            | Identity::Master(_) => None,
+            | Identity::Master(_)
+            | Identity::OwnersProxy => None,
         }
     }
 
@@ -105,6 +162,7 @@ impl Policy<'_> {
             Identity::Token(name) | Identity::Master(name) => Some(name),
             Identity::AdminToken => Some("admin token"),
             Identity::ClusterToken => Some("cluster token"),
+            Identity::OwnersProxy => Some("owner's proxy"),
         }
     }
 
@@ -135,7 +193,8 @@ impl Policy<'_> {
             _ if needed == Role::Proxy => Err(Denial::NotProxy),
             _ if needed.is_member() => Err(Denial::NotMember { needed }),
             Some(name) => Err(Denial::Role { caller: format!("{name:?}"), needed }),
-            None => Err(Denial::Unauthenticated),
+            None if self.is_open() || self.has_admin() => Err(Denial::Unauthenticated),
+            None => Err(Denial::NoAdmin),
         }
     }
 
@@ -180,13 +239,17 @@ impl Policy<'_> {
             )
         } else if !self.authenticates_members() {
             Some(
-                "Workers and masters are not authenticated: anybody who can connect may \
-                 join as one and obtain passwords. Set DM_CLUSTER_TOKEN on all of them, \
-                 or use TLS with access rules.",
+                "Every certificate of the CA may join as a worker or master, and obtain passwords. \
+                 Run: dmctl access create-token NAME --role admin",
             )
         } else {
             None
         }
+    }
+
+    /// Whether a token or a rule makes somebody an admin.
+    fn has_admin(&self) -> bool {
+        self.rules.has_admin() || self.admin_token().is_some()
     }
 
     /// The task to which a proxy is bound; `None` for every other role.
@@ -204,6 +267,7 @@ impl Policy<'_> {
             }
             Identity::AdminToken | Identity::Master(_) => Some(Role::Admin),
             Identity::ClusterToken => Some(Role::Master),
+            Identity::OwnersProxy => Some(Role::Proxy),
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn begin(policy: &Policy<'_>, token: &str, now: UnixMillis) -> Result<String
         Some(Identity::Token(name)) => name,
         Some(Identity::AdminToken) => String::new(),
         // The token is a `link_token`.
-        None if policy.admin_token.is_some_and(|key| key.has_signed("link", "", token)) => {
+        None if policy.admin_token().is_some_and(|key| key.has_signed("link", "", token)) => {
             String::new()
         }
         Some(_) | None => return Err(Denial::Unauthenticated),
@@ -65,7 +65,7 @@ fn signed_claim(policy: &Policy<'_>, cookie: &str) -> Option<(Identity, UnixMill
 /// can have, stands for the admin token.
 fn holder(policy: &Policy<'_>, name: String) -> Option<(Identity, Digest)> {
     if name.is_empty() {
-        return Some((Identity::AdminToken, policy.admin_token?));
+        return Some((Identity::AdminToken, policy.admin_token()?));
     }
     let key = policy.rules.grants().get(&name)?.token?;
     Some((Identity::Token(name), key))

@@ -40,7 +40,7 @@ fn rules(more: &[Change]) -> Result<Rules, RuleError> {
 }
 
 fn policy(rules: &Rules) -> Policy<'_> {
-    Policy { rules, admin_token: None, cluster_token: None, has_tls: true }
+    Policy { rules, settings: Settings { has_tls: true, ..Settings::default() } }
 }
 
 fn allowed(policy: &Policy<'_>, identity: &Identity) -> Vec<Role> {
@@ -69,7 +69,7 @@ fn each_identity_has_exactly_its_roles() {
 }
 
 #[test]
-fn without_rules_only_the_environment_closes_a_cluster() {
+fn without_rules_only_the_environment_closes_a_cluster_to_certificates() {
     let rules = Rules::default();
     let set = Some(Digest::of("t"));
     for (admin_token, cluster_token, expected) in [
@@ -78,8 +78,9 @@ fn without_rules_only_the_environment_closes_a_cluster() {
         (None, set, vec![Viewer, Operator, Admin, Proxy]),
         (set, set, vec![]),
     ] {
-        let policy = Policy { admin_token, cluster_token, ..policy(&rules) };
-        assert_eq!(allowed(&policy, &Identity::Anonymous), expected);
+        let settings = Settings { admin_token, cluster_token, ..policy(&rules).settings };
+        let policy = Policy { rules: &rules, settings };
+        assert_eq!(allowed(&policy, &certificate("anybody")), expected);
         assert_eq!(policy.warning().is_none(), expected.is_empty());
         assert_eq!(allowed(&policy, &Identity::MissingToken), []);
     }
@@ -116,7 +117,8 @@ fn a_proxy_has_no_other_role_even_where_none_is_required() {
         [rules(&proxies).unwrap(), Rules::default().changed(&proxies, Digest::default()).unwrap()]
     {
         for has_tls in [false, true] {
-            let policy = Policy { has_tls, ..policy(&rules) };
+            let settings = Settings { has_tls, trusts_network: true, ..Settings::default() };
+            let policy = Policy { rules: &rules, settings };
             for identity in [policy.identify("web-secret").unwrap(), certificate("web.example")] {
                 assert_eq!(
                     (allowed(&policy, &identity), policy.role(&identity)),
@@ -197,7 +199,8 @@ fn a_session_ends_by_expiry_or_revocation_and_cannot_be_edited() {
 #[test]
 fn a_link_token_only_begins_a_session() {
     let rules = Rules::default();
-    let policy = Policy { admin_token: Some(Digest::of("t")), ..policy(&rules) };
+    let settings = Settings { admin_token: Some(Digest::of("t")), ..Settings::default() };
+    let policy = Policy { rules: &rules, settings };
     assert_eq!(policy.identify(&session::link_token("t")), None);
     assert!(session::begin(&policy, &session::link_token("t"), UnixMillis(0)).is_ok());
     assert!(session::begin(&policy, &session::link_token("u"), UnixMillis(0)).is_err());

@@ -10,7 +10,10 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::Service;
 
-use crate::tls::{ClientStream, Tls};
+use crate::{
+    tls::{ClientStream, Tls},
+    token::member,
+};
 
 /// Limits of a connection attempt and of silence on an open one.
 #[derive(Debug, Clone, Copy)]
@@ -60,11 +63,18 @@ pub struct Dialer {
     limits: ChannelLimits,
     tls: Option<Tls>,
     request_limit: Option<Duration>,
+    /// Whether the other side gets this process's cluster token.
+    dials_masters: bool,
 }
 
 impl Dialer {
     pub fn new(limits: ChannelLimits, tls: Option<Tls>) -> Self {
-        Self { limits, tls, request_limit: None }
+        Self { limits, tls, request_limit: None, dials_masters: true }
+    }
+
+    /// A dialer for workers' ports. They get no cluster token, and may belong to another user.
+    pub fn to_workers(limits: ChannelLimits, tls: Option<Tls>) -> Self {
+        Self { dials_masters: false, ..Self::new(limits, tls) }
     }
 
     /// The identity with which it dials.
@@ -86,6 +96,9 @@ impl Dialer {
     pub async fn connect(&self, addr: &str) -> Result<Channel, ConnectError> {
         let endpoint = self.endpoint(addr)?;
         let connected = match &self.tls {
+            None if self.dials_masters && member::checks_masters() => {
+                endpoint.connect_with_connector(checking_connector()).await
+            }
             None => endpoint.connect().await,
             Some(tls) => endpoint.connect_with_connector(connector(tls.clone())).await,
         };
@@ -98,7 +111,10 @@ impl Dialer {
     /// [`BadAddress`] when the text is not an authority.
     pub fn lazy(&self, addr: &str) -> Result<Channel, BadAddress> {
         let endpoint = self.endpoint(addr)?;
-        Ok(connect_lazy(&endpoint, self.tls.as_ref()))
+        Ok(match &self.tls {
+            None if !self.dials_masters => endpoint.connect_lazy(),
+            tls => connect_lazy(&endpoint, tls.as_ref()),
+        })
     }
 
     fn endpoint(&self, addr: &str) -> Result<Endpoint, BadAddress> {
@@ -110,10 +126,13 @@ impl Dialer {
     }
 }
 
-/// A channel for an endpoint that the caller configured (its scheme must be `http`). It dials when
-/// it is used.
+/// A channel for a master's endpoint that the caller configured (its scheme must be `http`). It
+/// dials when it is used.
 pub fn connect_lazy(endpoint: &Endpoint, tls: Option<&Tls>) -> Channel {
     match tls {
+        None if member::checks_masters() => {
+            endpoint.connect_with_connector_lazy(checking_connector())
+        }
         None => endpoint.connect_lazy(),
         Some(tls) => endpoint.connect_with_connector_lazy(connector(tls.clone())),
     }
@@ -126,13 +145,27 @@ fn connector(
     tower::service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {
-            let host = uri.host().unwrap_or_default().to_owned();
-            let bare = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-            let stream = TcpStream::connect((bare, uri.port_u16().unwrap_or_default())).await?;
-            stream.set_nodelay(true)?;
-            Ok(TokioIo::new(tls.connect(&host, stream).await?))
+            let stream = connect_tcp(&uri).await?;
+            Ok(TokioIo::new(tls.connect(uri.host().unwrap_or_default(), stream).await?))
         }
     })
+}
+
+/// TCP, but only to a master that may get a local token.
+fn checking_connector()
+-> impl Service<Uri, Response = TokioIo<TcpStream>, Error = io::Error, Future: Send> + Send {
+    tower::service_fn(|uri: Uri| async move {
+        let stream = connect_tcp(&uri).await?;
+        member::check_master(stream.peer_addr()?)?;
+        Ok(TokioIo::new(stream))
+    })
+}
+
+async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
+    let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 #[derive(Debug, thiserror::Error)]

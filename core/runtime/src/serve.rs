@@ -153,8 +153,8 @@ fn warn_if_exposed(listener: &TcpListener, tls: Option<&Tls>) {
     {
         warn!(
             %addr,
-            "listening without TLS: anybody who can reach the ports of this cluster can obtain the \
-             database passwords; set ssl-ca, ssl-cert and ssl-key (docs/run/tls.md)"
+            "listening without TLS: anybody who can read the traffic of this cluster can obtain \
+             the database passwords; set ssl-ca, ssl-cert and ssl-key (docs/run/tls.md)"
         );
     }
 }

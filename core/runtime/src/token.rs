@@ -3,8 +3,14 @@
 //! Tokens are never flags: other users of a machine can read a command line, but not an
 //! environment.
 
-use std::{env, sync::LazyLock};
+pub mod file;
+mod listener;
+pub mod member;
 
+use std::{env, io, path::PathBuf};
+
+use dm_access::Exposed;
+use dm_model::error::{Class, Code, Coded, Level, Scope};
 use tonic::{
     Request, Status,
     metadata::{AsciiMetadataValue, MetadataMap},
@@ -17,37 +23,72 @@ use tonic::{
 pub const ADMIN_TOKEN_ENV: &str = "DM_ADMIN_TOKEN";
 /// Shared by the masters and workers of a cluster to prove their membership.
 pub const CLUSTER_TOKEN_ENV: &str = "DM_CLUSTER_TOKEN";
+/// Names the file of the [owner token](dm_access::owner), for a cluster on several hosts.
+pub const TOKEN_FILE_ENV: &str = "DM_TOKEN_FILE";
+/// Sets `trusted-network`, also for a release whose configuration file does not know that key.
+pub const TRUSTED_NETWORK_ENV: &str = "DM_TRUSTED_NETWORK";
 /// Attempts are not rate-limited, so a token must be too long to guess.
 const MIN_LENGTH: usize = 32;
 
-/// A text that cannot be a token, with the variable or file that it came from.
+/// Why a process has no usable token.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} must hold a token of at least {MIN_LENGTH} ASCII characters without spaces")]
-pub struct InvalidToken(String);
+pub enum Error {
+    /// Names the variable or the file.
+    #[error("{0} must hold a token of at least {MIN_LENGTH} ASCII characters without spaces")]
+    Invalid(String),
+    #[error(transparent)]
+    Exposed(#[from] Exposed),
+    #[error("there is no home directory for the token file")]
+    NoHome,
+    #[error("cannot create or read the token file {}", path.display())]
+    File {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("every user of this machine can read the token file {}", path.display())]
+    Public { path: PathBuf },
+}
+
+impl Coded for Error {
+    fn code(&self) -> Code {
+        match self {
+            Self::Invalid(_) => Code::new(
+                61036,
+                Class::DmMaster,
+                Scope::Internal,
+                Level::High,
+                "Generate a token with `openssl rand -hex 32`, or unset the variable.",
+            ),
+            Self::Exposed(exposed) => exposed.code(),
+            Self::NoHome | Self::File { .. } | Self::Public { .. } => Code::new(
+                61049,
+                Class::DmMaster,
+                Scope::Internal,
+                Level::High,
+                "Run `chmod o= FILE`, or set DM_TOKEN_FILE to a file that this user can read or \
+                 create.",
+            ),
+        }
+    }
+}
 
 /// Trims and checks a token that was read from `source`.
 ///
 /// # Errors
 /// It is too short, or cannot be sent in a header.
-pub fn parse(source: &str, text: &str) -> Result<String, InvalidToken> {
+pub fn parse(source: &str, text: &str) -> Result<String, Error> {
     let token = text.trim();
     let is_valid = token.len() >= MIN_LENGTH && token.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_valid { Ok(token.to_owned()) } else { Err(InvalidToken(source.to_owned())) }
+    if is_valid { Ok(token.to_owned()) } else { Err(Error::Invalid(source.to_owned())) }
 }
 
 /// The token in a variable, if that is set.
 ///
 /// # Errors
 /// As [`parse`]. An empty value is an error, too: a missing secret must not open a cluster.
-pub fn from_env(variable: &str) -> Result<Option<String>, InvalidToken> {
+pub fn from_env(variable: &str) -> Result<Option<String>, Error> {
     env::var_os(variable).map(|text| parse(variable, &text.to_string_lossy())).transpose()
-}
-
-/// This process's cluster token. Programs check it with [`from_env`] when they start.
-pub fn of_cluster() -> Option<&'static str> {
-    static TOKEN: LazyLock<Option<String>> =
-        LazyLock::new(|| from_env(CLUSTER_TOKEN_ENV).ok().flatten());
-    TOKEN.as_deref()
 }
 
 /// The token in the value of an `Authorization` header.
@@ -81,7 +122,7 @@ impl Bearer {
 
     /// Sends the cluster token, if this process has one.
     pub fn of_cluster() -> Self {
-        of_cluster().map(Self::new).unwrap_or_default()
+        member::cluster_token().map(Self::new).unwrap_or_default()
     }
 
     /// Adds the token to one request.

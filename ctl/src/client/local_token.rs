@@ -4,14 +4,13 @@
 //! Each run has a new token, so a file that is left behind grants nothing.
 
 use std::{
-    env,
     fs::{self, DirBuilder, File},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
-use dm_runtime::token::Bearer;
+use dm_runtime::token::file::{self, Found};
 
 /// A token file, which is removed on drop.
 pub(crate) struct TokenFile(PathBuf);
@@ -42,34 +41,20 @@ pub(crate) fn write(path: &Path, token: &str) -> io::Result<()> {
     writeln!(File::options().write(true).create_new(true).mode(0o600).open(path)?, "{token}")
 }
 
-/// Where the token for a loopback port is kept; `None` without a home directory.
-pub(crate) fn path(port: u16) -> Option<PathBuf> {
-    Some(state_home()?.join(format!("dm/tokens/{port}")))
-}
-
-/// The address and token of this user's migration at `addrs`. The address is always 127.0.0.1,
-/// because `localhost` may resolve to ::1, where another user can listen on the same port.
-pub(crate) fn find(addrs: &[String]) -> Option<(Vec<String>, Bearer)> {
-    let port = loopback_port(addrs)?;
-    let token = fs::read_to_string(path(port)?).ok()?;
-    Some((vec![format!("127.0.0.1:{port}")], Bearer::new(token.trim())))
+/// The token of this user's migration at `addrs`.
+pub(crate) fn find(addrs: &[String]) -> Option<Found> {
+    file::for_own_masters(&file::of_migration(loopback_port(addrs)?)?, addrs)
 }
 
 /// The file into which the migration at `addrs` writes the path of its proxy's password file, if
 /// the proxy needs passwords. `dmctl prepare` needs this pointer, because only the migration knows
 /// its state directory.
 pub(crate) fn password_pointer(addrs: &[String]) -> Option<PathBuf> {
-    Some(path(loopback_port(addrs)?)?.with_extension("password-file"))
+    Some(file::of_migration(loopback_port(addrs)?)?.with_extension("password-file"))
 }
 
 fn loopback_port(addrs: &[String]) -> Option<u16> {
     let [addr] = addrs else { return None };
     let (host, port) = addr.trim_start_matches("http://").rsplit_once(':')?;
     if ["127.0.0.1", "localhost"].contains(&host) { port.parse().ok() } else { None }
-}
-
-/// As in the XDG Base Directory Specification.
-pub(crate) fn state_home() -> Option<PathBuf> {
-    let named = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    named.or_else(|| Some(env::home_dir()?.join(".local/state")))
 }

@@ -417,7 +417,8 @@ impl MigrationRun {
         let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
         let remote =
             self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
-        if let Some(url) = self.local.as_ref().map(LocalCluster::console_url).or(remote) {
+        let link = self.local.as_ref().map(LocalCluster::console_url);
+        if let Some(url) = link.or_else(|| self.globals.console_link()).or(remote) {
             self.screen.print("Console", &url);
         }
     }

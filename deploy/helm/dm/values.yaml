@@ -21,10 +21,15 @@ tls:
 passwordSecret: ""
 # More directories for `password-file`, such as a sidecar's volume. Both values override `allowed-password-paths` in `config`.
 extraPasswordPaths: []
-# Its key `token` becomes DM_ADMIN_TOKEN, which closes the cluster to anonymous clients.
+# Without TLS, the chart generates the Secret NAME-token once, and keeps it. These two replace that token. Set both
+# with a tool that only renders the chart, such as Argo CD, because it would generate another token each time.
+# Its key `token` becomes DM_ADMIN_TOKEN.
 adminTokenSecret: ""
-# Its key `token` becomes DM_CLUSTER_TOKEN, which authenticates members if you do not use TLS.
+# Its key `token` becomes DM_CLUSTER_TOKEN.
 clusterTokenSecret: ""
+# Sets DM_TRUSTED_NETWORK: every pod that can connect may obtain the database passwords. It is for the upgrade of a
+# release that has no credentials.
+trustedNetwork: false
 
 master:
   # 3 or more. 1 is for trials, and cannot be changed later.

@@ -51,6 +51,7 @@ async fn main() -> anyhow::Result<()> {
             NodeStart::Bootstrap(initial.clone()),
         );
         options.listen = Listen::Bound(listener);
+        options.access.trusts_network = true;
         Node::open(options)
     });
 

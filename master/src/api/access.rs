@@ -1,10 +1,10 @@
 //! Handles `dmctl access`, which changes and lists the *rules* that give a role to a token or a
 //! certificate, and `dmctl audit`, which searches the record of commands.
 //!
-//! A cluster without rules is *open*: every client is an admin.
+//! A cluster is *open* if every client that can connect is an admin.
 
 use dm_access::{
-    Change, Digest, Role, RuleError,
+    Change, Digest, Policy, Role, RuleError,
     audit::{Outcome, Record},
     members, new_token,
 };
@@ -45,23 +45,26 @@ pub(crate) async fn change(
     let members = with_certificates(context, &state).await;
     let members::Plan { changes, mut notes } =
         members::plan(state.access_rules(), change, &members).map_err(Rejection::from)?;
-    let command = Command::ChangeAccess(ChangeAccess {
-        changes,
-        // The state adopts this as its signing key if it has no rules yet.
-        key: Digest::of(&new_token(rand::random())),
-    });
+
+    // The state adopts this as its signing key if it has no rules yet.
+    let key = Digest::of(&new_token(rand::random()));
+    let before = context.access.policy(&state);
+    let rules = before.rules.changed(&changes, key).map_err(Rejection::from)?;
+    let after = Policy { rules: &rules, ..before };
+    after.keeps_members().map_err(Rejection::from)?;
+
+    let command = Command::ChangeAccess(ChangeAccess { changes, key });
     leading.cluster.propose_once(leading.token, client, command).await?;
 
-    if context.access.policy(&state).is_open()
-        && !context.access.policy(&context.cluster.local()).is_open()
-    {
+    let replaces_owner = before.admin_token().is_some() && after.admin_token().is_none();
+    if replaces_owner || (before.is_open() && !after.is_open()) {
         notes.push(
             "Access control is now on: every client needs a token or a certificate with a role."
                 .to_owned(),
         );
     }
 
-    notes.extend(context.access.policy(&context.cluster.local()).warning().map(str::to_owned));
+    notes.extend(after.warning().map(str::to_owned));
 
     Ok(pb::ChangeAccessResponse { result: true, msg: String::new(), token, notes })
 }
@@ -123,9 +126,11 @@ pub(crate) fn list(
         task: grant.task.as_ref().map(ToString::to_string).unwrap_or_default(),
     });
 
-    let admin_token = policy
-        .admin_token
-        .map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));
+    let admin_token = policy.admin_token().map(|_| {
+        let token =
+            if policy.settings.admin_token.is_some() { "DM_ADMIN_TOKEN" } else { "token file" };
+        format!("Master {} accepts its {token} as an admin.", context.name)
+    });
     let notes = admin_token.into_iter().chain(policy.warning().map(str::to_owned)).collect();
 
     Ok(pb::ListAccessResponse { result: true, msg: view.note(), rules: rules.collect(), notes })

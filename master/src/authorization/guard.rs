@@ -298,6 +298,10 @@ impl RequestHead<'_> {
             Ok(cookie) => {
                 ([(header::SET_COOKIE, cookie)], Redirect::to(&self.page())).into_response()
             }
+            // dmctl prints the owner's link without knowing that this cluster needs none.
+            Err(_) if self.context.access.policy(&self.context.cluster.local()).is_open() => {
+                Redirect::to(&self.page()).into_response()
+            }
             Err(_) => self.redirect_to_login("&reason=invalid"),
         })
     }

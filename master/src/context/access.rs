@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 
-use dm_access::{Digest, Policy, audit::Record};
-use dm_runtime::{tls::Tls, token};
+use dm_access::{Policy, Settings, audit::Record};
+use dm_runtime::tls::Tls;
 use dm_state::State;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
@@ -21,8 +21,7 @@ const MAX_CATCH_UPS: usize = 8;
 /// The settings that are not replicated.
 #[derive(Debug, Clone, Default)]
 pub struct AccessOptions {
-    /// From `DM_ADMIN_TOKEN`.
-    pub admin_token: Option<Digest>,
+    pub settings: Settings,
     pub allowed_hosts: Vec<String>,
     /// Set under TiDB Operator, whose services add host names.
     pub operator_pod: Option<super::operator_pod::Pod>,
@@ -51,12 +50,7 @@ impl Access {
 
     /// Combines these settings with the rules in `state`.
     pub fn policy<'a>(&self, state: &'a State) -> Policy<'a> {
-        Policy {
-            rules: state.access_rules(),
-            admin_token: self.options.admin_token,
-            cluster_token: token::of_cluster().map(Digest::of),
-            has_tls: self.tls.is_some(),
-        }
+        Policy { rules: state.access_rules(), settings: self.options.settings }
     }
 
     /// Keeps a record for later replication, if there is room.

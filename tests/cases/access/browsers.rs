@@ -102,7 +102,7 @@ fn cookie_of_1970(token: &str) -> Result<String> {
     let rules = Rules::default().changed(&[grant], Digest::default())?;
 
     Ok(session::begin(
-        &Policy { rules: &rules, admin_token: None, cluster_token: None, has_tls: false },
+        &Policy { rules: &rules, settings: dm_access::Settings::default() },
         token,
         UnixMillis(0),
     )?)

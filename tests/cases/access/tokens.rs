@@ -1,7 +1,7 @@
 //! Tokens in a cluster of several masters without TLS.
 
 use anyhow::{Context, Result};
-use dm_access::{Identity, Policy, Rules, forwarded::Client};
+use dm_access::{Identity, Policy, Rules, Settings, forwarded::Client};
 use dm_tests::cluster::{Cluster, Options};
 use tonic::Code;
 
@@ -53,8 +53,7 @@ async fn callers_and_records_survive_forwarding_and_the_loss_of_the_leader() -> 
     assert_eq!(call(&addr, None, ATTACH, &[]).await?, Code::PermissionDenied);
     assert_eq!(call(&cluster.peer_addr(&leader)?, None, JOIN, &[]).await?, Code::PermissionDenied);
 
-    let guess =
-        Policy { rules: &Rules::default(), admin_token: None, cluster_token: None, has_tls: false };
+    let guess = Policy { rules: &Rules::default(), settings: Settings::default() };
     let forged = Client { identity: Identity::AdminToken, ..Client::default() }.sign(&guess);
     let as_member = format!("Bearer {}", "c".repeat(32));
     let headers =
@@ -108,7 +107,7 @@ async fn a_lost_admin_token_is_replaced_after_a_restart() -> Result<()> {
             .await?;
     let admin = with_token(&anonymous, folder.path(), &token)?;
     admin.ok(&words("access revoke lost")).await?;
-    has(output(&admin, "access list").await?, "Set DM_CLUSTER_TOKEN");
+    has(output(&admin, "access list").await?, "accepts its DM_ADMIN_TOKEN");
     assert!(cluster.log_lines_with(&token).is_empty());
 
     audited(

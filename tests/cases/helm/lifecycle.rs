@@ -51,11 +51,15 @@ async fn a_single_master_runs_without_tls_and_cannot_be_scaled() -> Result<()> {
     let shell = &Shell::new()?;
     let _control_plane = control_plane::start(shell).await?;
     shell.run(
-        "kubectl create secret generic members --from-literal=token=0123456789abcdef0123456789abcdef
-         helm install dm \"$CHART\" --set \
-             image.repository=dm,master.replicas=1,worker.replicas=null,clusterTokenSecret=members",
+        "helm install dm \"$CHART\" --set \
+             image.repository=dm,master.replicas=1,worker.replicas=null",
     )?;
     settle(&mut Node::new(shell)?, 1, 1).await?;
+
+    let token = || shell.run("kubectl get secret dm-token --output 'jsonpath={.data.token}'");
+    let generated = token()?;
+    shell.run(&format!("{UPGRADE} worker.replicas=1"))?;
+    assert_eq!(token()?, generated);
 
     shell.fails(&format!("{UPGRADE} master.replicas=3"), "Forbidden")
 }

@@ -1,7 +1,9 @@
 //! Runs a pod's container as a process with its own IP address, and with the user, environment,
 //! volumes and probes of its specification.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{
+    fs, fs::Permissions, os::unix::fs::PermissionsExt, path::Path, process::Command, time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -49,7 +51,7 @@ impl Pod {
 
         let mut args: Vec<String> =
             items(&container["args"]).iter().map(|arg| text(arg).to_owned()).collect();
-        let mut entry = Vec::new();
+        let mut entry = vec!["--unset=DM_TRUSTED_NETWORK".to_owned()];
         for variable in items(&container["env"]) {
             let name = text(&variable["name"]);
             let value = value_of(variable, pod, &ip)?;
@@ -140,6 +142,8 @@ fn write_mounts(folder: &Path, spec: &Value) -> Result<()> {
                 get(&format!("secrets/{secret}"))?["data"].as_object().context("read a secret")?
             {
                 fs::write(source.join(key), decode(value)?)?;
+                let mode = volume["secret"]["defaultMode"].as_u64().context("read a mode")?;
+                fs::set_permissions(source.join(key), Permissions::from_mode(mode.try_into()?))?;
             }
         }
 

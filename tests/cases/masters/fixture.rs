@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::TcpListener, time::Duration};
 
+use dm_access::Settings;
 use dm_config::master::InitialMembership;
 use dm_master::{
     BootOptions, Error, RunningMaster,
@@ -66,6 +67,7 @@ impl Masters {
         let peers: BTreeMap<MasterName, Vec<String>> =
             (1..=n).map(|at| (name(at), vec![format!("http://{}", free_addr())])).collect();
         let mut running = BTreeMap::new();
+        let settings = Settings { admin_token, trusts_network: true, ..Settings::default() };
 
         for (at, (name, urls)) in (1..).zip(&peers) {
             let api = free_addr();
@@ -87,7 +89,7 @@ impl Masters {
                 secret_key: None,
                 session_ttl,
                 tls: None,
-                access: AccessOptions { admin_token, ..AccessOptions::default() },
+                access: AccessOptions { settings, ..AccessOptions::default() },
                 knows_version: level(at),
                 config_text: String::new(),
             };

@@ -1,7 +1,7 @@
 //! One master, one worker and two MariaDB servers at fixed addresses, because a recorded store
 //! contains them. Each test therefore runs in a network namespace of its own.
 
-use std::{env, fs, path::PathBuf, time::Duration};
+use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -11,6 +11,7 @@ use dm_tests::{
         dmctl::{Output, run_program},
     },
     process::Process,
+    process::namespaces,
     server::{ServerOptions, Version},
     wait,
 };
@@ -24,7 +25,6 @@ use tokio::{
 use crate::migrate::fixture::Run;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
-const IS_INSIDE: &str = "DM_TEST_IN_NAMESPACE";
 const MASTER: &str =
     "--name=m1 --master-addr=127.0.0.1:8261 --peer-urls=http://127.0.0.1:8291 --data-dir=store";
 const WORKER: &str = "--name=w1 --worker-addr=127.0.0.1:8262 --join=127.0.0.1:8261 --ephemeral";
@@ -40,43 +40,14 @@ pub(crate) struct Site {
 
 /// Runs the current test again in new namespaces, and `test` there.
 pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) -> Result<()> {
-    if env::var_os(IS_INSIDE).is_some() {
+    namespaces::isolated(async || {
         let mut site = Site::start().await?;
         let result = test(&mut site).await;
-        return result.with_context(|| {
+        result.with_context(|| {
             site.processes.iter().map(|process| process.log_tail(15) + "\n\n").collect::<String>()
-        });
-    }
-
-    let name = std::thread::current().name().context("find the name of the test")?.to_owned();
-    let mut command = Command::new("unshare");
-    command.args([
-        "--map-root-user",
-        "--net",
-        "--pid",
-        "--kill-child",
-        "--mount-proc",
-        "sh",
-        "-ec",
-    ]);
-
-    command
-        .args([r#"PATH=$PATH:/usr/sbin; ip link set lo up; "$@""#, "sh"])
-        .arg(env::current_exe()?);
-
-    let output = command
-        .args(["--exact", &name, "--nocapture", "--color=never"])
-        .env(IS_INSIDE, "1")
-        .output()
-        .await?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    println!("{text}");
-    ensure!(
-        output.status.success() && text.contains(" 1 passed"),
-        "{name} failed in its namespace"
-    );
-
-    Ok(())
+        })
+    })
+    .await
 }
 
 /// A source and a target.

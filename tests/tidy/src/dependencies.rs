@@ -91,6 +91,7 @@ pub const CRATE_RULES: &[CrateRule] = &[
         "dm-proxy",
         Io,
         &[
+            "dm-access",
             "dm-config",
             "dm-model",
             "dm-mysql",
@@ -149,7 +150,7 @@ pub const CRATE_RULES: &[CrateRule] = &[
         Io,
         &["dm-config", "dm-ddl", "dm-model", "dm-mysql", "dm-projection", "dm-validation"],
     ),
-    rule("dm-runtime", Io, &["dm-model"]),
+    rule("dm-runtime", Io, &["dm-access", "dm-model"]),
     rule("dm-storage", Io, &["dm-model", "dm-config"]),
     rule(
         "dm-state",

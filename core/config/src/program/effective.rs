@@ -27,6 +27,7 @@ impl master::ResolvedMaster {
             &self.allowed_passwords,
         );
         file.set("name", self.name.as_str());
+        file.set("trusted-network", self.trusts_network);
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
 
@@ -102,6 +103,7 @@ impl worker::ResolvedWorker {
             &self.allowed_passwords,
         );
         file.set("name", self.name.as_str());
+        file.set("trusted-network", self.trusts_network);
         file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("worker-addr", self.worker_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());

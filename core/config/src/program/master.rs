@@ -160,6 +160,7 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub allowed_passwords: AllowedPasswords,
+    pub trusts_network: bool,
     pub raft_profile: RaftProfile,
     pub webhook: Option<WebhookConfig>,
     /// By task.
@@ -224,6 +225,7 @@ pub const LONG_FLAGS: &[&str] = &[
     "secret-key-path",
     "allowed-password-env",
     "allowed-password-paths",
+    "trusted-network",
 ];
 
 const NO_ETCD: &str = "it tuned the embedded etcd, which this version does not have";
@@ -260,6 +262,7 @@ const KEYS: Keys = Keys {
         "secret-key-path",
         "allowed-password-env",
         "allowed-password-paths",
+        "trusted-network",
         "raft.profile",
         "webhook.url",
         "webhook.authorization",
@@ -421,6 +424,7 @@ impl Config {
             openapi: self.http.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             allowed_passwords: self.secrets.allowed_passwords()?,
+            trusts_network: self.secrets.trusted_network.unwrap_or(false),
             secret_key_path: set(self.secrets.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
             webhook: self.webhook,

@@ -1,4 +1,5 @@
-//! The keys with which dm-master and dm-worker obtain the passwords of sources and targets.
+//! The keys with which dm-master and dm-worker obtain and protect the passwords of sources and
+//! targets.
 
 use serde::Deserialize;
 
@@ -17,6 +18,10 @@ pub struct RawSecrets {
     pub allowed_password_env: Option<Vec<String>>,
     /// The directories and files that `password-file` of a source or task may name. Default: none.
     pub allowed_password_paths: Option<Vec<String>>,
+    /// Admits every caller while no admin token and no access rule is set, as the original DM does,
+    /// and permits connections to databases that offer no TLS. The variable `DM_TRUSTED_NETWORK`
+    /// sets it too. Default: `false`.
+    pub trusted_network: Option<bool>,
 }
 
 impl RawSecrets {
@@ -24,6 +29,7 @@ impl RawSecrets {
         overlay(&mut self.secret_key_path, flags.secret_key_path);
         overlay(&mut self.allowed_password_env, flags.allowed_password_env);
         overlay(&mut self.allowed_password_paths, flags.allowed_password_paths);
+        overlay(&mut self.trusted_network, flags.trusted_network);
     }
 
     pub(super) fn allowed_passwords(&self) -> Result<AllowedPasswords, Error> {

@@ -85,6 +85,7 @@ pub struct ResolvedWorker {
     /// The key of encrypted passwords, for masters that cannot send it.
     pub secret_key_path: Option<String>,
     pub allowed_passwords: AllowedPasswords,
+    pub trusts_network: bool,
     pub allowed_s3_endpoints: Vec<String>,
 }
 
@@ -115,6 +116,7 @@ pub const LONG_FLAGS: &[&str] = &[
     "secret-key-path",
     "allowed-password-env",
     "allowed-password-paths",
+    "trusted-network",
     "allowed-s3-endpoints",
     "ssl-ca",
     "ssl-cert",
@@ -145,6 +147,7 @@ const KEYS: Keys = Keys {
         "secret-key-path",
         "allowed-password-env",
         "allowed-password-paths",
+        "trusted-network",
         "allowed-s3-endpoints",
     ],
     ignored: &[(
@@ -259,6 +262,7 @@ impl Config {
                 .filter(|after| !after.is_zero()),
             redact_info_log: self.redact_info_log.unwrap_or(false),
             allowed_passwords: self.secrets.allowed_passwords()?,
+            trusts_network: self.secrets.trusted_network.unwrap_or(false),
             allowed_s3_endpoints,
             secret_key_path: set(self.secrets.secret_key_path),
         })

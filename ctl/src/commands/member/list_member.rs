@@ -26,5 +26,7 @@ pub(crate) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOu
             .await?;
     let json = CommandOutput::json(&response, "pb.ListMemberResponse", response.result)?;
 
-    Ok(json.or_view(globals, || view::members::render(&response)))
+    Ok(json.or_view(globals, || {
+        view::with_console(view::members::render(&response), globals.console_link())
+    }))
 }

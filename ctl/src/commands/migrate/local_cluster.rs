@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use dm_access::{new_token, session::link_token};
+use dm_access::new_token;
 use dm_config::db::AllowedPasswords;
 use dm_migration::{
     Migration,
@@ -26,7 +26,10 @@ use dm_proto::pb::{ListMemberRequest, members::Member};
 use dm_runtime::{
     serve::{PROXY_PORT_ADDR_ENV, PROXY_PORT_CERT_ENV, READY_FILE_ENV},
     shutdown::{DRAIN_LIMIT, EXIT_WITH_PARENT_ENV},
-    token::{ADMIN_TOKEN_ENV, Bearer, CLUSTER_TOKEN_ENV},
+    token::{
+        ADMIN_TOKEN_ENV, Bearer, CLUSTER_TOKEN_ENV, TOKEN_FILE_ENV, TRUSTED_NETWORK_ENV,
+        file::{of_migration, state_home},
+    },
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -47,7 +50,7 @@ use super::{
 use crate::{
     app::Globals,
     args::concealed::ARGUMENTS_ENV,
-    client::local_token::{self, TokenFile, state_home},
+    client::{console_link, local_token::TokenFile},
     commands::connect,
     out,
 };
@@ -68,7 +71,7 @@ pub(super) struct LocalCluster {
     /// The admin's token, once the master has bound its port.
     token_file: Option<TokenFile>,
     pub(super) proxy_token: ProxyToken,
-    /// See [`local_token::password_pointer`].
+    /// See [`crate::client::local_token::password_pointer`].
     pub(super) password_pointer: Option<TokenFile>,
     /// The only port that other hosts can reach.
     pub(super) proxy_port: Option<ProxyPort>,
@@ -135,7 +138,7 @@ impl LocalCluster {
 
     /// A link that logs its visitor in to the console.
     pub(super) fn console_url(&self) -> String {
-        format!("http://{}/dashboard/?token={}", self.master_addr(), link_token(&self.admin_token))
+        console_link(&self.master_addr(), &self.admin_token)
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -192,7 +195,7 @@ impl LocalCluster {
     /// Lets this user's other dmctl commands in.
     fn share_token(&self) -> Result<TokenFile> {
         if let Some(Ok(file)) =
-            local_token::path(self.port).map(|path| TokenFile::create(path, &self.admin_token))
+            of_migration(self.port).map(|path| TokenFile::create(path, &self.admin_token))
         {
             return Ok(file);
         }
@@ -271,6 +274,9 @@ impl LocalCluster {
             .env_clear()
             .envs(environment)
             .envs(self.passwords.env.iter().filter_map(|name| Some((name, env::var_os(name)?))))
+            // These belong to the user's other clusters.
+            .env_remove(TOKEN_FILE_ENV)
+            .env_remove(TRUSTED_NETWORK_ENV)
             .env(EXIT_WITH_PARENT_ENV, "1")
             .env(READY_FILE_ENV, READY_FILE)
             .envs(

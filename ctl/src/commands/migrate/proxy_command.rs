@@ -4,6 +4,7 @@
 use std::{fs, io, path::Path};
 
 use anyhow::{Context, Result};
+use dm_access::browser::is_loopback;
 use dm_migration::Migration;
 use dm_model::shell_word;
 use dm_preflight::Servers;
@@ -160,7 +161,8 @@ fn credential(migration: &Migration, globals: &Globals) -> Option<String> {
     let tls =
         if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
 
-    (globals.tls.is_some() || globals.token.is_some()).then(|| {
+    let is_remote = !globals.master_addrs.iter().all(|addr| is_loopback(addr));
+    (is_remote || globals.tls.is_some() || globals.token.is_some()).then(|| {
         format!(
             "It needs {tls}this token in DM_PROXY_TOKEN:\n\
              {dmctl} access create-token {name} --role proxy --task {task}"

@@ -17,7 +17,7 @@ use crate::{
     client::retry,
     commands::{CommandOutput, ask_idempotent},
     files, out,
-    view::outcome,
+    view::{outcome, with_console},
 };
 
 /// The error code with which the master returns the plan of a takeover that was not shown yet.
@@ -56,7 +56,8 @@ pub(crate) fn output(
     // The master refuses a file that does not parse, and then no name is printed.
     let name =
         || TaskConfig::parse(task_text).map(|(task, _)| task.name.to_string()).unwrap_or_default();
-    Ok(json.or_view(globals, || outcome::started(&name(), response)))
+    let link = || if response.result { globals.console_link() } else { None };
+    Ok(json.or_view(globals, || with_console(outcome::started(&name(), response), link())))
 }
 
 /// Sends the request. If the master answers with the plan for a takeover, prints the plan and sends

@@ -45,3 +45,10 @@ namespace: {{ .root.Release.Namespace | quote }}
 labels:
   {{- include "dm.labels" . | nindent 2 }}
 {{- end }}
+
+{{/* The Secret with the generated token; empty if the release has other credentials for members and admins. */}}
+{{- define "dm.tokenSecret" -}}
+{{- if not (or .Values.tls.masterSecret (and .Values.adminTokenSecret .Values.clusterTokenSecret)) -}}
+{{ include "dm.name" . }}-token
+{{- end }}
+{{- end }}

@@ -7,6 +7,10 @@
   "config" (printf "%s-%s-config" (include "dm.name" .root) .role)
   "tls" (get $all.tls (printf "%sSecret" .role))
   "passwords" $all.passwordSecret }}
+{{- /* A worker needs the token file only as its credential as a member. */}}
+{{- if or (eq .role "master") (and $isMember (not $all.clusterTokenSecret)) }}
+{{- $_ := set $secrets "owner" (include "dm.tokenSecret" .root) }}
+{{- end }}
 {{- range $name, $secret := .own.secrets }}{{ $_ := set $secrets $name $secret }}{{ end -}}
 metadata:
   labels:
@@ -69,6 +73,12 @@ spec:
         - name: DM_CLUSTER_TOKEN
           valueFrom: {secretKeyRef: {name: {{ quote $all.clusterTokenSecret }}, key: token}}
         {{- end }}
+        {{- if $secrets.owner }}
+        - {name: DM_TOKEN_FILE, value: /etc/dm/owner/token}
+        {{- end }}
+        {{- if and $isMember $all.trustedNetwork }}
+        - {name: DM_TRUSTED_NETWORK, value: "true"}
+        {{- end }}
         {{- with concat (.own.env | default list) $values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -113,7 +123,8 @@ spec:
     {{- range $name, $secret := $secrets }}
     {{- if $secret }}
     - name: {{ $name }}
-      secret: {secretName: {{ quote $secret }}}
+      {{- /* DM refuses a token file that all users can read. 288 is 0440; the file belongs to `fsGroup`. */}}
+      secret: {secretName: {{ quote $secret }}{{ if eq $name "owner" }}, defaultMode: 288{{ end }}}
     {{- end }}
     {{- end }}
     {{- with concat (.own.volumes | default list) $values.extraVolumes }}

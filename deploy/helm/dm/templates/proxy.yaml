@@ -41,7 +41,8 @@ lifecycle:
 {{- if and .Values.tls.masterSecret (not .Values.tls.proxySecret) }}
 {{- fail "set tls.proxySecret to a certificate that only the proxies use" }}
 {{- end }}
-{{- if and .Values.adminTokenSecret (not .Values.proxy.tokenSecret) (not .Values.tls.proxySecret) }}
+{{- $isOpen := and .Values.trustedNetwork (not .Values.adminTokenSecret) }}
+{{- if not (or $isOpen .Values.proxy.tokenSecret .Values.tls.proxySecret) }}
 {{- fail "set proxy.tokenSecret to a token from: dmctl access create-token NAME --role proxy --task TASK" }}
 {{- end }}
 {{- $proxy := dict "root" . "role" "proxy" "own" (include "dm.proxy" . | fromYaml) }}

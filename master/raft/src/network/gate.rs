@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dm_access::{Denial, Digest, Identity, Policy, Role};
+use dm_access::{Denial, Identity, Policy, Role, Settings};
 use dm_model::error::{Report, Retry};
 use dm_runtime::{serve::PeerNames, token};
 use tonic::{Request, Status, service::Interceptor};
@@ -13,7 +13,7 @@ use crate::state_machine::AppliedState;
 #[derive(Clone)]
 pub(crate) struct Gate {
     pub(crate) applied: Arc<AppliedState>,
-    pub(crate) has_tls: bool,
+    pub(crate) settings: Settings,
 }
 
 impl Gate {
@@ -24,13 +24,7 @@ impl Gate {
         }
 
         let state = self.applied.state();
-        let cluster_token = token::of_cluster().map(Digest::of);
-        let policy = Policy {
-            rules: state.access_rules(),
-            admin_token: None,
-            cluster_token,
-            has_tls: self.has_tls,
-        };
+        let policy = Policy { rules: state.access_rules(), settings: self.settings };
 
         let identity = token::of_request(request.metadata())
             .and_then(|token| policy.identify(token))

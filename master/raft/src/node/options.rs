@@ -39,6 +39,8 @@ pub struct NodeOptions {
     pub disk: DiskLimits,
     /// TLS between masters.
     pub tls: Option<Tls>,
+    /// Which peers are admitted. By default none is.
+    pub access: dm_access::Settings,
     /// How many bytes of log entries are cached in memory, and kept on disk although a snapshot
     /// covers them. When more than this was written since the last snapshot, a new one is taken.
     pub(crate) log_bytes: usize,
@@ -68,6 +70,7 @@ impl NodeOptions {
             snapshots: SnapshotLimits::default(),
             disk: DiskLimits::default(),
             tls: None,
+            access: dm_access::Settings::default(),
             log_bytes: CACHE_BYTES,
             batch_writer: None,
         }

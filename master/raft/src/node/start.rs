@@ -139,12 +139,19 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         broken: broken.clone(),
     };
 
+    let gate = Gate { applied: Arc::clone(&service.applied), settings: options.access };
     let candidacy = Candidacy::default();
     let (proposals, batches) = Queue::new();
     let tasks = vec![
         tokio::spawn(batches.submit(raft.clone(), applied.revision(), stop.clone())),
         tokio::spawn(candidacy.clone().watch_leader(raft.clone(), identity.node_id, stop.clone())),
-        tokio::spawn(answer_peers(listener, service.clone(), options.tls.clone(), stop.clone())),
+        tokio::spawn(answer_peers(
+            listener,
+            service.clone(),
+            gate,
+            options.tls.clone(),
+            stop.clone(),
+        )),
         tokio::spawn(register::keep_registered(service.clone(), stop.clone())),
         tokio::spawn(removal_watch::watch_removal(
             raft.clone(),
@@ -544,10 +551,10 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
 async fn answer_peers(
     listener: TcpListener,
     service: PeerService,
+    gate: Gate,
     tls: Option<Tls>,
     stop: CancellationToken,
 ) {
-    let gate = Gate { applied: Arc::clone(&service.applied), has_tls: tls.is_some() };
     let service = RaftPeerServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

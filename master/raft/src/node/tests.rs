@@ -95,6 +95,7 @@ impl Cluster {
         let mut options = NodeOptions::new(name, self.dir.path().join(name), addr.clone(), start);
         options.api_addr = format!("api-of-{name}");
         options.listen = Listen::Bound(listener.try_clone().unwrap());
+        options.access.trusts_network = true;
         options.snapshots = self.snapshots;
         options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes: 0 };
         options

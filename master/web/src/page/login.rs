@@ -29,12 +29,11 @@ pub fn render(frame: &Frame, next: &Url, error: Option<&str>) -> String {
         }
         div.stack {
             p.muted {
-                "Open the link that " code { "dmctl migrate" }
-                " has printed, or ask an admin for a token:"
+                "Open the link that " code { "dmctl migrate" } " or " code { "dmctl list-member" }
+                " has printed, or enter the content of the token file. If the cluster has access \
+                 rules, ask an admin for a token:"
             }
             (ui::command("dmctl access create-token NAME --role viewer"))
-            p.muted { "If the cluster has no access rules yet, create an admin token first:" }
-            (ui::command("dmctl access create-token admin --role admin"))
         }
     };
 

@@ -22,7 +22,7 @@ pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
             )))
             p.muted {
                 "The source must not be a replica, and the task must not rename tables. "
-                "If the cluster has access rules, the proxy needs a token."
+                "Unless it can read the token file, the proxy needs a token."
             }
         }
     };
